@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-/// Parses the command line and runs the requested `steerdns` command.
 fn main() -> ExitCode {
     steerdns::cli::CommandLine::from_env_args().run()
 }

@@ -26,10 +26,9 @@ pub(super) struct HandoverSignals<'s> {
     pub(super) hangup: &'s mut Signal,
 }
 
-/// Hands `server` over to `successor`, a new process that has loaded the configuration. If that process fails,
-/// returns the server with which this process continues, whose configuration `loader` loads from
-/// `config_path`. Returns `None` if this process must exit, because the handover succeeded or because it
-/// received SIGTERM or SIGINT. A SIGHUP reloads whichever process continues.
+/// Returns the server with which this process continues if `successor` fails. Returns `None` if this process
+/// must exit: the handover succeeded, or it received SIGTERM or SIGINT. A SIGHUP reloads whichever process
+/// continues.
 pub(super) fn complete_handover(
     server: Server,
     mut successor: SuccessorProcess,

@@ -165,7 +165,6 @@ struct ConfigArgs {
 }
 
 impl ConfigArgs {
-    /// Returns the path given with --config, or the default.
     fn path(&self) -> PathBuf {
         self.explicit_path.clone().unwrap_or_else(default_config_path)
     }
@@ -234,7 +233,6 @@ impl CommandLine {
     }
 }
 
-/// Prints the version. With `verbose`, also describes each built-in GeoIP table.
 fn print_version(verbose: bool) -> ExitCode {
     let details = if verbose {
         BuiltinTable::ALL.map(|(_, table)| format!("{}: {}\n", table.name(), table.info())).concat()
@@ -268,7 +266,6 @@ fn report_failure(message: impl std::fmt::Display) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Encodes key-value pairs as a URL query string.
 fn encode_query<'w>(pairs: impl IntoIterator<Item = (&'w str, &'w str)>) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }

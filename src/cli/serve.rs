@@ -37,7 +37,6 @@ pub(super) struct ServeArgs {
 }
 
 impl ServeArgs {
-    /// Sets up logging, and runs the server until it shuts down.
     pub(super) fn run(self) -> ExitCode {
         if let Some(status) = run_launcher() {
             return status;
@@ -189,7 +188,6 @@ fn serve(
     })
 }
 
-/// Returns the message for an `error` in setting up the handling of signals.
 fn signal_error(error: io::Error) -> String {
     format!("cannot install signal handlers: {error}")
 }

@@ -22,7 +22,6 @@ pub(super) async fn wait_for_shutdown(server: &Server, term: &mut Signal, interr
     let _ = tokio::time::timeout(delay, wait_for_signal(term, interrupt)).await;
 }
 
-/// Waits until the process receives SIGTERM (`term`) or SIGINT (`interrupt`).
 pub(super) async fn wait_for_signal(term: &mut Signal, interrupt: &mut Signal) {
     tokio::select! {
         _ = term.recv() => {}

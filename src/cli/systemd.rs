@@ -23,7 +23,6 @@ pub(super) fn send_notification(states: &[NotifyState<'_>]) {
     }
 }
 
-/// Notifies systemd that the server is loading its configuration.
 pub(super) fn notify_starting() {
     send_notification(&[NotifyState::Status("loading the configuration")]);
 }
@@ -48,7 +47,6 @@ pub(super) fn notify_reloading() {
     }
 }
 
-/// Notifies systemd that the server is stopping.
 pub(super) fn notify_stopping() {
     send_notification(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
@@ -77,9 +75,6 @@ pub(super) struct WatchdogKeepalive {
 }
 
 impl WatchdogKeepalive {
-    /// Starts a thread that pings systemd's watchdog, if it is enabled, until the returned guard is dropped
-    /// or a time limit passes. This prevents a restart during the part of a handover to a new process in
-    /// which no health checks run.
     pub(super) fn start() -> WatchdogKeepalive {
         let (stop_tx, stop_rx) = mpsc::channel();
         if let Some(timeout) = watchdog_enabled() {

@@ -20,13 +20,11 @@ use steerdns_core::topology::cluster::IpFamily;
 /// Maximum number of expectations per zone; each is evaluated on every load.
 const EXPECTATIONS_MAX: usize = 10_000;
 
-/// The values of `type`.
 const TYPES: [(&str, IpFamily); 2] = [("A", IpFamily::V4), ("AAAA", IpFamily::V6)];
 
 /// A parsed expectation with its source spans.
 #[derive(Clone, Debug)]
 pub struct RawExpectation {
-    /// The expectation.
     pub expectation: Expectation,
     /// The span of `gets` or `addresses`.
     pub span: SourceSpan,
@@ -36,8 +34,6 @@ pub struct RawExpectation {
     pub gets: Vec<SpannedValue<NodeSelector>>,
 }
 
-/// Parses the `.expect.toml` file of the zone `origin`, which asserts which clusters or addresses given
-/// clients must get.
 pub fn parse_expectations(
     source: &Arc<SourceFile>,
     origin: &Name,
@@ -49,8 +45,6 @@ pub fn parse_expectations(
     .0
 }
 
-/// Parses the `expect` list of `zones/<origin>.expect.toml`, whose entries assert which clusters or addresses
-/// given clients must get in DNS answers. Skips entries that cannot be parsed.
 fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> Vec<RawExpectation> {
     let list = table.take("expect");
     let elements = list.as_ref().map(|value| value.parse_list()).unwrap_or_default();
@@ -67,8 +61,6 @@ fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> Vec<RawExpecta
     elements.iter().filter_map(|value| parse_expectation(value, origin)).collect()
 }
 
-/// Parses one `[[expect]]` entry: a name in the zone `origin`, the clients that query it, what is assumed to
-/// be down, and the expected clusters or addresses.
 fn parse_expectation(value: &ConfigValue<'_>, origin: &Name) -> Option<RawExpectation> {
     let diagnostics = value.diagnostics();
     let mut table = value.parse_table("an expectation")?;
@@ -141,9 +133,7 @@ fn take_exactly_one<'d>(
     }
 }
 
-/// Parses the clients that an `[[expect]]` assertion applies to: an address, a network, or a table of
-/// criteria such as `country` and `asn`. The table has the keys of a policy rule's `from`, except
-/// `prefix_file`.
+/// Parses an address, a network, or a table with the keys of a policy rule's `from`, except `prefix_file`.
 fn parse_clients(value: &ConfigValue<'_>) -> Option<ExpectationClients> {
     if !value.is_table() {
         return networks::parse_prefix(value).map(ExpectationClients::Network);
@@ -157,8 +147,7 @@ fn parse_clients(value: &ConfigValue<'_>) -> Option<ExpectationClients> {
     Some(ExpectationClients::Matching(from))
 }
 
-/// Parses a TOML list of selectors, each naming a cluster, node or region as on the command line (`fra`,
-/// `fra/fra-1`, `region:asia`). Reports and skips invalid ones.
+/// Reports and skips invalid selectors.
 fn parse_selectors(value: &ConfigValue<'_>) -> Vec<SpannedValue<NodeSelector>> {
     let elements = value.parse_list();
     let selector = |element: &ConfigValue<'_>| {
@@ -170,9 +159,7 @@ fn parse_selectors(value: &ConfigValue<'_>) -> Vec<SpannedValue<NodeSelector>> {
     elements.iter().filter_map(selector).collect()
 }
 
-/// Reports an error for each of `selectors` that names individual nodes. They are the `gets` list of an
-/// `[[expect]]` assertion, which says which clusters a DNS answer may come from, and no client is guaranteed
-/// to get a particular node of a cluster.
+/// Rejects nodes in `gets`, because no client is guaranteed to get a particular node of a cluster.
 fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: &DiagnosticSink) {
     diagnostics.extend(
         selectors
@@ -182,8 +169,6 @@ fn reject_node_selectors(selectors: &[SpannedValue<NodeSelector>], diagnostics: 
     );
 }
 
-/// Builds the error for an `[[expect]]` assertion whose `gets` list (where the answer must come from) names a
-/// node. Only clusters and regions are allowed there.
 pub(crate) fn node_in_gets_error(node: &NodeSelector, span: SourceSpan) -> Diagnostic {
     let message = format!("`{node}` is a node, but `gets` accepts only clusters and regions");
     Diagnostic::error(span, message)

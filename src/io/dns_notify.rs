@@ -22,12 +22,9 @@ pub const QUERY_TIMEOUTS: &[Duration] =
 /// The maximum response length that is read, in bytes.
 const MAX_RESPONSE_LEN: usize = 4096;
 
-/// Sends `message` to `to` once per entry in `timeouts`, until `parse_response` accepts a response. Returns
-/// the parsed value, or `None` if all attempts time out. Sends from `source` if the system permits, since
-/// secondaries check the source address.
-///
-/// # Errors
-/// Fails if no socket can be opened.
+/// Sends `message` once per entry in `timeouts`, until `parse_response` accepts a response. Returns `None` if
+/// all attempts time out. Sends from `source` if the system permits, since secondaries check the source
+/// address.
 pub async fn send_until_answered<T>(
     to: SocketAddr,
     source: Option<IpAddr>,

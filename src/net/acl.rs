@@ -10,9 +10,8 @@ use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::dns::wire::query::HEADER_LEN;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Keeps a client whose address cannot be trusted from passing address-based ACLs. Returns `endpoints` with
-/// the client address replaced by 0.0.0.0 if `query` is malformed or needs permission: a `_why` debugging
-/// query, a zone transfer, or any opcode other than QUERY.
+/// Returns `endpoints` with the client address replaced by 0.0.0.0 if `query` is malformed or [needs
+/// permission](is_privileged_query).
 pub(crate) fn mask_client_if_privileged(query: &[u8], endpoints: ExchangeEndpoints) -> ExchangeEndpoints {
     let mut endpoints = endpoints;
     if is_privileged_query(query).unwrap_or(true) {
@@ -21,9 +20,8 @@ pub(crate) fn mask_client_if_privileged(query: &[u8], endpoints: ExchangeEndpoin
     endpoints
 }
 
-/// Returns whether the response to the DNS `query` may depend on the client's permissions: debugging queries
-/// whose first label is `_why`, zone transfers, and any opcode other than QUERY. Returns `None` if the query
-/// is malformed.
+/// Returns whether `query` has the first label `_why`, is a zone transfer, or has an opcode other than QUERY;
+/// `None` if it is malformed.
 fn is_privileged_query(query: &[u8]) -> Option<bool> {
     const OPCODE_MASK: u8 = 0b0111_1000;
     if query.get(2)? & OPCODE_MASK != 0 {

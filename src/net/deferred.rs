@@ -14,9 +14,7 @@ pub struct SlowPathSender(mpsc::Sender<SlowPathJob>);
 
 /// A deferred query, with the callback that sends its response to the client.
 pub struct SlowPathJob {
-    /// The query.
     pub query: DeferredQuery,
-    /// The client address, server address and transport.
     pub endpoints: ExchangeEndpoints,
     send_response: ResponseCallback,
 }
@@ -24,24 +22,20 @@ pub struct SlowPathJob {
 /// Sends a response to the client.
 type ResponseCallback = Box<dyn FnOnce(&[u8]) + Send>;
 
-/// Creates the queue for queries that cannot be answered immediately, because they wait for the first probes,
-/// a signature or the disk, for example. It holds `capacity` queries (at least 1). Returns both ends.
+/// The queue holds `capacity` queries (at least 1).
 pub fn slow_path_channel(capacity: usize) -> (SlowPathSender, mpsc::Receiver<SlowPathJob>) {
     let (sender, receiver) = mpsc::channel(capacity.max(1));
     (SlowPathSender(sender), receiver)
 }
 
 impl SlowPathSender {
-    /// Queues `job`, a query that cannot be answered immediately, without blocking. Returns `false` if the
-    /// queue is full or closed.
+    /// Never blocks. Returns `false` if the queue is full or closed.
     pub(crate) fn try_enqueue(&self, job: SlowPathJob) -> bool {
         self.0.try_send(job).is_ok()
     }
 }
 
 impl SlowPathJob {
-    /// Wraps a DNS `query` that cannot be answered immediately as a job for the background task that answers
-    /// it later. That task passes the response, if any, to `send_response`.
     pub(crate) fn new(
         query: DeferredQuery,
         endpoints: ExchangeEndpoints,
@@ -50,16 +44,14 @@ impl SlowPathJob {
         SlowPathJob { query, endpoints, send_response: Box::new(send_response) }
     }
 
-    /// Sends `message`, the response to this deferred DNS query, from the socket on which the query arrived.
-    /// Never blocks: over UDP, the response is lost if the send buffer is full. If the job is dropped
-    /// instead, the client gets no response.
+    /// Responds from the socket on which the query arrived. Never blocks: over UDP, the response is lost if
+    /// the send buffer is full. If the job is dropped instead, the client gets no response.
     pub fn respond(self, message: &[u8]) {
         (self.send_response)(message);
     }
 }
 
 impl fmt::Debug for SlowPathJob {
-    /// Formats the deferred query and its client and server addresses, omitting the response callback.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SlowPathJob { query, endpoints, send_response: _ } = self;
         f.debug_struct("Errand").field("query", query).field("endpoints", endpoints).finish()

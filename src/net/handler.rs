@@ -33,9 +33,7 @@ pub type QueryHandler =
 /// Everything that a transport needs to answer queries. Each of its threads has a clone.
 #[derive(Clone, Debug)]
 pub struct HandlerContext {
-    /// The cell that holds the current snapshot.
     pub snapshot_cell: Arc<SnapshotCell>,
-    /// The function that answers a query; see [`QueryHandler`].
     pub respond: QueryHandler,
     /// The queue for queries that transport threads do not answer themselves.
     pub slow_path: SlowPathSender,
@@ -60,14 +58,11 @@ const WALL_CLOCK_MAX_AGE: Duration = Duration::from_millis(250);
 
 #[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
 impl CachedClock {
-    /// Creates a clock that caches the Unix time, so that it need not be read for every query, and
-    /// initializes it with the current time.
     pub fn start() -> CachedClock {
         CachedClock { refreshed_at: Instant::now(), unix_secs: read_unix_secs() }
     }
 
-    /// Returns the current monotonic time and the Unix time in seconds. The latter is cached, and reread from
-    /// the system clock if it is at least 250 ms old.
+    /// The Unix time is cached, and reread if it is at least 250 ms old.
     #[inline]
     pub fn now(&mut self) -> QueryTime {
         let instant = Instant::now();
@@ -100,13 +95,11 @@ pub(crate) enum QueryAction {
 }
 
 impl HandlerContext {
-    /// Returns whether shutdown has been requested.
     #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Waits until shutdown is requested.
     pub(crate) async fn wait_for_stop(&self) {
         let mut ticker = interval(STOP_POLL_INTERVAL);
         while !self.is_stopping() {

@@ -64,7 +64,6 @@ struct HickoryAdapter {
     handler: HandlerContext,
     /// Everything runs on one thread, so this lock is never contended. hickory's trait requires it.
     state: Mutex<(Worker, CachedClock, [u8; BUFFER_LEN])>,
-    /// The server's address.
     local: SocketAddr,
     counters: Arc<QueryCounters>,
 }
@@ -113,8 +112,6 @@ impl HickoryAdapter {
 
 #[async_trait::async_trait]
 impl RequestHandler for HickoryAdapter {
-    /// Answers a DNS request that hickory-server received with this server's own query handler, and sends the
-    /// response, if any, through `handle`.
     async fn handle_request<H: ResponseHandler, T: Time>(
         &self,
         request: &Request,

@@ -30,7 +30,6 @@ pub struct BoundSockets {
     pub surplus_udp: Vec<UdpSocket>,
 }
 
-/// How to bind new sockets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BindOptions {
     /// Permits an address that this machine does not have yet (`IP_FREEBIND`). Requires Linux.
@@ -48,8 +47,7 @@ pub fn bind_listeners(address: SocketAddr, udp_count: usize, tcp_count: usize) -
     bind_with_retries(address, udp_count, tcp_count, BindOptions::default())
 }
 
-/// Binds `udp_count` UDP sockets and `tcp_count` TCP listeners to `address`. For port 0, retries until the
-/// chosen port is free for both UDP and TCP.
+/// For port 0, retries until the chosen port is free for both UDP and TCP.
 pub(crate) fn bind_with_retries(
     address: SocketAddr,
     udp_count: usize,
@@ -69,8 +67,7 @@ pub(crate) fn bind_with_retries(
     }
 }
 
-/// Makes one attempt to bind `udp_count` UDP sockets and `tcp_count` TCP listeners to `address`, all on the
-/// same port. Fails if another process already uses the port.
+/// Makes one attempt to bind all sockets on the same port. Fails if another process already uses the port.
 fn try_bind_sockets(
     mut address: SocketAddr,
     udp_count: usize,
@@ -146,9 +143,8 @@ pub(crate) fn configure_inherited(socket: &Socket, address: SocketAddr, kind: Ty
     configure_socket(socket, address, kind)
 }
 
-/// Sets the options of a listening socket on `address` that also work after binding. Depending on `kind`,
-/// these are the send buffer size, read timeout and Linux-specific options for UDP, or `SO_REUSEADDR` and
-/// nonblocking mode for TCP.
+/// Sets the options that also work after binding: send buffer size, read timeout and Linux-specific options
+/// for UDP, or `SO_REUSEADDR` and nonblocking mode for TCP.
 fn configure_socket(socket: &Socket, address: SocketAddr, kind: Type) -> io::Result<()> {
     if kind == Type::DGRAM {
         // The system may silently limit the size (net.core.wmem_max).

@@ -42,7 +42,6 @@ pub fn install_panic_hook() {
 pub(crate) struct HandlerPanicGuard(());
 
 impl HandlerPanicGuard {
-    /// Marks the current thread as running the query handler until the guard is dropped.
     #[inline]
     pub(crate) fn enter() -> HandlerPanicGuard {
         IN_HANDLER.set(true);
@@ -51,14 +50,12 @@ impl HandlerPanicGuard {
 }
 
 impl Drop for HandlerPanicGuard {
-    /// Marks the current thread as no longer running the query handler.
     #[inline]
     fn drop(&mut self) {
         IN_HANDLER.set(false);
     }
 }
 
-/// A panic in the query handler.
 struct CapturedPanic {
     /// The source location, or `None` if the hook did not see the panic.
     location: Option<String>,
@@ -67,7 +64,6 @@ struct CapturedPanic {
 }
 
 impl CapturedPanic {
-    /// Captures a panic's source location and message, for logging later.
     fn new(info: &PanicHookInfo<'_>) -> CapturedPanic {
         let location = info.location().map(ToString::to_string).unwrap_or_default();
         let payload = info.payload();
@@ -88,9 +84,8 @@ pub struct HandlerPanicLog(Mutex<HashSet<Option<String>>>);
 const MAX_LOGGED_LOCATIONS: usize = 100;
 
 impl HandlerPanicLog {
-    /// Logs this thread's last panic in the DNS query handler with the query that caused it, unless its
-    /// source location was logged before. The query is reconstructed from `packet` (its saved header and
-    /// tail) and `buf`, which the response has partly overwritten.
+    /// Logs this thread's last handler panic, unless its location was logged before. The query is
+    /// reconstructed from `packet` and `buf`, which the response has partly overwritten.
     #[cold]
     pub(crate) fn log_panic(&self, packet: &SavedPacket, buf: &[u8]) {
         if let Some(description) = self.take_new_panic() {
@@ -114,8 +109,8 @@ impl HandlerPanicLog {
         }
     }
 
-    /// Takes the description of this thread's last panic in the DNS query handler, for logging. Returns
-    /// `None` if its source location has been logged before, or too many locations have.
+    /// Takes the description of this thread's last handler panic. Returns `None` if its location has been
+    /// logged before, or too many have.
     fn take_new_panic(&self) -> Option<String> {
         let CapturedPanic { location, description } = LAST_PANIC
             .take()
@@ -130,7 +125,6 @@ impl HandlerPanicLog {
 /// The header and tail of a query, saved before the response overwrites them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SavedPacket {
-    /// The packet's header.
     pub(crate) header: [u8; HEADER_LEN],
     tail: [u8; TAIL_LEN],
     len: usize,
@@ -140,9 +134,8 @@ impl SavedPacket {
     pub(crate) const EMPTY: SavedPacket =
         SavedPacket { header: [0; HEADER_LEN], tail: [0; TAIL_LEN], len: 0 };
 
-    /// Saves the DNS header and the last bytes of the `len`-byte query at the start of `buf` before the
-    /// response overwrites them, so that the query can be logged if the handler panics. Returns `None` if the
-    /// header is incomplete, or `buf` is shorter than `TAIL_LEN`.
+    /// Returns `None` if the header of the `len`-byte query is incomplete, or `buf` is shorter than
+    /// `TAIL_LEN`.
     #[inline]
     pub(crate) fn capture(buf: &[u8], len: usize) -> Option<SavedPacket> {
         let header = *buf.first_chunk()?;
@@ -150,9 +143,8 @@ impl SavedPacket {
         (len >= HEADER_LEN).then_some(SavedPacket { header, tail, len })
     }
 
-    /// Reconstructs the original query as hexadecimal, for a panic log, from the saved header and tail and
-    /// from `buf`, in which the response was being written. The response leaves the question intact, but may
-    /// have overwritten the bytes between it and the tail.
+    /// The response in `buf` leaves the question intact, but may have overwritten the bytes between it and
+    /// the saved tail.
     fn reconstruct_hex(&self, buf: &[u8]) -> String {
         let mut packet = buf[..self.len.min(buf.len())].to_vec();
         let tail = self.len.min(TAIL_LEN);

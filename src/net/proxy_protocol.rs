@@ -27,7 +27,6 @@ const V2_FIXED_LEN: usize = 16;
 /// The maximum number of bytes after the fixed part of a v2 header: addresses and proxy-specific extensions.
 const V2_MAX_PAYLOAD_LEN: usize = 1024;
 
-/// Returns whether `address` is in any of `networks`.
 pub(crate) fn is_in_networks(address: IpAddr, networks: &[Prefix]) -> bool {
     let address = address.to_canonical();
     networks.iter().any(|network| network.contains(address))
@@ -138,9 +137,8 @@ pub(crate) fn client_from_forwarded<'h>(
     find_client_hop(hops, proxies)
 }
 
-/// Returns the client's address from the values of `X-Forwarded-For` headers: the last address that is not in
-/// the trusted `proxies`, or the first if all are. Returns `None` if there is no address or it reaches an
-/// invalid one. See [`client_from_forwarded`] for `Forwarded` headers.
+/// Like [`client_from_forwarded`], for `X-Forwarded-For`. Returns `None` if there is no address or it reaches
+/// an invalid one.
 pub(crate) fn client_from_x_forwarded_for<'h>(
     headers: impl DoubleEndedIterator<Item = &'h str>,
     proxies: &[Prefix],

@@ -41,7 +41,6 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The receive window of a connection, in bytes. Queries are short.
 const RECEIVE_WINDOW: u32 = 128 * 1024;
 
-/// The QUIC connection counters of one thread.
 #[derive(Debug, Default)]
 pub struct QuicCounters {
     accepted: Counter,
@@ -50,7 +49,6 @@ pub struct QuicCounters {
 }
 
 impl QuicCounters {
-    /// Writes the totals over all threads as Prometheus metrics.
     pub fn write_metrics(threads: &[Arc<QuicCounters>], text: &mut Exposition) {
         let sum =
             |field: fn(&QuicCounters) -> &Counter| threads.iter().map(|c| field(c).count()).sum::<u64>();
@@ -134,7 +132,6 @@ pub fn serve(
     })
 }
 
-/// Builds the QUIC server configuration from the TLS `config` and the connection `limits`.
 fn build_quic_config(config: ServerConfig, limits: &ConnectionLimits) -> Result<quinn::ServerConfig, String> {
     let tls = QuicServerConfig::try_from(config).map_err(|error| error.to_string())?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
@@ -180,8 +177,7 @@ struct QuicConnectionSlot {
 }
 
 impl QuicConnectionSlot {
-    /// Counts a newly accepted QUIC connection toward the per-client limit until the returned guard is
-    /// dropped. `client` is the key derived from the client's address. Does not check the limit.
+    /// `client` is the key derived from the client's address. Does not check the limit.
     fn new(state: &Rc<QuicEndpointState>, client: u128) -> QuicConnectionSlot {
         *state.connections_per_client.borrow_mut().entry(client).or_default() += 1;
         state.connection_counters.accepted.increment();
@@ -190,7 +186,6 @@ impl QuicConnectionSlot {
 }
 
 impl Drop for QuicConnectionSlot {
-    /// Counts the QUIC connection as closed, and removes it from its client's number of open connections.
     fn drop(&mut self) {
         self.state.connection_counters.closed.increment();
         if let Entry::Occupied(mut entry) = self.state.connections_per_client.borrow_mut().entry(self.client)
@@ -224,8 +219,7 @@ async fn serve_connection(incoming: Incoming, slot: QuicConnectionSlot) {
     connection.close(NO_ERROR, b"");
 }
 
-/// Reads and answers the DNS query on one DNS over QUIC stream. An error is the code with which to close the
-/// connection.
+/// An error is the code with which to close the connection.
 async fn serve_stream(
     connection: &Connection,
     mut send: SendStream,
@@ -277,7 +271,6 @@ fn extract_query(bytes: &[u8]) -> Option<&[u8]> {
     (is_complete && query.starts_with(&[0, 0]) && !has_keepalive_option(query)).then_some(query)
 }
 
-/// Returns whether the DNS query in `bytes` has an edns-tcp-keepalive option.
 fn has_keepalive_option(bytes: &[u8]) -> bool {
     let (mut name, mut query) = (QueryName::default(), Query::default());
     let mut buf = bytes.to_vec();

@@ -35,7 +35,6 @@ pub struct SocketPool {
     is_retiring_surplus: AtomicBool,
 }
 
-/// A bound socket in the pool.
 #[derive(Debug)]
 struct PoolEntry {
     id: SocketId,
@@ -45,7 +44,6 @@ struct PoolEntry {
     usage: SocketUsage,
 }
 
-/// Whether a listener needs a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SocketUsage {
     /// No listener has requested the socket.
@@ -155,8 +153,6 @@ impl SocketPool {
         self.is_retiring_surplus.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether [`SocketPool::retire_surplus`] has permitted closing the UDP sockets that exceed the
-    /// configured number of threads.
     pub fn is_retiring_surplus(&self) -> bool {
         self.is_retiring_surplus.load(Ordering::Relaxed)
     }
@@ -203,8 +199,7 @@ impl SocketPool {
 }
 
 impl PoolEntry {
-    /// Wraps `socket` for the pool of listening sockets, reading its inode number, type and local address.
-    /// `usage` says whether a listener needs it. Fails unless it is a UDP or TCP socket.
+    /// Fails unless `socket` is a UDP or TCP socket.
     fn new(socket: Socket, usage: SocketUsage) -> io::Result<PoolEntry> {
         let kind = socket.r#type()?;
         let address =
@@ -213,7 +208,6 @@ impl PoolEntry {
         Ok(PoolEntry { id: read_socket_id(&socket)?, socket, kind, address, usage })
     }
 
-    /// Returns whether a listener uses this socket, or will once it starts.
     fn is_needed(&self) -> bool {
         matches!(self.usage, SocketUsage::InUse | SocketUsage::Reserved)
     }
@@ -308,7 +302,6 @@ fn assign_to_threads<S: From<Socket>>(
     Ok((sockets.into_iter().chain(shared).map(S::from).collect(), surplus.into_iter().map(S::from).collect()))
 }
 
-/// Returns the inode number of `socket`, which identifies it in every process that holds it.
 fn read_socket_id(socket: &Socket) -> io::Result<SocketId> {
     Ok(SocketId(File::from(OwnedFd::from(socket.try_clone()?)).metadata()?.ino()))
 }

@@ -29,8 +29,7 @@ pub struct CertResolver {
 }
 
 impl CertResolver {
-    /// Creates a resolver for the PEM files of a certificate chain and its private key. They are not read
-    /// until [`CertResolver::reload_if_changed`] is called.
+    /// The PEM files are not read until [`CertResolver::reload_if_changed`] is called.
     pub fn new(certificate: PathBuf, key: PathBuf) -> CertResolver {
         CertResolver {
             paths: [certificate, key],
@@ -39,11 +38,8 @@ impl CertResolver {
         }
     }
 
-    /// Rereads the files, and returns whether a new certificate was loaded.
-    ///
-    /// # Errors
-    /// Returns a message if the files cannot be read or do not hold a matching certificate and key. The
-    /// previous certificate stays in use. Invalid contents are reported only once, until the files change.
+    /// Returns whether a new certificate was loaded. After an error, the previous one stays in use. Invalid
+    /// contents are reported only once, until the files change.
     pub fn reload_if_changed(&self) -> Result<bool, String> {
         let contents = read_pem_files(&self.paths)?;
         let mut last_contents = lock_ignore_poison(&self.last_contents);
@@ -56,28 +52,23 @@ impl CertResolver {
         Ok(true)
     }
 
-    /// Returns the time until the certificate expires.
     pub fn remaining_validity(&self) -> Duration {
         self.leaf_duration(|der| cert_expiry::remaining_validity(der, SystemTime::now()))
     }
 
-    /// Returns the certificate's total validity period.
     pub fn validity_period(&self) -> Duration {
         self.leaf_duration(cert_expiry::total_lifetime)
     }
 
-    /// Returns the duration, such as the remaining validity, that `extract` computes from the DER of the leaf
-    /// certificate. Returns zero if there is no certificate or no result.
+    /// Applies `extract` to the DER of the leaf certificate. Returns zero if there is no certificate or no
+    /// result.
     fn leaf_duration(&self, extract: impl Fn(&[u8]) -> Option<Duration>) -> Duration {
         let current = self.current.load();
         let certificate = current.as_ref().and_then(|current| current.cert.first());
         certificate.and_then(|der| extract(der)).unwrap_or_default()
     }
 
-    /// Builds a TLS server configuration that uses this certificate and offers the ALPN `protocols`.
-    ///
-    /// # Errors
-    /// Returns the message of a rustls error.
+    /// The configuration uses this certificate and offers the ALPN `protocols`.
     pub fn build_server_config(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<ServerConfig, String> {
         let stringify = |error: rustls::Error| error.to_string();
         let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
@@ -92,14 +83,13 @@ impl CertResolver {
 }
 
 impl ResolvesServerCert for CertResolver {
-    /// Returns the currently loaded TLS certificate regardless of SNI, or `None` if none has been loaded.
+    /// Ignores SNI.
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.current.load_full()
     }
 }
 
 impl fmt::Debug for CertResolver {
-    /// Formats only the file paths, omitting the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CertResolver").field("files", &self.paths).finish_non_exhaustive()
     }
@@ -108,8 +98,7 @@ impl fmt::Debug for CertResolver {
 /// The start of a certificate or key in PEM format (RFC 7468 §2).
 const PEM_START: &[u8] = b"-----BEGIN ";
 
-/// Reads the PEM files of a TLS certificate chain and its private key without parsing them. The error message
-/// names the file that could not be read.
+/// Does not parse the files. The error names the one that could not be read.
 fn read_pem_files(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
     let read =
         |path: &PathBuf| fs::read(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()));

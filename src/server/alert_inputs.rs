@@ -17,11 +17,9 @@ use steerdns_io::load::LoadedConfig;
 pub(crate) struct AlertInputs {
     /// Receivers and timing.
     pub(crate) config: AlertingConfig,
-    /// The eviction hooks.
     pub(crate) eviction_hooks: Vec<Arc<EvictionHook>>,
     /// The configured GeoIP databases, with their build dates.
     pub(crate) databases: Vec<DatabaseBuildDate>,
-    /// The name of this server.
     pub(crate) server_name: Arc<str>,
     /// The last rejected reload, unless a successful one followed.
     pub(crate) rejected_reload: Option<ConfigErrorSummary>,
@@ -36,9 +34,6 @@ pub(crate) struct AlertInputs {
 }
 
 impl AlertInputs {
-    /// Collects what alerting needs from a newly activated configuration: the alert settings, GeoIP
-    /// databases, unusable files and failed expectations (the operator's assertions about how clients are
-    /// routed).
     pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
         AlertInputs {
             config: loaded.alerts.clone(),
@@ -53,8 +48,7 @@ impl AlertInputs {
         }
     }
 
-    /// Returns these alerting inputs, updated to report that a reload is waiting for operator confirmation
-    /// because it removes many services or addresses (`removals`).
+    /// Reports that a reload is waiting for an operator to confirm `removals`.
     pub(crate) fn with_pending_removals(self, removals: LargeRemoval) -> AlertInputs {
         let since = self.pending_removals.as_ref().map_or(removals.since, |previous| previous.since);
         AlertInputs {
@@ -76,8 +70,7 @@ impl AlertInputs {
     }
 }
 
-/// Summarizes configuration errors for an alert as the first error and the number of others, or returns
-/// `None` if there are no errors. `since` is the Unix time at which the problem began.
+/// Returns `None` if there are no errors. `since` is the Unix time at which the problem began.
 fn summarize_errors(diagnostics: &[Diagnostic], since: Duration) -> Option<ConfigErrorSummary> {
     let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     let first =

@@ -27,7 +27,6 @@ pub(crate) struct AuditLog {
     state_dir: PathBuf,
     state_writer: Arc<StateWriter>,
     history_writer: Arc<HistoryWriter>,
-    /// Entries that have not been written yet.
     pending: Arc<PendingAuditEntries>,
 }
 
@@ -40,8 +39,7 @@ struct PendingAuditEntries {
 }
 
 impl AuditLog {
-    /// Creates an audit log that appends to its file in `state_dir` through `state_writer`, and copies each
-    /// entry to `history_writer` for `steerdns report`.
+    /// Each entry is also copied to `history_writer`, for `steerdns report`.
     pub(crate) fn new(
         state_dir: PathBuf,
         state_writer: Arc<StateWriter>,
@@ -85,8 +83,7 @@ impl AuditLog {
         }
     }
 
-    /// Appends an entry saying that `actor` requested `action`, and with what result, and waits for the first
-    /// write attempt. This is the async version of [`AuditLog::record_blocking`].
+    /// The async version of [`AuditLog::record_blocking`].
     pub(crate) async fn record(
         self: &Arc<AuditLog>,
         action: &'static str,
@@ -100,8 +97,7 @@ impl AuditLog {
                 .await;
     }
 
-    /// Records in the audit log an operator's change request and its `result`, under the name `action`.
-    /// `audit` says who sent it and with what parameters. Returns `result` unchanged.
+    /// Records a change request under the name `action`, and returns `result` unchanged.
     pub(crate) async fn record_change(
         self: &Arc<AuditLog>,
         action: &'static str,
@@ -129,8 +125,6 @@ impl AuditLog {
         result
     }
 
-    /// Reports requests with invalid admin API tokens in the server log and the audit log. `misuse` has the
-    /// client's address, the number of attempts, and the role that the last request required.
     pub(crate) fn record_invalid_tokens(self: &Arc<AuditLog>, misuse: AuthFailureReport) {
         let AuthFailureReport {
             client: from,
@@ -159,15 +153,13 @@ impl AuditLog {
         });
     }
 
-    /// Reads the latest `count` entries of the audit log from the state directory, oldest first.
     pub(crate) fn read_recent(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         let entries = state::read_audit_entries(&self.state_dir, count);
         entries.map_err(|error| AdminError::storage(format!("cannot read the audit log: {error}")))
     }
 
-    /// Runs a configuration reload initiated by the server itself, waits for the result, and records it in
-    /// the audit log with `cause` (such as `files`) as the trigger. Returns `None` if the server is shutting
-    /// down.
+    /// Runs a reload that the server itself initiated, waits for the result, and records it with `cause`
+    /// (such as `files`). Returns `None` if the server is shutting down.
     pub(crate) fn reload_and_record(&self, requests: &PublisherSender, cause: &str) -> Option<()> {
         let result = requests.try_call_blocking(|reply| {
             PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, reply)
@@ -179,8 +171,7 @@ impl AuditLog {
 }
 
 impl PendingAuditEntries {
-    /// Appends the queued entries to the audit log in `state_dir`, oldest first. After an error, the unwritten
-    /// entries stay queued.
+    /// Appends the queued entries, oldest first. After an error, the unwritten entries stay queued.
     fn append_to_log(&self, state_dir: &Path) -> Result<(), String> {
         let _write_guard = lock_ignore_poison(&self.write_lock);
         loop {

@@ -21,24 +21,18 @@ use steerdns_net::socket_pool::SocketPool;
 /// one or two of them takes just those.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerContext {
-    /// Holds the current snapshot.
     pub(crate) snapshot_cell: Arc<SnapshotCell>,
     pub(crate) stats: Arc<ServerStats>,
     /// Latency and load, as measured by probes or reported by nodes.
     pub(crate) quality: SharedQuality,
-    /// Sends requests to the publishing task.
     pub(crate) requests: PublisherSender,
     pub(crate) audit_log: Arc<AuditLog>,
-    /// Commits changes to dynamic records.
     pub(crate) committer: UpdateCommitter,
-    /// Writes the history that reports are built from.
     pub(crate) history_writer: Arc<HistoryWriter>,
     /// Sends commands to the git sync thread, if there is one.
     pub(crate) git_sync: Option<GitSyncHandle>,
-    /// The listening sockets.
     pub(crate) sockets: Arc<SocketPool>,
     pub(crate) state_dir: PathBuf,
-    /// Writes the files in the state directory.
     pub(crate) state_writer: Arc<StateWriter>,
     /// Becomes `true` when the server shuts down.
     pub(crate) shutdown: watch::Receiver<bool>,
@@ -47,7 +41,6 @@ pub(crate) struct ServerContext {
 /// Latencies and loads measured by probes or reported by nodes. The balancer reads them once per second.
 pub(crate) type SharedQuality = Arc<Mutex<QualityMonitor>>;
 
-/// Locks the shared latency, loss and load measurements of the nodes, ignoring mutex poisoning.
 pub(crate) fn lock_quality(quality: &SharedQuality) -> std::sync::MutexGuard<'_, QualityMonitor> {
     lock_ignore_poison(quality)
 }

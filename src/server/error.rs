@@ -11,7 +11,6 @@ use steerdns_io::admin::error::AdminError;
 pub struct StartError(pub String);
 
 impl fmt::Display for StartError {
-    /// Writes the message that says why the server could not start.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -20,7 +19,6 @@ impl fmt::Display for StartError {
 /// The message for a request that got no reply because of shutdown.
 pub(crate) const SHUTTING_DOWN: &str = "the server is shutting down";
 
-/// Returns the error for a request that got no reply because of shutdown.
 pub(crate) fn shutting_down() -> AdminError {
     AdminError::unavailable(SHUTTING_DOWN)
 }

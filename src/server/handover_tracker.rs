@@ -15,13 +15,11 @@ use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::ReplaceRequest;
 use steerdns_io::admin::responses::{ReplaceState, ReplaceStatus};
 
-/// The name of a handover in the audit log.
 const AUDIT_ACTION: &str = "replace";
 /// How long the new process may take to load the configuration, unless the request sets a timeout. A new
 /// release may have to recompile a large GeoIP database.
 const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// An accepted request for a handover.
 #[derive(Clone, Debug)]
 pub struct HandoverJob {
     pub(crate) audit: AuditContext,
@@ -29,7 +27,6 @@ pub struct HandoverJob {
     pub(crate) timeout: Duration,
 }
 
-/// The handover state of one server.
 #[derive(Debug)]
 pub(crate) struct HandoverTracker {
     /// The settings that the server started with.
@@ -53,9 +50,7 @@ struct HandoverProgress {
 }
 
 impl HandoverTracker {
-    /// Creates the tracker that accepts `steerdns replace` requests and reports the progress of the handover,
-    /// in which a new server process replaces this one without downtime. `startup_config` has the settings
-    /// that this server starts with, and `state` is `Running` if that start is itself part of a handover.
+    /// `state` is `Running` if this server's start is itself part of a handover.
     pub(crate) fn new(
         startup_config: &Arc<ServerConfig>,
         audit_log: &Arc<AuditLog>,
@@ -72,8 +67,6 @@ impl HandoverTracker {
         }
     }
 
-    /// Returns the state and outcome of the current or latest handover (the replacement of this server
-    /// process with a new one), and the PID of this process.
     pub(crate) fn status(&self) -> ReplaceStatus {
         let progress = self.lock();
         ReplaceStatus { state: progress.state, outcome: progress.outcome.clone(), pid: std::process::id() }
@@ -84,9 +77,8 @@ impl HandoverTracker {
         self.lock().state == ReplaceState::Running
     }
 
-    /// Accepts an operator's `request` to replace this server process with a new one, and returns without
-    /// waiting for that handover. If a handover cannot work here, the returned state is `Unsupported`. Fails
-    /// if one is already running.
+    /// Returns without waiting for the handover. If it cannot work here, the state is `Unsupported`. Fails if
+    /// one is already running.
     pub(crate) async fn request_handover(
         &self,
         request: &ReplaceRequest,
@@ -113,14 +105,12 @@ impl HandoverTracker {
         result
     }
 
-    /// Permits handovers (replacing this server process with a new one without downtime), unless there is an
-    /// `obstacle`, which says why they cannot work.
+    /// Permits handovers, unless there is an `obstacle`, which says why they cannot work.
     pub(crate) fn enable(&self, obstacle: Option<&'static str>) {
         self.lock().obstacle = obstacle;
     }
 
-    /// Waits until an operator requests that a new server process replace this one (`steerdns replace`), and
-    /// returns that request.
+    /// Waits for the next `steerdns replace` request.
     pub(crate) async fn next_job(&self) -> HandoverJob {
         loop {
             let job = self.lock().job.take();
@@ -149,16 +139,14 @@ impl HandoverTracker {
         (progress.state, progress.outcome) = (state, outcome);
     }
 
-    /// Keeps a duplicate of the control socket's `listener`, to pass to a new server process that replaces
-    /// this one. If it cannot be duplicated, that later handover fails.
+    /// Keeps a duplicate of `listener` for a later handover, which fails if it cannot be duplicated.
     pub(crate) fn keep_control_listener(&self, listener: BorrowedFd<'_>) {
         if let Ok(copy) = listener.try_clone_to_owned() {
             let _ = self.control_listener.set(copy);
         }
     }
 
-    /// Duplicates the descriptor of the control socket's listener, to pass it to the new server process that
-    /// replaces this one. Fails if the control socket is not open.
+    /// Fails if the control socket is not open.
     pub(crate) fn clone_control_listener(&self) -> io::Result<OwnedFd> {
         let listener = self.control_listener.get();
         listener
@@ -167,7 +155,6 @@ impl HandoverTracker {
             .try_clone_to_owned()
     }
 
-    /// Locks the handover's progress, ignoring mutex poisoning.
     fn lock(&self) -> MutexGuard<'_, HandoverProgress> {
         lock_ignore_poison(&self.progress)
     }

@@ -39,11 +39,8 @@ pub(crate) fn alert_server_name(config: &ServerConfig) -> Arc<str> {
         .map_or_else(|| config.name(), member_name)
 }
 
-/// Returns the certificate and key with which this server authenticates to its fleet. With a shared CA key,
-/// issues and saves them if necessary.
-///
-/// # Errors
-/// The credentials are missing, unusable or for another name. The message says how to fix that.
+/// With a shared CA key, issues and saves the credentials if necessary. An error says how to fix missing or
+/// unusable ones.
 pub(crate) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Result<FleetCredentials, String> {
     let name = member_name(settings);
     if let Some(path) = &settings.ca_key_file {
@@ -60,8 +57,8 @@ pub(crate) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Resu
     Ok(credentials)
 }
 
-/// Returns fleet credentials for the server `name` from the CA whose key is in `ca_key_file`. Reuses those in
-/// the state directory if they match, and otherwise saves new ones there.
+/// Reuses the credentials in the state directory if they match `name` and the CA key, and otherwise saves new
+/// ones there.
 fn issue_own_credentials(
     state_dir: &Path,
     name: &str,
@@ -98,10 +95,7 @@ fn issue_own_credentials(
     Ok(credentials)
 }
 
-/// Reads the fleet credentials from the state directory.
-///
-/// # Errors
-/// The credentials are missing or corrupt. The message says how to fix that.
+/// An error says how to fix missing or corrupt credentials.
 pub fn read_credentials(state_dir: &Path) -> Result<FleetCredentials, String> {
     let text = state::read_credentials(state_dir)?;
     let missing = "no fleet certificate found; run `steerdns fleet init` to create a fleet, or \

@@ -23,7 +23,6 @@ use steerdns_net::socket_pool::SocketPool;
 /// A timeout that never expires in practice, but can be added to the current time without overflow.
 const WITHOUT_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
-/// A running server.
 #[derive(Debug)]
 pub struct Server {
     pub(crate) addresses: Vec<SocketAddr>,
@@ -57,39 +56,30 @@ impl Server {
         &self.addresses
     }
 
-    /// Returns the address of the admin listener, if there is one.
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.admin_address
     }
 
-    /// Returns the addresses of the HTTPS listener.
     pub fn https_addresses(&self) -> &[SocketAddr] {
         self.handle.context.stats.state.https_addresses()
     }
 
-    /// Returns the server's listening sockets.
     pub fn sockets(&self) -> &Arc<SocketPool> {
         &self.handle.context.sockets
     }
 
-    /// Returns the shared cell that holds the current snapshot, the immutable state from which queries are
-    /// answered.
     pub fn snapshot_cell(&self) -> &Arc<SnapshotCell> {
         &self.handle.context.snapshot_cell
     }
 
-    /// Returns a receiver that tracks the active steerdns.toml.
     pub fn config_receiver(&self) -> &watch::Receiver<Arc<ServerConfig>> {
         &self.config_rx
     }
 
-    /// Returns the handle through which requests such as reloads and node overrides are sent to the running
-    /// server.
     pub fn handle(&self) -> &ServerHandle {
         &self.handle
     }
 
-    /// Runs a future to completion on the server's runtime.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
     }

@@ -32,7 +32,6 @@ use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};
 /// An operator's decision about a destructive change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OperatorConfirmation {
-    /// The operator has not confirmed anything.
     #[default]
     Unconfirmed,
     /// The removals are intended.
@@ -53,9 +52,8 @@ pub(crate) struct RemovalCheck {
 }
 
 impl RemovalCheck {
-    /// Finds the services, addresses and records that `loaded` removes from `baseline`, the last accepted
-    /// configuration. Like [`RemovalCheck::evaluate`], but reads the dynamic records and the operator
-    /// overrides from the state directory.
+    /// Like [`RemovalCheck::evaluate`], but reads the dynamic records and the overrides from the state
+    /// directory.
     pub(crate) fn evaluate_at_startup(
         baseline: &StoredRemovalBaseline,
         loaded: &LoadedConfig,
@@ -65,10 +63,9 @@ impl RemovalCheck {
         RemovalCheck::evaluate(baseline, &loaded.plan, records, || read_stored_rotation(state_dir))
     }
 
-    /// Finds the services, addresses and records that the new compiled configuration `plan` would stop
-    /// serving, compared with `baseline`, the last accepted configuration. Calls `records` to read the
-    /// dynamic records only if `plan` changes which of them a zone serves. Calls `rotation` to find the nodes
-    /// that are out of rotation only if the change would otherwise be destructive.
+    /// Finds the services, addresses and records of `baseline` that `plan` would stop serving. Calls
+    /// `records` only if `plan` changes which dynamic records a zone serves, and `rotation` only if the
+    /// change would otherwise be destructive.
     pub(crate) fn evaluate(
         baseline: &StoredRemovalBaseline,
         plan: &Plan,
@@ -96,11 +93,8 @@ impl RemovalCheck {
         }
     }
 
-    /// Rejects a reload that removes many services or addresses, if `baseline` (the stored record of the last
-    /// accepted configuration) or steerdns.toml requires operator confirmation for that.
-    ///
-    /// # Errors
-    /// Lists what would be removed, and the command that confirms it.
+    /// Rejects a destructive reload if `baseline` or steerdns.toml requires confirmation. The error lists
+    /// what would be removed, and the command that confirms it.
     pub(crate) fn require_confirmation(
         &mut self,
         baseline: &StoredRemovalBaseline,
@@ -134,15 +128,13 @@ pub(crate) struct RemovalGuard {
 }
 
 impl RemovalGuard {
-    /// Creates the guard against reloads that remove many services or addresses. Loads the baseline (what was
-    /// being served) that the previous run saved, if any.
+    /// Loads the baseline that the previous run saved, if any.
     pub(crate) fn new(state_dir: &Path, state_writer: &Arc<StateWriter>) -> RemovalGuard {
         RemovalGuard { baseline: Arc::new(read_baseline(state_dir)), state_writer: Arc::clone(state_writer) }
     }
 
-    /// Makes a newly activated configuration the baseline that later reloads are checked against for mass
-    /// removals. If it removes many services or addresses itself and is unconfirmed, keeps the old baseline
-    /// and returns the removals.
+    /// Makes a newly activated configuration the baseline. If it is destructive and unconfirmed, keeps the
+    /// old one and returns the removals.
     pub(crate) fn update_baseline(
         &mut self,
         check: RemovalCheck,
@@ -206,11 +198,8 @@ fn find_placeholder_port(plan: &Plan) -> Option<u16> {
     ports.all(|port| port == Some(first)).then_some(first)
 }
 
-/// Rejects a configuration under which the dynamic `records` (added by DNS UPDATE) would give a cluster more
-/// nodes to health check than its limit allows.
-///
-/// # Errors
-/// Returns one diagnostic per affected cluster.
+/// Returns a diagnostic for each cluster to which the dynamic `records` would give more nodes to probe than
+/// its limit allows.
 pub(crate) fn check_probe_limits(
     loaded: LoadedConfig,
     records: &DynamicZones,
@@ -227,8 +216,7 @@ pub(crate) fn read_stored_records(state_dir: &Path) -> DynamicZones {
     DynamicZones::from_journal(&state::read_journal(state_dir).journal, &Plan::default())
 }
 
-/// Reads from the state directory which operator overrides, such as drains, are in effect. Errors are ignored
-/// here, because they are reported when the overrides are restored.
+/// Errors are ignored here, because they are reported when the overrides are restored.
 fn read_stored_rotation(state_dir: &Path) -> RotationState {
     let (now, mut overrides) = (Instant::now(), OverrideStore::default());
     overrides.restore(state::read_overrides(state_dir, SystemTime::now(), now).0, now);
@@ -236,8 +224,7 @@ fn read_stored_rotation(state_dir: &Path) -> RotationState {
     RotationState::from_overrides(overrides.active_overrides().cloned().collect())
 }
 
-/// Reads the previous run's record of what it served, against which a new configuration is checked for mass
-/// removals. Returns an empty baseline if there is none.
+/// Returns an empty baseline if the previous run saved none.
 pub(crate) fn read_baseline(state_dir: &Path) -> StoredRemovalBaseline {
     let baseline = state::read_removal_baseline(state_dir).unwrap_or_else(|error| {
         tracing::warn!(target: "steerdns::server::offering", "{error}");

@@ -15,13 +15,12 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{SERIES_FILE, SeriesFile};
 
-/// The interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between saves, which is how much of the graphs a crash can lose.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Records the traffic and health time series for the dashboard's graphs: loads the saved ones, and adds a
-/// sample once per second until shutdown. Saves them once per minute and at shutdown.
+/// Loads the saved series, and adds a sample once per second until shutdown. Saves them once per minute and
+/// at shutdown.
 pub(crate) async fn record_series(context: ServerContext) {
     let ServerContext { snapshot_cell, stats, state_dir, state_writer, mut shutdown, .. } = context;
     let (file, store, warning) = block_in_place(|| SeriesFile::load(&state_dir));
@@ -70,15 +69,13 @@ struct SeriesSaver {
 }
 
 impl SeriesSaver {
-    /// Writes the unsaved part of the traffic and health time series to the state directory. The error is a
-    /// short reason.
+    /// The error is a short reason.
     fn save(&self) -> Result<(), String> {
         let mut file = lock_ignore_poison(&self.file);
         file.save(&self.stats.series()).map(drop).map_err(|error| error.to_string())
     }
 
-    /// Writes the unsaved part of the time series to the state directory, and logs the first of consecutive
-    /// failures. Losing the graphs affects no client, so it raises no alert.
+    /// Logs the first of consecutive failures. Losing the graphs affects no client, so it raises no alert.
     fn save_or_warn(&self) {
         let result = self.save();
         if let (false, Err(error)) = (self.is_failing.swap(result.is_err(), Ordering::Relaxed), result) {

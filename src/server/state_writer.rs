@@ -52,11 +52,9 @@ struct WriteQueueState {
     has_exited: bool,
 }
 
-/// A file that is waiting to be written.
 struct PendingWrite {
     write: WriteFn,
     callbacks: Vec<WriteCallback>,
-    /// When the content was queued.
     queued_at: Instant,
     due: Instant,
     /// The delay to apply if the next attempt fails.
@@ -64,22 +62,19 @@ struct PendingWrite {
 }
 
 impl WriteQueue {
-    /// Locks the queue of pending state file writes, ignoring mutex poisoning.
     fn lock(&self) -> MutexGuard<'_, WriteQueueState> {
         lock_ignore_poison(&self.state)
     }
 }
 
 impl std::fmt::Debug for StateWriter {
-    /// Formats only the type name, omitting all fields.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StateWriter").finish_non_exhaustive()
     }
 }
 
 impl StateWriter {
-    /// Starts the background thread that writes state files, through `spawn`, which chooses the thread's name
-    /// and priority.
+    /// `spawn` chooses the writer thread's name and priority.
     pub(crate) fn start(
         stats: &Arc<ServerStats>,
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
@@ -90,8 +85,7 @@ impl StateWriter {
         StateWriter { queue, thread: Mutex::new(thread), permit: Arc::default() }
     }
 
-    /// Queues `write`, a closure that saves the state file `file`, to run on the background writer thread. It
-    /// replaces any older write of that file that is still pending.
+    /// `write` replaces any older write of `file` that is still pending.
     pub(crate) fn enqueue(
         &self,
         file: &'static str,
@@ -100,8 +94,7 @@ impl StateWriter {
         self.push_write(file, Box::new(write), None);
     }
 
-    /// Queues `write`, a closure that saves the state file `file`, on the background writer thread, and calls
-    /// `callback` with the result of the first attempt.
+    /// Calls `callback` with the result of the first attempt.
     pub(crate) fn enqueue_with_callback(
         &self,
         file: &'static str,
@@ -111,11 +104,7 @@ impl StateWriter {
         self.push_write(file, Box::new(write), Some(Box::new(callback)));
     }
 
-    /// Queues `write`, a closure that saves the state file `file`, on the background writer thread, and
-    /// blocks until the first attempt completes.
-    ///
-    /// # Errors
-    /// Returns the error of the first attempt. The write is still retried.
+    /// Blocks until the first attempt completes, and returns its result. A failed write is still retried.
     pub(crate) fn write_blocking(
         &self,
         file: &'static str,
@@ -126,7 +115,6 @@ impl StateWriter {
         receiver.recv().unwrap_or_else(|_| Err(SHUTTING_DOWN.into()))
     }
 
-    /// Inserts or replaces the pending write of `file`, and wakes the writer thread.
     fn push_write(&self, file: &'static str, write: WriteFn, callback: Option<WriteCallback>) {
         let now = Instant::now();
         let mut state = self.queue.lock();
@@ -145,14 +133,11 @@ impl StateWriter {
         self.queue.changed.notify_one();
     }
 
-    /// Returns whether the thread that writes state files has exited, so that no write will be attempted or
-    /// retried anymore.
     pub(crate) fn has_exited(&self) -> bool {
         self.queue.lock().has_exited
     }
 
-    /// Makes one last attempt to write all pending state files, and waits for the background writer thread to
-    /// exit.
+    /// Makes one last attempt at all pending writes, and waits for the writer thread to exit.
     pub(crate) fn shutdown(&self) {
         self.queue.lock().is_shutting_down = true;
         self.queue.changed.notify_one();
@@ -167,8 +152,6 @@ impl StateWriter {
 struct WriterExitGuard<'f>(&'f WriteQueue);
 
 impl Drop for WriterExitGuard<'_> {
-    /// Marks the state file writer thread as exited and discards its pending writes, which wakes any callers
-    /// that wait for them.
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.has_exited = true;
@@ -177,8 +160,7 @@ impl Drop for WriterExitGuard<'_> {
     }
 }
 
-/// Runs the state file writer thread: performs the writes in `queue` and retries failed ones with backoff,
-/// until shutdown.
+/// Performs the queued writes and retries failed ones with backoff, until shutdown.
 fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
     let _exit_guard = WriterExitGuard(queue);
     let mut state = queue.lock();
@@ -211,8 +193,8 @@ fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
     }
 }
 
-/// Makes one attempt at the queued write `file` of the state file `name`, records the result in `stats`, and
-/// passes it to the waiting callbacks. Returns whether it succeeded.
+/// Records the result in `stats`, and passes it to the waiting callbacks. Returns whether the write
+/// succeeded.
 fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStats) -> bool {
     let result = (file.write)();
     match &result {

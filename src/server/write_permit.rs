@@ -9,15 +9,14 @@ pub(crate) struct WritePermit {
 }
 
 impl WritePermit {
-    /// Runs `write`, which may write the state directory, and returns its result. Returns `None` without
-    /// running it if the directory has been released to another process.
+    /// Returns `None` without running `write` if the directory has been released to another process.
     pub(crate) fn run<T>(&self, write: impl FnOnce() -> T) -> Option<T> {
         let is_revoked = self.is_revoked.read().unwrap_or_else(PoisonError::into_inner);
         (!*is_revoked).then(write)
     }
 
-    /// Waits for the background threads' writes to the state directory that are in progress, and prevents all
-    /// later ones, so that another process can take the directory over.
+    /// Waits for the writes in progress, and prevents all later ones, so that another process can take the
+    /// directory over.
     pub(crate) fn revoke(&self) {
         *self.is_revoked.write().unwrap_or_else(PoisonError::into_inner) = true;
     }

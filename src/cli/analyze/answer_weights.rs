@@ -20,13 +20,11 @@ pub(crate) enum AnswerWeights {
 }
 
 impl AnswerWeights {
-    /// Fetches how many queries the running server has steered to each cluster.
     pub(crate) fn fetch(server: &ControlClient) -> Result<AnswerWeights, String> {
         Ok(AnswerWeights::from_status(&server.get_typed("/status")?))
     }
 
-    /// Returns how many queries the server has answered with each cluster's addresses, by cluster name, or
-    /// `None` if it has not answered any such query yet.
+    /// Returns the counts by cluster name, or `None` if there are no queries yet.
     pub(crate) fn by_cluster(&self) -> Option<&BTreeMap<Arc<str>, u64>> {
         match self {
             AnswerWeights::Recent(counts) | AnswerWeights::SinceStartup(counts) => Some(counts),
@@ -34,8 +32,7 @@ impl AnswerWeights {
         }
     }
 
-    /// Adds a warning to the `notes` that are printed with a traffic prediction if its shares are not based
-    /// on the server's recent queries, but on all queries since startup or on address space.
+    /// Adds a warning to `notes` unless the weights are recent queries.
     pub(crate) fn add_warning_to(&self, notes: &mut LiveNotes) {
         match self {
             AnswerWeights::Recent(_) => {}
@@ -49,9 +46,7 @@ impl AnswerWeights {
         }
     }
 
-    /// Extracts from a server's `status` how many queries it has steered to each cluster, for weighting
-    /// traffic predictions. Prefers recent counts to those since startup. Without any counts, clients are
-    /// weighted by address space.
+    /// Prefers recent counts to those since startup, and falls back to address space.
     fn from_status(status: &ServerStatus) -> AnswerWeights {
         if let Some(window) = status.share_window {
             let counts = status.clusters.iter().filter_map(|cluster| {

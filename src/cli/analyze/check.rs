@@ -74,8 +74,7 @@ pub(crate) enum DiagnosticFormatArg {
 }
 
 impl DiagnosticFormatArg {
-    /// Converts this command-line choice into the output format for [`render::render_diagnostics`]. The full
-    /// format is colored on a terminal.
+    /// The full format is colored on a terminal.
     pub(crate) fn to_render_format(self, is_terminal: bool) -> render::DiagnosticFormat {
         match self {
             DiagnosticFormatArg::Full if is_terminal => render::DiagnosticFormat::Colored,
@@ -87,8 +86,6 @@ impl DiagnosticFormatArg {
 }
 
 impl CheckArgs {
-    /// Loads the configuration and prints its diagnostics. Fails on errors, and with `--strict` on less
-    /// severe diagnostics too.
     pub(crate) fn run(self) -> ExitCode {
         let loaded =
             ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }
@@ -140,7 +137,6 @@ impl CheckArgs {
     }
 }
 
-/// Returns an error if the `[https]` certificate is unusable.
 fn check_certificate(server: &ServerConfig) -> Option<Diagnostic> {
     let https = server.https.as_ref()?;
     let files = https.value.identity.clone()?;
@@ -159,8 +155,7 @@ fn check_xdp(server: &ServerConfig) -> Option<Diagnostic> {
     ))
 }
 
-/// Returns a warning for each table of client-to-cluster round-trip times, as built by `steerdns learn`, that
-/// is older than the `[alert] measurements_age` setting.
+/// Warns about each RTT table that is older than `[alert] measurements_age`.
 fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, unix_now());
     let warning =
@@ -169,8 +164,6 @@ fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     old.into_iter().map(|old| warning(old.summary.to_string()).with_hint(hint)).collect()
 }
 
-/// Formats the summary that `steerdns check` prints: counts of the zones, services, clusters and so on that
-/// were loaded, the sizes of the compiled client-to-cluster maps, and the load time.
 fn format_summary(loaded: &LoadedConfig) -> String {
     let plan = &loaded.plan;
     // Clusters that write to dynamic zones have only placeholder nodes here, and so do inventories.

@@ -92,8 +92,6 @@ struct ConfigVersion {
 }
 
 impl DiffArgs {
-    /// Prints the differences between two versions of the configuration. Fails if a version cannot be loaded
-    /// or a `--fail-if` condition is met.
     pub(crate) fn run(self) -> ExitCode {
         match self.compare_versions() {
             Ok(code) => code,
@@ -101,8 +99,6 @@ impl DiffArgs {
         }
     }
 
-    /// Loads the old and new configuration for `steerdns diff`, prints their differences, and returns the
-    /// exit status that the --fail-if options call for.
     fn compare_versions(&self) -> Result<ExitCode, String> {
         let mut old = self.load_version(&self.old)?;
         let mut new = match &self.new {
@@ -164,8 +160,7 @@ impl DiffArgs {
         self.tree.as_deref()
     }
 
-    /// Loads one of the two configuration versions to compare. `name` is a directory, a steerdns.toml, or a
-    /// git revision.
+    /// `name` is a directory, a steerdns.toml, or a git revision.
     fn load_version(&self, name: &str) -> Result<ConfigVersion, String> {
         let path = Path::new(name);
         let config = &self.config.path();
@@ -193,9 +188,8 @@ impl DiffArgs {
         })
     }
 
-    /// Returns a message for each guarantee that `new` violates, and that `old` met or violated for fewer
-    /// clients. The guarantees are the expected answers in the `.expect.toml` files, surviving the loss of
-    /// any one node, cluster or region (N-1 redundancy), and failure detection within one TTL.
+    /// Describes each guarantee that `new` violates, and that `old` met or violated for fewer clients:
+    /// expected answers, N-1 redundancy, and failure detection within one TTL.
     fn find_regressions(&self, old: &ConfigVersion, new: &ConfigVersion) -> Vec<String> {
         let mut regressions: Vec<String> = Vec::new();
         let already_slow = slow_detection_services(&old.plan);
@@ -272,9 +266,6 @@ impl DiffArgs {
         regressions
     }
 
-    /// Returns a message for each `--fail-if` option of `steerdns diff` that the configuration `change`
-    /// violates: too much traffic moves to another cluster, or a guarantee, such as an expected answer, is
-    /// broken.
     fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
         let mut violations = Vec::new();
         if let Some(service) = change.most_moved_group() {
@@ -296,8 +287,6 @@ impl DiffArgs {
 }
 
 impl ConfigVersion {
-    /// Gives the clusters of this configuration version the nodes that a server last had from their external
-    /// inventories.
     fn add_stored_nodes(&mut self, stored: &StoredNodes) {
         if !stored.is_empty() {
             self.plan = stored.apply_to(&self.plan);
@@ -305,8 +294,7 @@ impl ConfigVersion {
         }
     }
 
-    /// Returns a message for each DNS name that has expectations (assertions about its answers, from an
-    /// `.expect.toml` file) in `old` that this configuration version no longer has.
+    /// Returns a message for each name that has lost expectations since `old`.
     fn removed_expectations(&self, old: &ConfigVersion) -> Vec<String> {
         let mut removed: BTreeMap<&Name, usize> = BTreeMap::new();
         for (_, name) in
@@ -321,16 +309,12 @@ impl ConfigVersion {
         removed.into_iter().map(format_message).collect()
     }
 
-    /// Borrows this configuration version's routing state, GeoIP table and zones as the old or new side of a
-    /// `steerdns diff` comparison.
     fn as_side(&self) -> DiffSide<'_> {
         let ConfigVersion { locations, zones, simulation, .. } = self;
         DiffSide { snapshot: &simulation.snapshot, locations, zones, format_record: &render::format_record }
     }
 
-    /// Loads and compiles one of the two configurations that `steerdns diff` compares, reading the
-    /// steerdns.toml at `config` from `disk`. Files that come from a git repository are read from the working
-    /// copy `tree`.
+    /// Files that come from a git repository are read from the working copy `tree`.
     fn load(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<ConfigVersion, String> {
         let (zones, queries) = (Cell::default(), Cell::default());
         let adjust = |validated: &mut ValidatedConfig| {
@@ -391,12 +375,8 @@ fn describe_settings(server: &ServerConfig) -> BTreeMap<&'static str, String> {
     ])
 }
 
-/// Recomputes `change`, the predicted effect of going from the `old` to the `new` configuration with all
-/// nodes healthy, using the actual node health and overrides of the running server `live`. `weights` has the
-/// server's number of answers by cluster. Returns warnings and a description of that state, to print with the
-/// prediction.
-///
-/// Keeps the guarantees that `change` reports as broken, because an outage must not hide them.
+/// Recomputes `change`, which assumes that all nodes are healthy, with the running server's health and
+/// overrides. Keeps the guarantees that `change` reports as broken, because an outage must not hide them.
 fn apply_live_state(
     change: &mut ChangeReport,
     mut live: LiveServer,
@@ -434,8 +414,8 @@ fn apply_live_state(
     notes
 }
 
-/// Returns a message for each service in the compiled configuration `plan` whose health checks may take
-/// longer than its TTL to detect an unresponsive node. The messages are keyed by the service's DNS name.
+/// Returns a message, by DNS name, for each service that may take longer than its TTL to detect an
+/// unresponsive node.
 fn slow_detection_services(plan: &Plan) -> BTreeMap<String, String> {
     let services = plan.services.iter().filter(|service| !service.is_exposed);
     let slow = services.filter_map(|service| {

@@ -59,7 +59,6 @@ pub(crate) struct ExplainArgs {
 }
 
 impl ExplainArgs {
-    /// Prints the answer that the given client would get, and the reasons for it.
     pub(crate) fn run(self) -> ExitCode {
         let is_json = self.json || self.format == OutputFormat::Json;
         let (resolver, format) = (self.resolver.to_string(), if is_json { "json" } else { "text" });
@@ -77,8 +76,7 @@ impl ExplainArgs {
         }
     }
 
-    /// Returns the formatted explanation of which DNS answer the client in `request` gets, and why. Asks the
-    /// running server if possible, and otherwise, or with --down or --offline, computes it from the
+    /// Queries the running server if possible. Otherwise, or with --down or --offline, uses the
     /// configuration.
     fn build_explanation(&self, request: &ExplainRequest) -> Result<String, String> {
         if self.down.is_empty() && !self.offline {

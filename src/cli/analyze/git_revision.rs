@@ -16,7 +16,6 @@ use steerdns_io::load::disk::{list_files, read_file};
 
 /// The start of git's error message for a repository whose owner it does not trust.
 const DUBIOUS_OWNERSHIP: &str = "detected dubious ownership";
-/// The timeout for one git command.
 const GIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A read-only view of one commit in a git repository.
@@ -29,9 +28,6 @@ pub(crate) struct GitRevision {
 
 impl GitRevision {
     /// Opens the revision `name` in the repository that contains `directory`.
-    ///
-    /// # Errors
-    /// There is no repository, no such commit, or no `git`.
     pub(crate) fn open(directory: &Path, name: &str) -> Result<GitRevision, String> {
         let root = worktree::find_root(directory).ok_or_else(|| {
             format!(
@@ -60,7 +56,6 @@ impl GitRevision {
         Ok(GitRevision { root, commit, cat_file })
     }
 
-    /// Returns the abbreviated commit ID.
     pub(crate) fn short_id(&self) -> &str {
         self.commit.get(..12).unwrap_or(&self.commit)
     }
@@ -82,7 +77,6 @@ impl GitRevision {
         read_object(&mut self.cat_file.borrow_mut(), &format!("{}:{repo_path}", self.commit))
     }
 
-    /// Returns the names of the files in a directory of the commit.
     pub(crate) fn list_dir(&self, directory: &Path) -> io::Result<Vec<String>> {
         let Some(repo_path) = self.relative_path(directory) else { return list_files(directory) };
         let tree = self.lookup_path(&repo_path)?.ok_or(io::ErrorKind::NotFound)?;
@@ -122,8 +116,7 @@ impl GitRevision {
         })
     }
 
-    /// Returns whether Git ignores `repo_path`, which is relative to the repository root. Returns `false` if
-    /// Git fails.
+    /// Returns `false` if Git fails.
     fn is_ignored(&self, repo_path: &str) -> bool {
         run_git(&self.root, &["check-ignore", "--quiet", "--", repo_path]).is_ok()
     }
@@ -149,7 +142,6 @@ fn unknown_revision_error(root: &Path, name: &str) -> String {
 /// The object type that git prints for a symlink that points outside the commit.
 const EXTERNAL_SYMLINK: &str = "symlink";
 
-/// An object read from the repository.
 struct GitObject {
     id: String,
     /// `blob`, `tree`, or [`EXTERNAL_SYMLINK`].
@@ -195,7 +187,6 @@ fn read_object(cat_file: &mut GitProcess, name: &str) -> io::Result<Option<GitOb
     }))
 }
 
-/// Runs git in the repository at `root`, and returns its output.
 fn run_git(root: &Path, arguments: &[&str]) -> Result<Vec<u8>, GitError> {
     let stop = AtomicBool::new(false);
     GitCommand::new(root).args(arguments).run(GitLimits { timeout: GIT_TIMEOUT, cancel: &stop })

@@ -27,10 +27,8 @@ pub(crate) struct LiveNotes {
 }
 
 impl LiveNotes {
-    /// Creates the notes to print with a traffic prediction: which clusters are not fully in rotation in
-    /// `current`, the copy of a running server's state that it starts from, and why it may be inaccurate.
-    /// `omitted` says what the copy lacks, and `unmatched` names the clusters with nodes that the server does
-    /// not health-check.
+    /// `omitted` says what `current`, the copy of the server's state, lacks. `unmatched` names the clusters
+    /// with nodes that the server does not health-check.
     pub(super) fn new(
         current: &Snapshot,
         omitted: OmittedState,
@@ -78,8 +76,6 @@ impl LiveNotes {
         notes
     }
 
-    /// Adds a reason why the running server may behave differently from the simulation that these notes
-    /// accompany, unless it is already listed.
     pub(crate) fn add_warning(&mut self, warning: impl Into<String>) {
         let warning = warning.into();
         if !self.warnings.contains(&warning) {
@@ -87,14 +83,10 @@ impl LiveNotes {
         }
     }
 
-    /// Adds the warnings of `other` that are not listed yet. `other` holds the notes from simulating the same
-    /// running server under another configuration.
     pub(super) fn merge_warnings(&mut self, other: LiveNotes) {
         other.warnings.into_iter().for_each(|warning| self.add_warning(warning));
     }
 
-    /// Returns these notes on a traffic prediction as lines of text: warnings about why it may be inaccurate,
-    /// followed by the clusters of the running server that are not fully in rotation.
     pub(crate) fn to_lines(&self) -> Vec<String> {
         let mut lines: Vec<String> =
             self.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect();
@@ -110,8 +102,7 @@ impl LiveNotes {
         lines
     }
 
-    /// Prints these notes (warnings and the running server's state) as the start of a traffic prediction's
-    /// report in `format`. JSON output has the notes as a key, so in that case they go to standard error.
+    /// JSON output has the notes as a key, so in that case they go to standard error.
     pub(crate) fn print_header(&self, format: ImpactFormat) {
         let marker = match format {
             ImpactFormat::Json => return self.print_to_stderr(),
@@ -122,15 +113,13 @@ impl LiveNotes {
         print_stdout(lines.concat() + "\n");
     }
 
-    /// Prints these notes on a traffic prediction to standard error: why it may be inaccurate, and which
-    /// clusters of the running server are not fully in rotation.
     pub(super) fn print_to_stderr(&self) {
         self.to_lines().iter().for_each(|line| eprintln!("steerdns: {line}"));
     }
 }
 
-/// Describes why a cluster is not fully in rotation, given its serving state `pools` and the states of its
-/// `nodes`: `1/3 nodes down, awaiting manual failback`. Returns `None` if it is fully in rotation.
+/// Returns text such as `1/3 nodes down, awaiting manual failback`, or `None` if the cluster is fully in
+/// rotation.
 fn describe_cluster(pools: &ClusterPools, nodes: &[DisplayState]) -> Option<String> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for state in nodes.iter().filter(|state| !matches!(state, DisplayState::Up | DisplayState::Unused)) {
@@ -150,8 +139,6 @@ fn describe_cluster(pools: &ClusterPools, nodes: &[DisplayState]) -> Option<Stri
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// Returns whether a cluster with the serving state `pools` has a recovered node that is still gradually
-/// regaining its traffic.
 pub(super) fn is_in_slow_start(pools: &ClusterPools) -> bool {
     pools.client_limit().is_some()
         || pools.pools.iter().any(|pool| pool.slots.iter().any(|slots| (1..SLOTS).contains(slots)))

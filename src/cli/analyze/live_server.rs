@@ -32,8 +32,7 @@ pub(crate) struct LiveServer {
 }
 
 impl LiveServer {
-    /// Fetches the running server's node health, overrides, manual failback state, inventory nodes and
-    /// configuration. An older server provides only a part of these.
+    /// An older server provides only a part of the state.
     pub(crate) fn fetch(server: &ControlClient) -> Result<LiveServer, String> {
         let (state, is_complete) = match server.get("/live-state") {
             Ok(reply) => (parse_reply(&reply)?, true),
@@ -43,15 +42,12 @@ impl LiveServer {
         Ok(LiveServer { state, is_complete, plan: server.get_json("/plan")? })
     }
 
-    /// Returns the nodes that the running server has discovered from its clusters' external inventories, or
-    /// `None` if its version is too old to report them.
+    /// Returns `None` if the server is too old to report them.
     pub(crate) fn inventory_nodes(&self) -> Option<StoredNodes> {
         self.is_complete.then(|| StoredNodes::from_memberships(self.state.inventories.clone()))
     }
 
-    /// Returns the compiled configuration `plan` with the nodes that the running server has discovered from
-    /// external inventories. If the server is too old to report them, uses those that it has stored in
-    /// `state_dir`.
+    /// Falls back to the nodes stored in `state_dir` if the server is too old to report them.
     pub(crate) fn add_inventory_nodes(&self, plan: Plan, state_dir: &Path) -> Arc<Plan> {
         match self.inventory_nodes() {
             Some(nodes) => nodes.apply_to(&Arc::new(plan)),
@@ -59,9 +55,8 @@ impl LiveServer {
         }
     }
 
-    /// Creates the starting state for simulations of the compiled configuration `plan` from the running
-    /// server's state, with the nodes that `down` selects down as well. Also describes that state and what it
-    /// lacks.
+    /// Starts from the server's state, with the nodes in `down` down as well. Also describes that state and
+    /// what it lacks.
     pub(crate) fn start_simulation(
         &self,
         plan: &Arc<Plan>,
@@ -80,8 +75,7 @@ impl LiveServer {
         (SimulationBaseline::from_publisher(publisher, down, now), notes)
     }
 
-    /// Changes this copy of the server's state so that recovered nodes have already regained all of their
-    /// traffic. Returns whether any were still regaining it under the compiled configuration `plan`.
+    /// Returns whether any node was still in slow start.
     pub(crate) fn finish_slow_starts(&mut self, plan: &Arc<Plan>) -> bool {
         let (simulation, _) = self.start_simulation(plan, &[]);
         self.state.targets.iter_mut().for_each(|target| target.recovered_ms_ago = None);
@@ -90,8 +84,8 @@ impl LiveServer {
         simulation.snapshot.pools.iter().any(|pools| is_in_slow_start(pools))
     }
 
-    /// Adds a warning to `notes` if the server is not running the services, policies, health checks and
-    /// clusters of the compiled configuration `plan`. `subject` names that configuration in the warning.
+    /// Adds a warning if the server is not running the [`ROUTING_SECTIONS`] of `plan`. `subject` names `plan`
+    /// in the warning.
     pub(crate) fn check_configuration(&self, plan: &Plan, subject: &str, notes: &mut LiveNotes) {
         // Both sides must pass through the parser, which can change the last digit of a number.
         let mut local: Value = serde_json::from_str(&plan.to_json(None).to_string()).unwrap_or_default();
@@ -115,8 +109,7 @@ impl LiveServer {
     }
 }
 
-/// Extracts node health and operator overrides from the `status` of a server that is too old to report its
-/// complete state.
+/// For a server that is too old to report its complete state.
 fn approximate_state(status: &ServerStatus) -> LiveState {
     let to_health = |cluster: &Arc<str>, target: &TargetStatus| {
         let verdict = match target.counts_as {

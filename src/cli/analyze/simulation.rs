@@ -39,8 +39,7 @@ pub(crate) struct SimulationBaseline {
 }
 
 impl SimulationBaseline {
-    /// Creates the starting state for failure simulations of the compiled configuration `plan`: the nodes
-    /// that `down` selects are down, and all others are up.
+    /// The nodes that `down` selects are down, and all others are up.
     pub(crate) fn new(plan: &Arc<Plan>, down: &[NodeSelector]) -> SimulationBaseline {
         let now = Instant::now();
         SimulationBaseline::from_publisher(
@@ -50,9 +49,7 @@ impl SimulationBaseline {
         )
     }
 
-    /// Creates the starting state for failure simulations from `publisher`, which holds node health and
-    /// operator overrides and derives the routing state from them, at the time `now`. The nodes that `down`
-    /// selects are marked down as well.
+    /// The nodes that `down` selects are marked down as well.
     pub(super) fn from_publisher(
         mut publisher: Publisher,
         down: &[NodeSelector],
@@ -64,9 +61,8 @@ impl SimulationBaseline {
         SimulationBaseline { publisher, snapshot: before.unwrap_or_default(), down: down.to_vec(), now }
     }
 
-    /// Predicts the snapshot (the state that queries are answered from) after the nodes that `kill` selects
-    /// have failed and load balancing has settled. Also returns the instant that its ages and deadlines refer
-    /// to.
+    /// Predicts the snapshot after `kill` has failed and load balancing has settled. Also returns the instant
+    /// that its ages and deadlines refer to.
     pub(super) fn predict_snapshot(
         &self,
         kill: &[NodeSelector],
@@ -79,9 +75,8 @@ impl SimulationBaseline {
         (predict_from_state(publisher, before, is_down, locations, DEFAULT_PEAK_UTILIZATION, *now), *now)
     }
 
-    /// Converts `counts`, how many queries a server sent to each cluster in a past period, to the numbers
-    /// that the clusters would have had with this simulation's initial node health and overrides. The traffic
-    /// of a cluster that is out of rotation then counts for the clusters that have taken it over.
+    /// Converts past query `counts` by cluster to what they would have been in this baseline: the traffic of
+    /// a cluster that is out of rotation counts for those that have taken it over.
     pub(crate) fn reassign_answer_counts(
         &self,
         counts: &BTreeMap<Arc<str>, u64>,
@@ -93,8 +88,6 @@ impl SimulationBaseline {
         baseline.reassign_answer_counts(counts, &self.snapshot)
     }
 
-    /// Returns a simulator that computes how further node failures affect clients. `stage` holds the
-    /// assignment of clients to clusters before those failures.
     pub(crate) fn failure_simulator<'p>(&'p self, stage: &'p ImpactBaseline<'p>) -> FailureSimulator<'p> {
         let health = RefCell::new(self.publisher.health_table().clone());
         FailureSimulator { baseline: self, stage, health, equilibrium: OnceCell::new() }
@@ -117,8 +110,7 @@ pub(crate) struct SimulatedFailure {
 }
 
 impl FailureSimulator<'_> {
-    /// Simulates the failure of each of `targets` (a node, cluster or region) on its own, in order, and
-    /// scores its impact on clients. Skips targets whose nodes are all down already.
+    /// Simulates each failure on its own, in order. Skips targets whose nodes are all down already.
     pub(crate) fn simulate_each(&self, targets: Vec<NodeSelector>) -> Vec<SimulatedFailure> {
         let simulate = |target: NodeSelector| {
             let kill = std::slice::from_ref(&target);
@@ -129,8 +121,8 @@ impl FailureSimulator<'_> {
         targets.into_iter().filter_map(simulate).collect()
     }
 
-    /// Returns the selectors of the most severe of `failures`, in their original order. Simulating load
-    /// rebalancing for a failure is slow, so this returns only as many as a fixed work budget allows.
+    /// Returns the most severe failures in their original order. Rebalancing is slow, so their number is
+    /// limited by a work budget.
     pub(crate) fn most_severe(&self, failures: Vec<SimulatedFailure>) -> Vec<NodeSelector> {
         let limit = (REBALANCE_BUDGET / self.stage.list_count().max(1)).clamp(1, MAX_REBALANCED_FAILURES);
         let mut ranked: Vec<(usize, SimulatedFailure)> = failures.into_iter().enumerate().collect();
@@ -161,8 +153,6 @@ impl FailureSimulator<'_> {
         }
     }
 
-    /// Returns the snapshot (the health and routing state that queries are answered from) that would result
-    /// if the nodes that `kill` selects failed, in addition to those already down.
     fn snapshot_after_failure(&self, kill: &[NodeSelector]) -> Snapshot {
         let inventory = &self.baseline.snapshot.plan.inventory;
         let is_down =
@@ -171,7 +161,6 @@ impl FailureSimulator<'_> {
         self.baseline.publisher.simulate_failure_in_clusters(health, &clusters, is_down, self.baseline.now)
     }
 
-    /// Returns the clusters that contain any of the nodes to fail, which `kill` selects.
     fn affected_clusters(&self, kill: &[NodeSelector]) -> Vec<ClusterId> {
         let inventory = &self.baseline.snapshot.plan.inventory;
         let is_affected =
@@ -179,8 +168,7 @@ impl FailureSimulator<'_> {
         inventory.ids().filter(is_affected).collect()
     }
 
-    /// Returns how many nodes would newly fail in a simulation: those that the `kill` selectors match and
-    /// that are not already down.
+    /// Does not count nodes that are already down.
     fn count_affected_nodes(&self, kill: &[NodeSelector]) -> usize {
         let SimulationBaseline { snapshot, down, .. } = self.baseline;
         let count_in = |id: ClusterId| {

@@ -19,8 +19,7 @@ pub(crate) struct StoredNodes {
 }
 
 impl StoredNodes {
-    /// Reads the nodes that a server stored in `state_dir` for the clusters with an external inventory. There
-    /// are none if the file is missing or unreadable.
+    /// There are no nodes if the file is missing or unreadable.
     pub(crate) fn read(state_dir: &Path) -> StoredNodes {
         match state::read_memberships(state_dir) {
             Ok(memberships) => StoredNodes { memberships, error: None },
@@ -28,28 +27,20 @@ impl StoredNodes {
         }
     }
 
-    /// Creates the set of discovered nodes to use in a simulation from `memberships`: the node list of each
-    /// cluster that gets its nodes from an external inventory, as reported by a running server.
     pub(crate) fn from_memberships(memberships: Memberships) -> StoredNodes {
         StoredNodes { memberships, error: None }
     }
 
-    /// Returns whether there is no stored node list for any cluster that gets its nodes from an external
-    /// inventory.
     pub(crate) fn is_empty(&self) -> bool {
         self.memberships.is_empty()
     }
 
-    /// Returns the compiled configuration `plan` with the nodes that a server last discovered from external
-    /// inventories. A cluster that has such an inventory but no stored node list keeps its made-up stand-in
-    /// nodes.
+    /// A cluster that has an inventory but no stored node list keeps its stand-in nodes.
     pub(crate) fn apply_to(&self, plan: &Arc<Plan>) -> Arc<Plan> {
         if self.is_empty() { Arc::clone(plan) } else { plan.with_memberships(&self.memberships) }
     }
 
-    /// Returns lines that say, for the clusters of the compiled configuration `plan` that get their nodes
-    /// from an external inventory, whether a server has stored a node list for them. Returns no lines if
-    /// there is no such cluster.
+    /// Returns lines that say which clusters with an inventory have a stored node list.
     pub(crate) fn describe(&self, plan: &Plan) -> Vec<String> {
         let (mut stored, mut missing) = (Vec::new(), Vec::new());
         for cluster in plan.inventory.clusters.iter().filter(|cluster| cluster.discovery.is_some()) {
@@ -76,8 +67,6 @@ impl StoredNodes {
         lines
     }
 
-    /// Prints to standard error, for the clusters of the compiled configuration `plan` that get their nodes
-    /// from an external inventory, whether a server has stored a node list for them.
     pub(crate) fn print_notes(&self, plan: &Plan) {
         for line in self.describe(plan) {
             eprintln!("steerdns: {line}");
@@ -85,17 +74,15 @@ impl StoredNodes {
     }
 }
 
-/// Returns the compiled configuration `plan` with the nodes that a server discovered from external
-/// inventories and stored in `state_dir`, and prints to standard error which clusters have such nodes.
+/// Also prints to standard error which clusters have stored nodes.
 pub(crate) fn add_stored_nodes(plan: Plan, state_dir: &Path) -> Arc<Plan> {
     let stored = StoredNodes::read(state_dir);
     stored.print_notes(&plan);
     stored.apply_to(&Arc::new(plan))
 }
 
-/// Returns the compiled configuration `plan` with the addresses that clusters have registered by DNS UPDATE
-/// as nodes, and the records of its dynamic zones. Reads them from the journal in `state_dir`. Without any
-/// records, the plan keeps its made-up stand-in nodes, as if every cluster had registered every name.
+/// Adds the addresses registered by DNS UPDATE as nodes, from the journal in `state_dir`. Without any
+/// records, the plan keeps its stand-in nodes, as if every cluster had registered every name.
 pub(crate) fn add_dynamic_nodes(plan: Arc<Plan>, state_dir: &Path) -> (Arc<Plan>, DynamicZones) {
     let journal = plan
         .accepts_updates()

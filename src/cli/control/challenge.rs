@@ -33,7 +33,6 @@ pub(crate) struct ChallengeArgs {
 }
 
 impl ChallengeArgs {
-    /// Asks the running server to publish or remove an ACME challenge, and prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         let request = ChallengeRequest {
             name: self.name,

@@ -23,45 +23,35 @@ pub(crate) struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// Returns the name of the person to record as the author of a change: `--who`, or else the login name.
-    /// If it is unknown, returns an empty string, and the server uses the user ID instead.
+    /// Returns `--who`, or else the login name. If it is empty, the server uses the user ID instead.
     pub(crate) fn operator_name(&self) -> String {
         self.who.clone().unwrap_or_else(login_name)
     }
 
-    /// Returns the control socket client for the running server that the command line selects.
     pub(super) fn server(&self) -> &ControlClient {
         &self.server
     }
 
-    /// Checks with the running server that `target`, a cluster, node or region given on the command line,
-    /// matches at least one node.
+    /// Checks with the running server that `target` matches at least one node.
     pub(crate) fn validate_target(&self, target: &str) -> Result<(), ControlError> {
         self.server.get(&format!("/nodes?{}", encode_query([("target", target)]))).map(drop)
     }
 
-    /// Sends `request` as JSON in a POST to `path` on the running server's control socket, and returns the
-    /// reply body.
     pub(crate) fn post(&self, path: &str, request: &impl Serialize) -> Result<String, ControlError> {
         let body = serde_json::to_string(request).unwrap_or_default();
         self.server.send_request("POST", path, body)
     }
 
-    /// Sends `request` as JSON in a POST to `path` on the running server's control socket, and prints the
-    /// outcome.
     pub(crate) fn post_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
         self.print_reply(self.post(path, request))
     }
 
-    /// Sends a DELETE request to `path` on the running server's control socket, with `request` as its query
-    /// string, and prints the outcome.
+    /// Sends `request` as the query string.
     pub(crate) fn delete_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
         let uri = format!("{path}?{}", to_query_string(request));
         self.print_reply(self.server.send_request("DELETE", &uri, String::new()))
     }
 
-    /// Prints the outcome in the server's JSON `reply` to a change request, such as a drain or a rollback, or
-    /// reports why the request failed.
     pub(crate) fn print_reply(&self, reply: Result<String, ControlError>) -> ExitCode {
         match reply {
             Ok(reply) => self.print_outcome(&reply),
@@ -69,8 +59,7 @@ impl ChangeArgs {
         }
     }
 
-    /// Prints the server's JSON `reply` to a change request: all of it with `--format json`, otherwise only
-    /// its `outcome` message.
+    /// Prints all of `reply` with `--format json`, otherwise only its `outcome`.
     pub(crate) fn print_outcome(&self, reply: &str) -> ExitCode {
         match self.format {
             OutputFormat::Json => print_stdout(format_args!("{}\n", reply.trim_end())),
@@ -78,8 +67,7 @@ impl ChangeArgs {
         }
     }
 
-    /// Prints a locally generated `message` as if it were the server's reply to a change request: as plain
-    /// text, or as `{"outcome": …}` with `--format json`.
+    /// Prints a local `message` as if it were the server's reply.
     pub(super) fn print_message(&self, message: &str) {
         self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
     }

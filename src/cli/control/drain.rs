@@ -38,8 +38,7 @@ pub(crate) struct DrainArgs {
 }
 
 impl DrainArgs {
-    /// Takes each target (a cluster, node or region) out of DNS answers by forcing its state to `verdict`,
-    /// which is `drain` or `down`. With `--wait`, then waits until all of these nodes are safe to stop.
+    /// `verdict` is `drain` or `down`.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
         if !self.wait {
             return self.set.run(verdict);
@@ -68,11 +67,8 @@ impl DrainArgs {
         }
     }
 
-    /// Forces the nodes that `target` selects into the state `verdict` (`drain` or `down`), unless such an
-    /// override is already in effect: setting it again would restart the wait until they are safe to stop.
-    /// Prints the outcome, and returns the override.
-    ///
-    /// If the server `is_in_fleet` (shares state with other servers), only a fleet-wide override is reused.
+    /// Sets the override unless it is already in effect, because setting it again would restart the wait. In
+    /// a fleet, only a fleet-wide override is reused.
     fn ensure_override(
         &self,
         target: &str,
@@ -113,9 +109,8 @@ impl DrainArgs {
         }
     }
 
-    /// Returns whether `entry`, an existing health override that forces the same state on the same nodes,
-    /// makes a new one unnecessary: it is in effect, and has the duration that `--for` requests, if any.
-    /// Always returns `false` with `--at`.
+    /// Returns whether the existing override `entry` is in effect and has the duration that `--for` requests.
+    /// Always `false` with `--at`.
     fn is_satisfied_by(&self, entry: &OverrideStatus) -> bool {
         let has_requested_length = self.set.length.as_deref().is_none_or(|length| {
             parse_duration(length).zip(entry.ends_in_s).is_some_and(|(length, ends_in_secs)| {
@@ -131,8 +126,8 @@ impl DrainArgs {
     }
 }
 
-/// Fetches the running server's health overrides that force the state `verdict`, such as `drain`, on exactly
-/// `resolved`, a node selector spelled as the server lists it.
+/// Fetches the overrides that force `verdict` on exactly `resolved`, a selector spelled as the server lists
+/// it.
 fn fetch_overrides(
     server: &ControlClient,
     resolved: &str,
@@ -143,8 +138,8 @@ fn fetch_overrides(
     Ok(overrides)
 }
 
-/// Returns the node selector `target` as the running server spells it in its list of health overrides. A bare
-/// node name or an address becomes `cluster/node`.
+/// Returns `target` as the server spells it in its overrides. A bare node name or an address becomes
+/// `cluster/node`.
 fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String> {
     let path = format!("/nodes?{}", encode_query([("target", target)]));
     let nodes: Vec<TargetStatus> = server.get_typed(&path)?;
@@ -157,8 +152,6 @@ fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String
     }
 }
 
-/// Parses the value of `--timeout`, a duration with a unit such as `90s`, which limits how long a command
-/// waits.
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_duration(text).ok_or_else(|| "expected a duration with a unit, such as `90s` or `10m`".to_owned())
 }

@@ -11,7 +11,6 @@ use crate::cli::support::table::format_age;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::{DrainProgress, OverrideStatus, StatusKeyword};
 
-/// The time between requests for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time after which a request counts as failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,8 +37,6 @@ pub(super) struct AwaitedOverride {
 }
 
 impl AwaitedOverride {
-    /// Starts tracking `entry`, a `drain` or `down` override that `--wait` waits for. Copies the fields that
-    /// identify it in later replies from the server.
     pub(super) fn from_status(entry: &OverrideStatus, browsers: BrowserCaches) -> AwaitedOverride {
         AwaitedOverride {
             target: entry.target.clone(),
@@ -51,11 +48,7 @@ impl AwaitedOverride {
         }
     }
 
-    /// Finds this override, which takes nodes out of DNS answers (`drain` or `down`), in the server's current
-    /// `overrides`, and returns how close those nodes are to being safe to shut down.
-    ///
-    /// # Errors
-    /// Waiting is futile: the override has ended, or its nodes are in rotation.
+    /// Fails if waiting is futile: the override has ended, or its nodes are in rotation.
     fn find_progress<'o>(&self, overrides: &'o [OverrideStatus]) -> Result<&'o DrainProgress, String> {
         let AwaitedOverride { target, verdict, begins, is_fleet_wide, .. } = self;
         let entry = overrides.iter().find(|entry| {
@@ -87,8 +80,7 @@ impl AwaitedOverride {
         }
     }
 
-    /// Remembers `progress`, which says how close the drained nodes are to being safe to stop, and returns
-    /// whether it should be printed. A change in only the countdown until DNS caches expire does not count.
+    /// Returns whether `progress` should be printed. A change in only the countdown does not count.
     fn record_progress(&mut self, progress: &DrainProgress) -> bool {
         let current = Some(DrainProgress {
             caches_expire: String::new(),
@@ -102,11 +94,8 @@ impl AwaitedOverride {
     }
 }
 
-/// Blocks until the nodes that the `awaited` overrides took out of DNS answers (with `drain` or `down`) are
-/// safe to shut down, and prints each change in their progress.
-///
-/// # Errors
-/// The `timeout` has passed, an override has ended, a node is in rotation, or the server is unreachable.
+/// Prints each change in progress. Fails on `timeout`, or if an override has ended, a node is in rotation, or
+/// the server is unreachable.
 pub(super) fn wait_until_safe_to_stop(
     change: &ChangeArgs,
     mut awaited: Vec<AwaitedOverride>,
@@ -116,8 +105,7 @@ pub(super) fn wait_until_safe_to_stop(
     block_on(poll_progress(change, &socket, &mut awaited, timeout))?
 }
 
-/// Polls the control socket at `socket` until the nodes that the `awaited` overrides took out of DNS answers
-/// are safe to shut down, or fails after `timeout`. Implements [`wait_until_safe_to_stop`].
+/// Implements [`wait_until_safe_to_stop`].
 async fn poll_progress(
     change: &ChangeArgs,
     socket: &Path,
@@ -151,9 +139,7 @@ async fn poll_progress(
     }
 }
 
-/// Prints how close the nodes of each `awaited` drain or down override are to being safe to shut down,
-/// according to the server's current `overrides`, if that has changed. Returns one line for each override
-/// whose nodes cannot be stopped yet.
+/// Prints any changed progress. Returns one line for each override whose nodes cannot be stopped yet.
 fn report_progress(
     change: &ChangeArgs,
     awaited: &mut [AwaitedOverride],

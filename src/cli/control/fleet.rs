@@ -85,8 +85,6 @@ enum FleetSubcommand {
 }
 
 impl FleetArgs {
-    /// Creates or joins a fleet (a group of steerdns servers that share state), or adds or removes one of its
-    /// servers. A removal is sent to the running server.
     pub(crate) fn run(self) -> ExitCode {
         let output = match self.subcommand {
             FleetSubcommand::Init { name, attribution, config } => {
@@ -134,9 +132,8 @@ fn read_server_config(config: &ConfigArgs) -> Result<ServerConfig, String> {
     })
 }
 
-/// Fails if `[fleet] ca_key_file` is set, which rules out `fleet init` and `fleet join`. Such a nameserver
-/// issues its own certificate with the CA key that all nameservers of the fleet share, and would replace any
-/// other credentials at its next start.
+/// With `[fleet] ca_key_file`, a server issues its own certificate, and would replace any other credentials
+/// at its next start.
 fn reject_shared_ca_key(server: &ServerConfig) -> Result<(), String> {
     if server.fleet.as_ref().is_some_and(|fleet| fleet.value.ca_key_file.is_some()) {
         return Err("this nameserver joins its fleet automatically because `[fleet] ca_key_file` is set; \
@@ -146,8 +143,7 @@ fn reject_shared_ca_key(server: &ServerConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that `name` is valid as the name of a nameserver in a fleet (a group of servers that share state):
-/// letters, digits and hyphens, as in `ns1`.
+/// Allows letters, digits and hyphens.
 fn validate_server_name(name: &str) -> Result<(), String> {
     match invalid_key_reason(name) {
         None => Ok(()),
@@ -157,9 +153,8 @@ fn validate_server_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Writes this server's `credentials` for its fleet (a group of servers that share state) to the state
-/// directory. First preserves an existing file that is unreadable, because it may hold the only copy of the
-/// fleet's CA key.
+/// First preserves an existing file that is unreadable, because it may hold the only copy of the fleet's CA
+/// key.
 fn save_credentials(
     server: &ServerConfig,
     credentials: &FleetCredentials,
@@ -176,8 +171,7 @@ fn save_credentials(
     })
 }
 
-/// Creates a fleet (a group of servers that share state) with this server as its first member, and returns
-/// the text to print. `name` defaults to the server's name in `[fleet]`.
+/// Creates a fleet with this server as its first member. `name` defaults to the one in `[fleet]`.
 fn init_fleet(
     name: Option<String>,
     server: &ServerConfig,
@@ -204,8 +198,7 @@ fn init_fleet(
     Ok(OfflineOutcome { summary, output })
 }
 
-/// Issues credentials for `name`, a new server in this fleet (a group of servers that share state). Returns
-/// the line to pass to `steerdns fleet join` on that server.
+/// Issues credentials for `name`, and returns the line to pass to `steerdns fleet join` on that server.
 fn add_member(name: &str, server: &ServerConfig) -> Result<OfflineOutcome, String> {
     validate_server_name(name)?;
     let credentials = read_credentials(&server.state)?;
@@ -232,8 +225,8 @@ fn add_member(name: &str, server: &ServerConfig) -> Result<OfflineOutcome, Strin
     Ok(OfflineOutcome { summary: format!("issued a join token for `{name}`"), output })
 }
 
-/// Joins a fleet (a group of servers that share state) by installing the credentials in `line`, or from
-/// standard input if it is `-`. Returns the text to print. `replace` allows leaving another fleet.
+/// Installs the credentials in `line`, or from standard input if it is `-`. `replace` allows leaving another
+/// fleet.
 fn join_fleet(
     mut line: String,
     replace: bool,
@@ -265,9 +258,8 @@ fn join_fleet(
     Ok(OfflineOutcome { summary, output })
 }
 
-/// Returns instructions for adding or correcting `[fleet]` in steerdns.toml so that this server is called
-/// `name`, or an empty string if it is already correct. `peer` is the address of another server in the fleet;
-/// the first server (`is_first`) needs none.
+/// Returns instructions for making `[fleet]` call this server `name`, or an empty string if it already does.
+/// The first server needs no `peer`.
 fn fleet_config_hint(
     server: &ServerConfig,
     name: &str,
@@ -298,8 +290,7 @@ fn fleet_config_hint(
     }
 }
 
-/// Formats the `fleet` part of the `/status` reply: whether the fleet's nameservers agree on their
-/// configuration and state, and one line for each server.
+/// Formats the `fleet` part of the `/status` reply.
 pub(crate) fn format_fleet_status(status: &ServerStatus, use_color: bool) -> String {
     let Some(fleet) = status.parse_fleet() else {
         return "this nameserver is not a member of a fleet; see `steerdns fleet --help`\n".into();

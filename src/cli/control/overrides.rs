@@ -44,14 +44,12 @@ pub(crate) struct SetOverrideArgs {
 }
 
 impl SetOverrideArgs {
-    /// Asks the running server to force each target (a cluster, node or region) into the state `verdict`:
-    /// `drain`, `down` or `up`.
+    /// `verdict` is `drain`, `down` or `up`.
     pub(crate) fn run(self, verdict: &str) -> ExitCode {
         self.for_each_target(|target| self.change.print_reply(self.request_override(target, verdict)))
     }
 
-    /// Calls `set_override`, which forces a health state, with each cluster, node or region given on the
-    /// command line. Changes nothing if one of them is invalid, and otherwise stops at the first failure.
+    /// Changes nothing if any target is invalid, and otherwise stops at the first failure.
     pub(super) fn for_each_target(&self, mut set_override: impl FnMut(&str) -> ExitCode) -> ExitCode {
         if self.targets.len() > 1
             && let Err(error) = self.targets.iter().try_for_each(|target| self.change.validate_target(target))
@@ -70,8 +68,7 @@ impl SetOverrideArgs {
         ExitCode::SUCCESS
     }
 
-    /// Asks the running server to force the nodes that `target` selects into the state `verdict`: `drain`,
-    /// `down` or `up`. Prompts if the server requires confirmation, and returns its reply.
+    /// Prompts if the server requires confirmation.
     pub(super) fn request_override(&self, target: &str, verdict: &str) -> Result<String, ControlError> {
         let mut request = OverrideRequest {
             target: target.into(),
@@ -94,8 +91,7 @@ impl SetOverrideArgs {
     }
 }
 
-/// Prints `message`, the server's reason for rejecting a health override such as a drain, and asks the
-/// operator whether to apply it anyway. Returns `false` without a terminal.
+/// Returns `false` without a terminal.
 fn prompt_for_confirmation(message: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;
@@ -132,8 +128,7 @@ pub(crate) struct ClearOverrideArgs {
 }
 
 impl ClearOverrideArgs {
-    /// Asks the running server to clear the health override (a forced `drain`, `down` or `up`) of the
-    /// targets, and prints the outcomes. A target that has no override does not stop the others.
+    /// A target that has no override does not stop the others.
     pub(crate) fn run(self) -> ExitCode {
         let mut status = ExitCode::SUCCESS;
         for target in self.targets {
@@ -167,8 +162,6 @@ enum OverridesFormat {
 }
 
 impl ListOverridesArgs {
-    /// Prints the running server's health overrides (nodes that an operator forced to `drain`, `down` or
-    /// `up`) as text, JSON or TOML.
     pub(crate) fn run(self) -> ExitCode {
         match self.format_overrides() {
             Ok(output) => print_stdout(output),
@@ -189,8 +182,6 @@ impl ListOverridesArgs {
     }
 }
 
-/// Formats one health override from the server's `/overrides` reply as a line: the nodes, the state forced on
-/// them, for how long, who set it and why, and what remains before the nodes can be stopped.
 pub(crate) fn format_override(entry: &OverrideStatus) -> String {
     let end = match (scheduled_start(entry), entry.ends_in_s) {
         (Some((starts_in_secs, _)), Some(seconds)) => {
@@ -219,14 +210,13 @@ pub(crate) fn format_override(entry: &OverrideStatus) -> String {
     )
 }
 
-/// Returns the seconds until the health override `entry`, from the server's `/overrides` reply, takes effect,
-/// and its formatted start time. Returns `None` if it is not scheduled for later.
+/// Returns the seconds until the override starts and its formatted start time, or `None` if it is not
+/// scheduled for later.
 fn scheduled_start(entry: &OverrideStatus) -> Option<(u64, String)> {
     Some((entry.begins_in_s?, humanize_rfc3339(entry.begins.as_deref()?)))
 }
 
-/// Formats the server's health overrides (forced `drain`, `down` or `up` states) as clusters.toml keys,
-/// newest first, either for a whole cluster or node by node.
+/// Formats overrides as clusters.toml keys, newest first.
 ///
 /// In that file, a node's override takes precedence over its cluster's, whichever is newer. So only the
 /// newest override of each node is written, and a node that already has a configured override gets its own

@@ -53,8 +53,6 @@ pub(crate) struct RecordsArgs {
 }
 
 impl RecordsArgs {
-    /// Runs `steerdns records`, which lists or deletes the dynamic (RFC 2136) DNS records that match the
-    /// command-line filters on the running server.
     pub(crate) fn run(self) -> ExitCode {
         let result = if self.remove {
             self.delete_records()
@@ -64,8 +62,6 @@ impl RecordsArgs {
         result.map_or_else(report_failure, print_stdout)
     }
 
-    /// Converts the command-line filters, such as name, type and data, into the `/records` request parameters
-    /// that select dynamic DNS records.
     fn record_query(&self) -> RecordQuery {
         RecordQuery {
             name: self.name.clone(),
@@ -76,8 +72,6 @@ impl RecordsArgs {
         }
     }
 
-    /// Deletes the dynamic DNS records that the command line selects on the running server, and returns the
-    /// text to print.
     fn delete_records(&self) -> Result<String, String> {
         let who = self.who.clone().unwrap_or_else(login_name);
         let audit_params = [("who", &*who), ("why", self.why.as_deref().unwrap_or_default())];
@@ -91,8 +85,7 @@ impl RecordsArgs {
         } + "\n")
     }
 
-    /// Fetches the dynamic DNS records that the command line selects from the running server, or reads them
-    /// from its state directory if no server is running.
+    /// Reads the state directory if no server is running.
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
         match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
             Ok(reply) => parse_reply(&reply),
@@ -117,7 +110,6 @@ impl RecordsArgs {
         }
     }
 
-    /// Formats dynamic DNS records for `steerdns records`: as a table, or as one JSON object per line.
     fn format_records(&self, records: &[ListedRecord]) -> String {
         let row = |record: &ListedRecord| {
             let ListedRecord { name, rtype, ttl_s: ttl_secs, data, by, who, from, at: timestamp, .. } =

@@ -35,8 +35,6 @@ pub(crate) struct ReloadArgs {
 }
 
 impl ReloadArgs {
-    /// Asks the running server to reload. If the reload is rejected, prints the diagnostics to standard error
-    /// and fails.
     pub(crate) fn run(self) -> ExitCode {
         let request = ReloadRequest {
             accept_losses: self.accept_losses,

@@ -46,8 +46,6 @@ pub(crate) struct ReplaceArgs {
 }
 
 impl ReplaceArgs {
-    /// Asks the running server to hand over to a new process, waits until that has succeeded or failed, and
-    /// prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         let status = match self.request_handover() {
             Ok(status) => status,
@@ -69,7 +67,7 @@ impl ReplaceArgs {
     }
 
     /// Starts a handover to a new server process, and polls whichever process is serving until the handover
-    /// has ended. Fails if no server responds, or if another handover is in progress.
+    /// has ended.
     fn request_handover(&self) -> Result<ReplaceStatus, String> {
         // The path is read only once, because steerdns.toml may have errors or change during the handover.
         let socket = self.change.server().socket_path()?;

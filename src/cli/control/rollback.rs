@@ -31,8 +31,6 @@ pub(crate) struct RollbackArgs {
 }
 
 impl RollbackArgs {
-    /// Asks the running server to roll its configuration back to an earlier Git commit, or to resume
-    /// following the repository.
     pub(crate) fn run(self) -> ExitCode {
         let who = self.change.operator_name();
         let request = RollbackRequest {

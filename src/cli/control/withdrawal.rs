@@ -20,8 +20,6 @@ pub(crate) struct WithdrawArgs {
 }
 
 impl WithdrawArgs {
-    /// Runs `steerdns withdraw`: asks the running server to fail its readiness check, `/readyz`, while it
-    /// keeps answering queries, and prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         let request = WithdrawalRequest { who: self.change.operator_name(), why: self.why };
         self.change.post_and_print("/withdrawal", &request)
@@ -41,8 +39,6 @@ pub(crate) struct AnnounceArgs {
 }
 
 impl AnnounceArgs {
-    /// Runs `steerdns announce`, which undoes `steerdns withdraw`: asks the running server to pass its
-    /// readiness check, `/readyz`, again, and prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         let request =
             WithdrawalRequest { who: self.change.operator_name(), why: self.why.unwrap_or_default() };

@@ -40,10 +40,8 @@ const EXTRA_CONFIG: &str = "\n[reload]\nwatch = true\n[https]\nlisten = [\"127.0
 pub(crate) struct DemoDir(PathBuf);
 
 impl DemoDir {
-    /// Writes the example configuration to a new directory, and removes the directories of crashed demos.
-    ///
-    /// # Errors
-    /// The files cannot be written, or other users can access the parent directory of all demos.
+    /// Writes the example configuration to a new directory, and removes those of crashed demos. Fails if
+    /// other users can access their parent directory.
     pub(crate) fn create() -> Result<DemoDir, String> {
         let root = demo_root();
         let write_error =
@@ -85,21 +83,18 @@ impl DemoDir {
         Ok(dir)
     }
 
-    /// Returns the path of the demo's steerdns.toml.
     pub(crate) fn config_path(&self) -> PathBuf {
         demo_config_path(&self.0)
     }
 }
 
 impl Drop for DemoDir {
-    /// Deletes the demo's directory and its contents, ignoring errors.
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Returns the path of steerdns.toml for each `steerdns demo` that this user is running, ordered by the
-/// number that names its directory.
+/// Returns the steerdns.toml of each demo that this user is running, ordered by directory number.
 pub(crate) fn running_demo_configs() -> Vec<PathBuf> {
     let root = demo_root();
     // In a directory that other users can write to, the server could be theirs.
@@ -115,7 +110,6 @@ pub(crate) fn is_example_config(config: &Path) -> bool {
     fs::read(config).is_ok_and(|bytes| bytes == EXAMPLE_FILES[0].1.as_bytes())
 }
 
-/// Returns the per-user temporary directory in which each run of `steerdns demo` gets a subdirectory.
 fn demo_root() -> PathBuf {
     std::env::temp_dir().join(format!("steerdns-demo-{}", rustix::process::geteuid().as_raw()))
 }
@@ -129,8 +123,7 @@ fn is_private_dir(directory: &Path) -> bool {
     })
 }
 
-/// Returns the subdirectories of `root` that runs of `steerdns demo` created. Their names are numbers, and
-/// they are returned in that order.
+/// Returns the numbered subdirectories of `root`, in order.
 fn list_demo_dirs(root: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let mut dirs: Vec<(u32, PathBuf)> =
@@ -146,7 +139,6 @@ fn has_crashed(dir: &Path) -> bool {
     connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
-/// Returns the path of steerdns.toml in the demo directory `dir`.
 fn demo_config_path(dir: &Path) -> PathBuf {
     dir.join(EXAMPLE_FILES[0].0)
 }

@@ -15,7 +15,6 @@ use crate::cli::print_stdout;
 use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_server::Server;
 
-/// The carrier's geofeed. It uses public addresses, because `diff` counts no clients in other ranges.
 pub(crate) const CARRIER_GEOFEED: &str = "\
 # A fictional carrier in Perth with a slow route to Jakarta. Type `learn` to move its clients to Singapore.
 1.129.0.0/16,AU,AU-WA,Perth,
@@ -32,8 +31,7 @@ const SAMPLE_RTTS: [NetworkRtts; 4] = [
     (&["49.32.0", "49.32.1", "49.32.2"], &[("bkk", 95), ("sin", 60)]),
 ];
 
-/// Generates the demo's fictional access log, the input for `steerdns learn`. Each line has a client address,
-/// a cluster and the RTT in microseconds.
+/// Each line has a client address, a cluster and the RTT in microseconds.
 pub(crate) fn generate_access_log() -> String {
     let mut log = String::from("# address,cluster,microseconds (synthetic data)\n");
     for (networks, times) in SAMPLE_RTTS {
@@ -46,9 +44,6 @@ pub(crate) fn generate_access_log() -> String {
     log
 }
 
-/// Runs the demo's `learn` command: builds an RTT table from the demo's access log, shows its impact, and
-/// activates it. Prints how long the clients of a fictional ISP with a slow route took to move to another
-/// cluster.
 pub(crate) async fn run_learn_demo(server: &Server, demo_dir: &Path) {
     match learn_and_apply(server, demo_dir).await {
         Ok(summary) => print_stdout(summary),
@@ -56,9 +51,8 @@ pub(crate) async fn run_learn_demo(server: &Server, demo_dir: &Path) {
     };
 }
 
-/// Runs `steerdns learn` and `steerdns diff` on a copy of the demo's configuration, and installs the new RTT
-/// table. Returns a line that says whether the fictional ISP's clients moved to another cluster, and how
-/// quickly.
+/// Runs `learn` and `diff` on a copy of the configuration, and installs the new RTT table. Returns a line
+/// that says whether the carrier's clients moved, and how quickly.
 async fn learn_and_apply(server: &Server, demo_dir: &Path) -> Result<String, String> {
     let next = demo_dir.join("next");
     let table = Path::new("geoip").join("rtt.csv");
@@ -98,8 +92,7 @@ async fn run_subcommand(args: &[&str]) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(format!("`steerdns {}` failed", args[0])) }
 }
 
-/// Returns the name of the cluster that currently serves the demo's fictional ISP. Asks about one of its
-/// networks that has no RTT samples of its own.
+/// Queries for one of the carrier's networks that has no RTT samples of its own.
 fn carrier_cluster(server: &Server) -> Result<String, String> {
     let request = ExplainRequest::from_query_string("name=play.live.example.com&client=1.129.9.0/24")?;
     let unknown = |_| Err(String::new());

@@ -11,7 +11,6 @@ use super::mock_node::{MockNode, MockNodeState};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::topology::cluster::{Inventory, NodeAddress};
 
-/// A cluster key and a node key.
 pub(crate) type MockNodeKey = (Arc<str>, Arc<str>);
 
 /// All mock nodes, and the runtime that they run on.
@@ -22,21 +21,14 @@ pub(crate) struct MockNodeSet {
 }
 
 impl MockNodeSet {
-    /// Creates an empty set of mock nodes with its own Tokio runtime. `has_ipv6` says whether IPv6 loopback
-    /// is available. [`MockNodeSet::redirect_probes`] starts the servers.
-    ///
-    /// # Errors
-    /// The runtime cannot start its thread.
+    /// [`MockNodeSet::redirect_probes`] starts the servers.
     pub(crate) fn new(has_ipv6: bool) -> io::Result<MockNodeSet> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         Ok(MockNodeSet { runtime, has_ipv6, nodes: Mutex::default() })
     }
 
-    /// Starts a local mock server for each node in `inventory` that has none yet, and points the health
-    /// checks of each node address at its own mock, whatever port the check specifies.
-    ///
-    /// # Errors
-    /// No port is free.
+    /// Starts a mock for each node that has none yet, and points each address's checks at its mock, whatever
+    /// port they specify.
     pub(crate) fn redirect_probes(&self, inventory: &mut Inventory) -> io::Result<()> {
         let mut mocks = self.lock_nodes();
         for cluster in &mut inventory.clusters {
@@ -54,8 +46,6 @@ impl MockNodeSet {
         Ok(())
     }
 
-    /// Returns the loopback address on which the demo's mock server for a node's `address` listens: `::1` for
-    /// an IPv6 address if IPv6 is available, and `127.0.0.1` otherwise.
     fn loopback_host(&self, address: &NodeAddress) -> IpAddr {
         match address.ip {
             IpAddr::V6(_) if self.has_ipv6 => Ipv6Addr::LOCALHOST.into(),
@@ -63,14 +53,11 @@ impl MockNodeSet {
         }
     }
 
-    /// Sets whether the demo's mock nodes with these `keys` respond normally (alive), refuse connections
-    /// (killed), or never respond (frozen).
     pub(crate) fn set_state(&self, keys: &[MockNodeKey], state: MockNodeState) {
         let mocks = self.lock_nodes();
         keys.iter().filter_map(|key| mocks.get(key)).for_each(|node| node.set_state(state));
     }
 
-    /// Locks the map of the demo's mock nodes, even if the mutex is poisoned.
     fn lock_nodes(&self) -> MutexGuard<'_, BTreeMap<MockNodeKey, MockNode>> {
         lock_ignore_poison(&self.nodes)
     }

@@ -22,7 +22,6 @@ const VIDEO_SEGMENT: &[u8] = include_bytes!("loop.mp4");
 /// The state of a demo node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MockNodeState {
-    /// The node responds normally.
     Alive,
     /// The node's process is gone, so connections are refused.
     Killed,
@@ -39,8 +38,7 @@ pub(crate) struct MockNode {
 }
 
 impl MockNode {
-    /// Starts a mock node for the demo's health checks to probe, listening on a free TCP port of each address
-    /// in `hosts`.
+    /// Listens on a free TCP port of each address in `hosts`.
     pub(crate) async fn start(hosts: impl Iterator<Item = std::net::IpAddr>) -> io::Result<MockNode> {
         let state = Arc::new(watch::Sender::new(MockNodeState::Alive));
         let mut addresses = Vec::new();
@@ -53,15 +51,13 @@ impl MockNode {
         Ok(MockNode { addresses, state })
     }
 
-    /// Sets how the mock node behaves: it responds normally (alive), refuses connections (killed), or lets
-    /// connections open but never responds (frozen).
     pub(crate) fn set_state(&self, state: MockNodeState) {
         self.state.send_replace(state);
     }
 }
 
-/// Serves one address of a mock node, following changes to `state`. Closes the port while the node is killed,
-/// stops accepting while it is frozen, and binds `address` again when it is revived.
+/// Closes the port while the node is killed, stops accepting while it is frozen, and binds `address` again
+/// when it is revived.
 async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: watch::Receiver<MockNodeState>) {
     let mut listening = Some(listener);
     loop {
@@ -105,15 +101,14 @@ async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: wat
     }
 }
 
-/// Serves one connection to a demo mock node: as RTMP if its first byte is 3 (the RTMP version), and as HTTP
-/// otherwise.
+/// Serves RTMP if the first byte is 3 (the RTMP version), and HTTP otherwise.
 async fn handle_connection(mut stream: TcpStream) -> io::Result<()> {
     let first = stream.read_u8().await?;
     if first == 3 { serve_rtmp(stream).await } else { serve_http(stream).await }
 }
 
-/// Answers one HTTP request to a demo mock node with `200`: a sample video segment for paths under `/live`,
-/// and `ok` otherwise. The caller has already consumed the request's first byte.
+/// Responds with a video segment under `/live`, and `ok` otherwise. The caller has already consumed the first
+/// byte.
 async fn serve_http(mut stream: TcpStream) -> io::Result<()> {
     // `handle_connection` has consumed the first byte.
     match read_request_head(&mut stream).await?.starts_with("ET /live/") {
@@ -122,7 +117,6 @@ async fn serve_http(mut stream: TcpStream) -> io::Result<()> {
     }
 }
 
-/// Reads the request line and headers of an HTTP request.
 pub(crate) async fn read_request_head(stream: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
     let mut buffer = [0; 1024];

@@ -58,8 +58,6 @@ pub(super) struct DemoArgs {
 }
 
 impl DemoArgs {
-    /// Starts a server and mock nodes in a demo directory, and runs the interactive prompt until the user
-    /// quits.
     pub(super) fn run(self) -> ExitCode {
         // Warnings would clutter the prompt. RUST_LOG turns them back on.
         let _logs = LogHandle::init(LogLevel::Error, LogFormat::Auto);
@@ -89,8 +87,6 @@ impl DemoArgs {
         }
     }
 
-    /// Starts the demo's mock nodes, and the nameserver that health-checks them, from the steerdns.toml at
-    /// `config`. A reload reads the demo's files again.
     fn start_servers(self, config: PathBuf) -> Result<(Server, Arc<MockNodeSet>), StartError> {
         let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
         if !has_ipv6 {
@@ -127,9 +123,7 @@ impl DemoArgs {
     }
 }
 
-/// Prints the welcome text of `steerdns demo`, with commands to try. Unless `is_first`, another demo is
-/// running, so the commands include this one's --config. `player` is the listener of the video player page,
-/// if any.
+/// Unless `is_first`, another demo is running, so the commands include this one's --config.
 fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Option<&TcpListener>) {
     let address = server.addresses().first().copied();
     let (host, port) =
@@ -263,8 +257,7 @@ fn spawn_stdin_reader() -> mpsc::Receiver<String> {
     lines
 }
 
-/// Makes the demo's mock nodes that the selector `target` matches refuse connections, hang or respond again,
-/// according to `state`. Prints how long DNS answers took to reflect that.
+/// Also prints how long DNS answers took to reflect the change.
 async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, state: MockNodeState) {
     let keys = match find_nodes(server, target) {
         Ok(keys) => keys,
@@ -291,8 +284,6 @@ async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, s
     ));
 }
 
-/// Returns the cluster name and node name of each demo node that `target`, a cluster, node or region typed by
-/// the user, matches.
 fn find_nodes(server: &Server, target: &str) -> Result<Vec<MockNodeKey>, String> {
     let snapshot = server.snapshot_cell().load();
     let inventory = &snapshot.plan.inventory;
@@ -305,7 +296,6 @@ fn find_nodes(server: &Server, target: &str) -> Result<Vec<MockNodeKey>, String>
     Ok(inventory.clusters.iter().flat_map(cluster_keys).collect())
 }
 
-/// Returns whether `server` currently gives any address of this demo node to clients in DNS answers.
 fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
     let snapshot = server.snapshot_cell().load();
     let mut clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
@@ -318,8 +308,6 @@ fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
     addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.contains(ip) && pool.pool.open_slots != 0))
 }
 
-/// Prints one line for each health check of each node address, with its verdict (such as `up` or `down`) and
-/// the cause, if any.
 fn print_nodes(server: &Server) {
     let snapshot = server.snapshot_cell().load();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {

@@ -11,8 +11,7 @@ use steerdns_core::authority::snapshot::SnapshotCell;
 
 const PAGE_TEMPLATE: &str = include_str!("player.html");
 
-/// Serves the demo's video player page to any client on this machine. `steering` is the address of the
-/// server's HTTPS listener, which uses plain HTTP in the demo.
+/// `steering` is the address of the server's HTTPS listener, which uses plain HTTP in the demo.
 pub(crate) async fn serve_player(
     listener: std::net::TcpListener,
     snapshot_cell: Arc<SnapshotCell>,
@@ -31,9 +30,6 @@ async fn handle_connection(mut stream: TcpStream, page: String) -> std::io::Resu
     send_response(stream, "text/html; charset=utf-8", page.as_bytes()).await
 }
 
-/// Renders the HTML of the demo's video player page. Fills in the URL of the server's HTTP listener at
-/// `steering`, and the URL of the local mock server for each node address in `snapshot_cell`, the server's
-/// current state.
 fn render_page(snapshot_cell: &SnapshotCell, steering: SocketAddr) -> String {
     let snapshot = snapshot_cell.load();
     let nodes = snapshot.plan.inventory.clusters.iter().flat_map(|cluster| &cluster.nodes);

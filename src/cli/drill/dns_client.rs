@@ -27,17 +27,13 @@ pub(crate) struct DrillQuery {
     message: client::OutgoingQuery,
 }
 
-/// The addresses in a response.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AddressAnswer {
     pub(crate) addresses: Vec<IpAddr>,
-    /// The TTL of these addresses, in seconds.
     pub(crate) ttl_secs: u32,
 }
 
 impl DrillQuery {
-    /// Builds a DNS query, with its client subnet if any, from a test query that the server chose for a live
-    /// failover drill. Returns `None` if the name or subnet is malformed.
     pub(crate) fn parse(query: &DrillTestQuery) -> Option<DrillQuery> {
         let name = Name::parse(&query.name, Some(&Name::root())).ok()?;
         let rtype = if query.rtype == "A" { rtype::A } else { rtype::AAAA };
@@ -63,14 +59,13 @@ pub(crate) struct DrillClient {
 }
 
 impl DrillClient {
-    /// Creates a DNS client for a failover drill's test queries to `server`. It connects from the server's
-    /// own IP address, because the server chose the queries for a resolver at that address.
+    /// Connects from the server's own IP address, because the server chose the queries for a resolver at that
+    /// address.
     pub(crate) fn new(server: SocketAddr) -> DrillClient {
         DrillClient { server, stream: None, id: 0 }
     }
 
-    /// Sends a failover drill's test query to the nameserver, retrying once on a new connection, and returns
-    /// the addresses and TTL. Returns `None` if there is no response, or if it has no addresses.
+    /// Retries once on a new connection. Returns `None` if there is no response, or if it has no addresses.
     pub(crate) async fn resolve(&mut self, query: &DrillQuery) -> Option<AddressAnswer> {
         // The server may have closed the connection since the last query. The second attempt opens a new one.
         for _ in 0..2 {
@@ -82,8 +77,7 @@ impl DrillClient {
         None
     }
 
-    /// Sends a failover drill's test query once over TCP, connecting if needed, and returns the addresses and
-    /// TTL. Returns `None` if the response code is not NOERROR.
+    /// Returns `None` if the response code is not NOERROR.
     async fn send_query(&mut self, query: &DrillQuery) -> io::Result<Option<AddressAnswer>> {
         self.id = self.id.wrapping_add(1);
         let mut message = query.message.clone();
@@ -106,7 +100,6 @@ impl DrillClient {
     }
 }
 
-/// Opens a TCP connection to the local `server`, using the server's own IP address as the source address.
 async fn connect_from_same_ip(server: SocketAddr) -> io::Result<TcpStream> {
     let socket = if server.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.bind(SocketAddr::new(server.ip(), 0))?;

@@ -102,7 +102,6 @@ impl FailureDomain {
     pub(super) const ALL: [FailureDomain; 3] =
         [FailureDomain::Node, FailureDomain::Cluster, FailureDomain::Region];
 
-    /// Returns `node`, `cluster` or `region`, for use in output.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             FailureDomain::Node => "node",
@@ -111,8 +110,6 @@ impl FailureDomain {
         }
     }
 
-    /// Returns a selector for every configured node, every cluster or every region, depending on `self`.
-    /// These are the single failures that a drill tries in order to find the worst.
     pub(super) fn selectors(self, inventory: &Inventory) -> Vec<NodeSelector> {
         let clusters = &inventory.clusters;
         let keys: Vec<String> = match self {
@@ -155,16 +152,13 @@ pub(crate) enum DrillError {
 }
 
 impl From<String> for DrillError {
-    /// Wraps an error message as `DrillError::Failed`, so that `?` can turn a string error into the error of
-    /// a failover drill.
     fn from(message: String) -> DrillError {
         DrillError::Failed(message)
     }
 }
 
 impl DrillArgs {
-    /// Runs a failover drill, either simulated or live on the running server. Returns the exit status for its
-    /// outcome, or 2 for a usage error.
+    /// Returns exit status 2 for a usage error.
     pub(super) fn run(self) -> ExitCode {
         let usage = |message| {
             report_failure(message);
@@ -193,8 +187,6 @@ impl DrillArgs {
         self.scheduled.finish(&self.server, period, outcome)
     }
 
-    /// Simulates a failover drill from the configuration and, with --live, the running server's state, and
-    /// prints the impact on clients.
     fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
         let config = self.server.config_path()?;
         let loaded = ConfigLoader::new(config).load();
@@ -246,9 +238,8 @@ impl DrillArgs {
         })
     }
 
-    /// Simulates how clients are affected if the nodes in `kill` fail together. If `kill` is empty, returns
-    /// the impact of the worst single node, cluster and region failure, each tagged with its kind, or only of
-    /// the kind that --worst selects. `plan` is the compiled configuration.
+    /// If `kill` is empty, returns the worst single failure of each kind, or only of the kind that --worst
+    /// selects.
     fn compute_impacts(
         &self,
         kill: &[NodeSelector],
@@ -271,9 +262,6 @@ impl DrillArgs {
         worst.collect()
     }
 
-    /// Prints how each simulated failure affects clients, in the selected output format. A report paired with
-    /// a failure domain (node, cluster or region) is labeled as the worst single failure of that kind.
-    /// `notes` describes the running server's state, if the simulation started from it.
     fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)], notes: Option<&LiveNotes>) {
         if let Some(notes) = notes {
             notes.print_header(self.format);
@@ -302,8 +290,6 @@ impl DrillArgs {
         print_stdout(text);
     }
 
-    /// Returns a message for each `--fail-if` option that the simulated failure `impact` violates: clients
-    /// get no answer, too many move to another cluster, or a cluster exceeds its capacity.
     fn threshold_violations(&self, impact: &ImpactReport) -> Vec<String> {
         let killed = impact.killed.join(", ");
         let mut violations = Vec::new();
@@ -336,9 +322,6 @@ impl DrillArgs {
     }
 }
 
-/// Converts the results of a simulated failover drill to JSON: either the impact of the failure given with
-/// `--kill`, or that of the worst single failure of each kind (node, cluster, region). `notes` describes the
-/// running server's state, if the simulation started from it.
 fn impacts_to_json(
     impacts: &[(Option<FailureDomain>, ImpactReport)],
     notes: Option<&LiveNotes>,
@@ -358,9 +341,7 @@ fn impacts_to_json(
     json
 }
 
-/// Builds the `--report` file's section for a simulated failover drill: one row for each failure, with its
-/// impact on clients. A failure domain marks the worst single failure of that kind, and `None` the one given
-/// with `--kill`. `notes` describes the running server's state, if the simulation started from it.
+/// A failure domain marks the worst single failure of that kind, and `None` the one given with `--kill`.
 fn impacts_section(
     impacts: &[(Option<FailureDomain>, ImpactReport)],
     notes: Option<&LiveNotes>,
@@ -377,8 +358,7 @@ fn impacts_section(
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks }
 }
 
-/// Returns an error message if `moved`, the fraction of clients or queries that would go to a different
-/// cluster, exceeds `limit`. `subject` names what moves in the message.
+/// `moved` and `limit` are fractions. `subject` names what moves in the message.
 pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -> Option<String> {
     let limit = limit.filter(|limit| moved > *limit + ROUNDING_TOLERANCE)?;
     Some(format!(
@@ -388,8 +368,7 @@ pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -
     ))
 }
 
-/// Returns the error message for a drill that finds no node, cluster or region (`kind`) to fail: all are
-/// already down, or no cluster has a region.
+/// Explains why there is nothing of this `kind` to fail: all are already down, or no cluster has a region.
 fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
     match kind {
         FailureDomain::Region if inventory.clusters.iter().all(|cluster| cluster.region.is_none()) => {

@@ -54,17 +54,11 @@ pub(crate) struct LiveDrillArgs {
 }
 
 impl LiveDrillArgs {
-    /// Returns whether `--real` was given, which runs the failover drill on the running server instead of
-    /// simulating it.
     pub(crate) fn is_requested(&self) -> bool {
         self.real
     }
 
-    /// Runs a live failover drill, in which the running server treats the nodes in `kill` as failed, and
-    /// prints the results.
-    ///
-    /// # Errors
-    /// The drill did not start, or was aborted.
+    /// Fails if the drill did not start, or was aborted.
     pub(crate) fn run(
         &self,
         server: &ControlClient,
@@ -94,7 +88,6 @@ impl LiveDrillArgs {
         })
     }
 
-    /// Runs a live failover drill, in which the server at the control `socket` treats some nodes as failed.
     /// Does a dry run, asks for confirmation, starts the drill, and polls until the nodes recover or a signal
     /// arrives.
     async fn execute_drill(
@@ -152,15 +145,10 @@ impl LiveDrillArgs {
 struct DrillControl(PathBuf);
 
 impl DrillControl {
-    /// Asks the running server to start a live failover drill, in which it treats the nodes in `request` as
-    /// failed. Returns the server's description of the drill, including the affected addresses and the test
-    /// queries to send.
     async fn start_drill(&self, request: &DrillRequest) -> Result<DrillDescription, String> {
         request_json(&self.0, "POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
     }
 
-    /// Sends a request without a body over the server's control socket, and returns the status of the live
-    /// failover drill from the reply.
     async fn request_status(&self, method: &str, path: &str) -> Result<DrillStatus, String> {
         request_json(&self.0, method, path, String::new()).await
     }
@@ -173,8 +161,7 @@ struct StopSignals {
 }
 
 impl StopSignals {
-    /// Creates a listener for requests to stop a live failover drill. Installs handlers for SIGINT and
-    /// SIGTERM, which then no longer end the process.
+    /// Installs handlers for SIGINT and SIGTERM, which then no longer end the process.
     fn new() -> Result<StopSignals, String> {
         let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
         let listen = |kind| signal(kind).map_err(signal_error);
@@ -184,7 +171,6 @@ impl StopSignals {
         })
     }
 
-    /// Waits for SIGINT or SIGTERM.
     async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -193,8 +179,6 @@ impl StopSignals {
     }
 }
 
-/// Describes on the terminal which nodes a live failover drill would fail, according to its dry run
-/// `preview`, and asks whether to start it. `length` is the formatted duration of the drill.
 fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() {
         return Err(
@@ -223,14 +207,12 @@ fn is_yes(answer: &str) -> bool {
     matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
-/// Returns whether a live drill's effects are over: every address that left the DNS answers is back, and
-/// every health check that went down is up again.
+/// Returns whether every removed address is back in rotation, and every check that went down is up again.
 fn has_recovered(status: &DrillStatus) -> bool {
     status.addresses.iter().all(|times| times.removed_secs.is_none() || times.restored_secs.is_some())
         && status.targets.iter().all(|times| times.down_secs.is_none() || times.up_secs.is_some())
 }
 
-/// Returns the latest of `times`, the seconds into a drill at which each node or address reached some state.
 /// Returns `None` if there are no times, or if any is `None` because that state was never reached.
 fn latest_time(times: impl Iterator<Item = Option<f64>>) -> Option<f64> {
     times.collect::<Option<Vec<f64>>>()?.into_iter().max_by(f64::total_cmp)
@@ -245,8 +227,6 @@ struct DrillMonitor {
 }
 
 impl DrillMonitor {
-    /// Creates a monitor that sends a live drill's test queries, to measure how long the failed addresses
-    /// stay in DNS answers. Fails if `description` lacks the server's DNS address.
     fn new(description: &DrillDescription) -> Result<DrillMonitor, String> {
         let server = description.query_addr.ok_or("the server did not report its DNS listen address")?;
         let new_stats = |test_query: &DrillTestQuery| {
@@ -275,9 +255,8 @@ impl DrillMonitor {
         })
     }
 
-    /// Repeats each test query before a failover drill until its answer contains an address that the drill
-    /// will fail, and records whether it did. The server rotates a resolver's answers through the nodes, so
-    /// this tries up to `SLOTS` times.
+    /// Repeats each query until its answer contains an address that the drill will fail. Answers rotate
+    /// through the nodes, so this tries up to `SLOTS` times.
     async fn find_affected_answers(&mut self) {
         for stats in &mut self.queries {
             for _ in 0..SLOTS {
@@ -290,9 +269,8 @@ impl DrillMonitor {
         }
     }
 
-    /// Sends each of the failover drill's test queries once, and records when an answer last contained the
-    /// address of a node that the drill failed. If the drill `is_over`, only counts whether there is an
-    /// answer.
+    /// Records when an answer last contained a failed node's address. If the drill `is_over`, only counts
+    /// whether there is an answer.
     async fn send_queries(&mut self, is_over: bool) {
         for stats in &mut self.queries {
             let answer = self.client.resolve(&stats.query).await;
@@ -311,8 +289,6 @@ impl DrillMonitor {
         }
     }
 
-    /// Builds the final report of a live failover drill, with its failover and recovery times and whether it
-    /// passed, from the test query results and the server's `description` and last `status` of the drill.
     fn into_report(
         self,
         description: &DrillDescription,

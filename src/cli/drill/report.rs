@@ -43,12 +43,9 @@ pub(crate) struct LiveDrillReport {
     pub(crate) ended: Option<String>,
     /// How long after the end the last address was back in rotation.
     pub(crate) recovery_s: Option<f64>,
-    /// The number of DNS queries sent.
     #[serde(rename = "asked")]
     pub(crate) queries_sent: u64,
-    /// The number of DNS queries that got no answer.
     pub(crate) unanswered: u64,
-    /// The measurements for each query.
     pub(crate) questions: Vec<DrillQueryStats>,
 }
 
@@ -70,9 +67,7 @@ pub(crate) struct DrillQueryStats {
 }
 
 impl LiveDrillReport {
-    /// Decides whether the drill passed, and sets `faults` and `passed`. It fails if failed addresses stayed
-    /// in answers longer than the TTL, a query went unanswered, nothing was measured, a node did not recover,
-    /// or it was `interrupted`.
+    /// Sets `faults` and `passed`. A drill also fails if nothing was measured, or if it was `interrupted`.
     pub(crate) fn evaluate(&mut self, interrupted: bool) {
         let mut faults = Vec::new();
         let ttl_secs = self.ttl_s.unwrap_or(0) as f64;
@@ -112,8 +107,6 @@ impl LiveDrillReport {
         self.faults = faults;
     }
 
-    /// Returns a live failover drill's measurements as pairs of label and formatted value, such as the times
-    /// until the failed nodes were marked down, left the DNS answers and came back.
     fn labeled_measurements(&self) -> [(&'static str, String); 8] {
         let seconds = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}s"));
         let ttl = self.ttl_s.map_or("-".into(), |ttl| format!("{ttl}s"));
@@ -129,8 +122,6 @@ impl LiveDrillReport {
         ]
     }
 
-    /// Builds the `--report` file's section for a live failover drill: a table of its measured failover and
-    /// recovery times and its query counts.
     pub(crate) fn to_section(&self) -> ReportSection {
         let row = |(label, value): (&str, String)| ReportRow {
             cells: vec![label.into(), value],
@@ -148,8 +139,6 @@ impl LiveDrillReport {
         }
     }
 
-    /// Formats the results of a live failover drill for a terminal: the failed nodes, the measurements, and
-    /// whether the drill passed or why it failed.
     pub(crate) fn to_text(&self) -> String {
         let mut out = format!("live drill: {}\n", self.kill.join(", "));
         for (label, value) in self.labeled_measurements() {

@@ -76,12 +76,8 @@ struct AlertTestResult {
 }
 
 impl ScheduledDrillArgs {
-    /// Validates the report options before a drill starts, and returns the period that the report covers so
-    /// far. Without --since, that period starts now for a live drill (`is_real`), and earlier for a simulated
-    /// one.
-    ///
-    /// # Errors
-    /// The report directory does not exist, or --since is invalid.
+    /// Validates the options before the drill starts, and returns the period that the report covers so far.
+    /// Without --since, it starts now for a live drill (`is_real`), and earlier for a simulated one.
     pub(crate) fn prepare(&self, is_real: bool) -> Result<ParsedPeriod, String> {
         let directory =
             self.report.as_deref().map(|path| match path.as_os_str().as_encoded_bytes().ends_with(b"/") {
@@ -96,9 +92,8 @@ impl ScheduledDrillArgs {
         parse_period(self.since.as_deref().unwrap_or(default_since), None, unix_now())
     }
 
-    /// Finishes a failover drill: sends test alerts and writes the drill report, if requested, and returns
-    /// the exit status. Both steps also run after a drill that failed or could not start, because scheduled
-    /// drills are unattended.
+    /// Sends test alerts and writes the report, even if the drill failed or could not start, because
+    /// scheduled drills are unattended.
     pub(crate) fn finish(
         &self,
         server: &ControlClient,
@@ -132,8 +127,7 @@ impl ScheduledDrillArgs {
     }
 }
 
-/// Sends a test alert to each configured alert receiver, and returns whether each accepted it. Fails if there
-/// are no receivers.
+/// Fails if there are no receivers.
 fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, String> {
     let config = server.config_path()?;
     let (alerting, server) = load::read_alert_config(config)
@@ -158,9 +152,7 @@ fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, Stri
     test_results.collect()
 }
 
-/// Writes an incident report for `report_period`, headed by the results of the failover drill and the test
-/// alerts. The extension of `path` selects HTML, JSON or Markdown. If `path` is a directory, writes both
-/// Markdown and HTML there.
+/// The extension of `path` selects HTML, JSON or Markdown. A directory gets both Markdown and HTML.
 fn write_report(
     path: &Path,
     server: &ControlClient,
@@ -204,8 +196,8 @@ fn write_report(
     Ok(())
 }
 
-/// Builds the incident report for a failover drill from the servers' history logs, from `since_ms` (Unix
-/// time) until now. First waits for this server's history to record the end of the drill.
+/// Covers `since_ms` (Unix time) until now. First waits for this server's history to record the end of the
+/// drill.
 fn collect_report_data(
     server: &ControlClient,
     since_ms: u64,
@@ -234,8 +226,6 @@ fn collect_report_data(
     }
 }
 
-/// Returns the incident `report` with the results of the failover drill (`outcome`) and of the test alerts
-/// prepended.
 fn prepend_drill_results(
     report: ReportDocument,
     outcome: &DrillRunOutcome,

@@ -57,8 +57,6 @@ struct AlertTestArgs {
 }
 
 impl AlertArgs {
-    /// Runs `steerdns alert test`, which sends a test alert and a "resolved" notification to the configured
-    /// alert receivers. Fails unless all tested receivers accept both.
     pub(crate) fn run(self) -> ExitCode {
         let AlertSubcommand::Test(test) = self.action;
         match test.run() {
@@ -70,8 +68,7 @@ impl AlertArgs {
 }
 
 impl AlertTestArgs {
-    /// Sends a test alert to each configured alert receiver, or only to the selected one, and prints the
-    /// results. Returns whether all of them accepted the alert and its resolution.
+    /// Returns whether all tested receivers accepted the alert and its resolution.
     fn run(self) -> Result<bool, String> {
         let config = &self.config.path();
         let read = load::read_alert_config(config)
@@ -145,8 +142,7 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
     }
 }
 
-/// Sends a test alert to one alert receiver, followed by a "resolved" notification if it has `send_resolved`
-/// set. Returns `None` on success, or else which message failed and why.
+/// Returns `None` on success, or else which message failed and why.
 pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'static str, String)> {
     let count = if notifier.receiver.send_resolved { 2 } else { 1 };
     for (notification, label) in message::test_notifications(unix_now())
@@ -161,8 +157,6 @@ pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'s
     None
 }
 
-/// Formats one line that says whether an alert receiver accepted the test alert. `failure` holds which
-/// message failed and why.
 fn format_test_result(
     notifier: &NotifyDestination,
     failure: Option<(&str, String)>,

@@ -30,7 +30,6 @@ pub(crate) struct AuditArgs {
 }
 
 impl AuditArgs {
-    /// Prints the audit log as a table, or as one JSON object per line.
     pub(crate) fn run(self) -> ExitCode {
         let entries = match self.fetch_entries() {
             Ok(entries) => entries,
@@ -47,8 +46,7 @@ impl AuditArgs {
         })
     }
 
-    /// Fetches the latest audit log entries from the running server, or reads the audit log directly if no
-    /// server is running.
+    /// Reads the audit log directly if no server is running.
     fn fetch_entries(&self) -> Result<Vec<Value>, String> {
         match self.server.get(&format!("/audit?last={}", self.last)) {
             Ok(reply) => {
@@ -70,8 +68,6 @@ impl AuditArgs {
     }
 }
 
-/// Returns the table cells for an audit log entry: time, actor, action, parameters, and the first line of the
-/// outcome.
 fn audit_row(entry: &Value) -> Vec<String> {
     let field = |key: &str| json_str(entry, key).to_owned();
     let actor = format_actor(json_str(entry, "who"), json_str(entry, "from"));

@@ -41,7 +41,6 @@ pub(crate) struct EventsArgs {
 }
 
 impl EventsArgs {
-    /// Prints the server's recent events. With `--follow`, keeps printing new ones.
     pub(crate) fn run(self) -> ExitCode {
         if !self.follow {
             // Request extra events, because some will be filtered out.
@@ -63,8 +62,7 @@ impl EventsArgs {
         }
     }
 
-    /// Streams the server's events from the request `path` on its control `socket` and prints them,
-    /// reconnecting as needed, until standard output is closed.
+    /// Reconnects as needed, until standard output is closed.
     async fn follow_events(&self, socket: &Path, mut path: String) -> Result<(), String> {
         let (mut is_stdout_open, mut has_received) = (true, false);
         while is_stdout_open {
@@ -92,19 +90,16 @@ impl EventsArgs {
         Ok(())
     }
 
-    /// Returns whether to print all events, even those for nodes that only briefly failed a health check.
-    /// This is the case with `--all`, for JSON, and if standard output is not a terminal.
+    /// Returns whether to print even the events of nodes that only briefly failed a check.
     fn shows_all_events(&self) -> bool {
         self.all || self.format == OutputFormat::Json || !io::stdout().is_terminal()
     }
 
-    /// Returns whether to print `event`. Health changes among `up`, `suspect` and `unknown` are hidden,
-    /// unless the options ask for all events.
+    /// Health changes among `up`, `suspect` and `unknown` are hidden, unless the options ask for all events.
     fn should_show(&self, event: &Value) -> bool {
         self.shows_all_events() || !is_minor_verdict_change(event)
     }
 
-    /// Formats one line per event: its time, kind and message, or its JSON.
     fn format_events(&self, events: &[Value]) -> String {
         let row = |event: &Value| {
             let [timestamp, kind, message] =

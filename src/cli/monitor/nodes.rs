@@ -36,7 +36,7 @@ pub(crate) struct NodesArgs {
 }
 
 impl NodesArgs {
-    /// Prints the health of the server's nodes. On a terminal, lists only unhealthy nodes by default.
+    /// On a terminal, lists only unhealthy nodes by default.
     pub(crate) fn run(self) -> ExitCode {
         let query = encode_query(self.target.iter().map(|target| ("target", &**target)));
         let path = format!("/nodes?{query}");
@@ -65,15 +65,12 @@ impl NodesArgs {
     }
 }
 
-/// Formats `rows`, the health check results of nodes, as the aligned table that `steerdns nodes` prints,
-/// under the column titles in [`TABLE_HEADER`].
 fn format_node_table(rows: Vec<Vec<String>>) -> String {
     let rows: Vec<_> = std::iter::once(TABLE_HEADER.map(str::to_owned).to_vec()).chain(rows).collect();
     format_table(&rows, is_color_enabled()).join("\n") + "\n"
 }
 
-/// Formats a table of the nodes that are down or have another problem, followed by the number of healthy
-/// nodes. `targets` has one entry for each health check of each node address.
+/// `targets` has one entry for each check of each node address.
 fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
     let key = |target: &'_ TargetStatus| (Arc::clone(&target.cluster), Arc::clone(&target.node));
     let all: BTreeSet<_> = targets.iter().map(key).collect();

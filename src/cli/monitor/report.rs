@@ -78,8 +78,6 @@ enum ReportFormat {
 }
 
 impl ReportArgs {
-    /// Prints an incident report for the requested period, built from the servers' history logs. Lists
-    /// servers whose history is missing on standard error.
     pub(crate) fn run(self) -> ExitCode {
         let ParsedPeriod { period, offset_secs } =
             match parse_period(&self.since, self.until.as_deref(), unix_now()) {
@@ -108,9 +106,8 @@ impl ReportArgs {
         })
     }
 
-    /// Gathers the recorded health changes and traffic shifts of `period` for an incident report. Depending
-    /// on the options, reads this server's history from disk, reads the paths given with `--with`, and
-    /// fetches the histories of the other servers in the fleet.
+    /// Depending on the options, reads this server's history and the `--with` paths, and fetches the
+    /// histories of the fleet.
     fn collect_histories(&self, period: ReportPeriod) -> Result<HistoryCollection, String> {
         let mut histories = HistoryCollection::new(period);
         if self.only {
@@ -126,8 +123,7 @@ impl ReportArgs {
     }
 }
 
-/// Reads steerdns.toml for an incident report on a best-effort basis, because an error in that file may be
-/// the incident being reported.
+/// Best effort, because an error in steerdns.toml may be the incident being reported.
 pub(crate) fn read_server_config(server: &ControlClient) -> Result<ServerConfig, String> {
     let read = load::read_server_config_lenient(server.config_path()?);
     read.map(|(server, _)| server)
@@ -143,18 +139,15 @@ pub(crate) struct HistoryCollection {
 }
 
 impl HistoryCollection {
-    /// Creates an empty collection of server history logs, for an incident report that covers `period`.
     pub(crate) fn new(period: ReportPeriod) -> HistoryCollection {
         HistoryCollection { period, logs: Vec::new(), missing: Vec::new() }
     }
 
-    /// Merges the history logs of all collected servers into the data for one incident report.
     pub(crate) fn merge(&self) -> IncidentReport {
         IncidentReport::from_logs(&self.logs, &self.missing, self.period)
     }
 
-    /// Adds this server's history log (the recorded events that an incident report is built from), read from
-    /// its state directory. Also adds audit log entries that the history lacks.
+    /// Also adds audit log entries that the history lacks.
     pub(crate) fn add_local(&mut self, server: &ServerConfig) -> Result<(), String> {
         let page = state::read_history_page(&server.state.join(HISTORY_DIR), self.period, 0, usize::MAX)?;
         let mut log = ServerLog::parse(&history_server_name(server), page.lines.as_bytes());
@@ -179,8 +172,8 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Adds the server history logs at `path`: either a file from `steerdns report --format log`, which may
-    /// cover several servers, or one server's state or history directory.
+    /// `path` is a file from `steerdns report --format log`, which may cover several servers, or one server's
+    /// state or history directory.
     fn add_path(&mut self, path: &Path) -> Result<(), String> {
         let display_path = path.display();
         let lines = match path.is_dir() {
@@ -211,8 +204,7 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Adds the history logs of the other servers in the fleet (the group of servers that share state),
-    /// unless already collected for this incident report. The local server fetches them concurrently.
+    /// Adds the peers' histories that are not collected yet. The local server fetches them concurrently.
     pub(crate) fn add_fleet(&mut self, server: &ServerConfig) -> Result<(), String> {
         if server.fleet.is_none() {
             return Ok(());
@@ -261,23 +253,18 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Returns whether the history log (the recorded events that an incident report is built from) of the
-    /// nameserver named `server` has been collected.
     fn has_server(&self, server: &str) -> bool {
         self.logs.iter().any(|log| log.name == server)
     }
 }
 
-/// Appends a heartbeat at the current time to a running server's history `log`, so that an incident report
-/// does not count the time since its last entry as a gap.
+/// Appends a heartbeat at the current time, so that the time since the last entry does not count as a gap.
 fn mark_running(log: &mut ServerLog) {
     let last = log.entries.last().map_or(0, |last| last.ms);
     log.entries
         .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), event: HistoryEvent::Alive });
 }
 
-/// Fetches the history log (the recorded events that an incident report is built from) of the peer nameserver
-/// `server` for `period`, through the local server's control socket.
 async fn fetch_peer_history(socket: &Path, server: &str, period: ReportPeriod) -> Result<ServerLog, String> {
     let [since, until] =
         [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));

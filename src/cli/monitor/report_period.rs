@@ -30,10 +30,7 @@ enum TimeSpec {
 ///
 /// A time of day means its most recent occurrence for --since, and the next occurrence after that for
 /// --until. --until inherits the UTC offset of --since unless it has its own. The period ends no later than
-/// now.
-///
-/// # Errors
-/// A time is invalid, or the period is empty. For an invalid time, the message shows valid examples.
+/// now, and must not be empty.
 pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> Result<ParsedPeriod, String> {
     let now_ms = duration_to_millis(now);
     let (first, offset_secs) = parse_time(since, 0, now)?;
@@ -68,9 +65,8 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
     Ok(ParsedPeriod { period: ReportPeriod { since_ms, until_ms: until_ms.min(now_ms) }, offset_secs })
 }
 
-/// Parses a `--since` or `--until` value: `now`, a duration before `now` (Unix time), a date, a time of day,
-/// or both. Returns it with its UTC offset in seconds, which is `default_offset_secs` unless the text has
-/// one.
+/// Parses `now`, a duration before `now`, a date, a time of day, or both. Also returns the UTC offset in
+/// seconds.
 fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(TimeSpec, i64), String> {
     let normalized = text.trim().to_ascii_uppercase();
     let ago = if normalized == "NOW" {

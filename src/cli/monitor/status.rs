@@ -37,7 +37,6 @@ pub(crate) enum OutputFormat {
 }
 
 impl StatusArgs {
-    /// Prints the server's status. With `--check`, the exit status reflects the server's health.
     pub(crate) fn run(self) -> ExitCode {
         match self.server.get("/status") {
             reply if self.check => self.run_check(reply.map_err(String::from)),
@@ -46,7 +45,6 @@ impl StatusArgs {
         }
     }
 
-    /// Reports the server's health like a monitoring plugin, and returns the corresponding exit status.
     /// `reply` is the server's status as JSON, or the reason why it is unavailable.
     fn run_check(&self, reply: Result<String, String>) -> ExitCode {
         let is_one_line = self.format.is_none() && !self.fleet;
@@ -65,8 +63,7 @@ impl StatusArgs {
         state.exit_code()
     }
 
-    /// Prints `reply`, the server's status as JSON, in the selected format. The default is text on a terminal
-    /// or with `--fleet`, and JSON otherwise.
+    /// The default format is text on a terminal or with `--fleet`, and JSON otherwise.
     fn print_status(&self, reply: &str) -> ExitCode {
         let default_format = if io::stdout().is_terminal() { OutputFormat::Text } else { OutputFormat::Json };
         match self.format.unwrap_or(if self.fleet { OutputFormat::Text } else { default_format }) {
@@ -83,8 +80,6 @@ impl StatusArgs {
     }
 }
 
-/// Formats the text output of `steerdns status`: a summary, then tables of problems, affected nodes,
-/// failovers, health overrides, video player statistics, inventories and clusters. Omits empty tables.
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
     if let Some(line) = status.describe_unreadiness() {

@@ -15,9 +15,8 @@ pub(super) enum PluginState {
 }
 
 impl PluginState {
-    /// Rates a server's `status` as a monitoring plugin result (OK, warning, critical or unknown) by its most
-    /// severe problem. A server that an operator has withdrawn from service or that is shutting down gets at
-    /// least a warning, and the health of one that is still starting is unknown.
+    /// Rates the most severe problem. A server that is withdrawn or shutting down gets at least a warning,
+    /// and one that is still starting is unknown.
     pub(super) fn from_status(status: &ServerStatus) -> PluginState {
         let worst = status.problems().iter().map(|problem| problem.severity).max();
         if worst == Some(AlertSeverity::Critical) || !status.account.are_viewers_served() {
@@ -31,14 +30,11 @@ impl PluginState {
         }
     }
 
-    /// Returns the exit status for this monitoring plugin result, as in Nagios: 0 for OK, 1 for warning, 2
-    /// for critical and 3 for unknown.
     pub(super) fn exit_code(self) -> ExitCode {
         ExitCode::from(self as u8)
     }
 
-    /// Formats this monitoring plugin result and `message` as the single line that a system such as Nagios
-    /// displays: `STEERDNS WARNING - message`.
+    /// Formats a line such as `STEERDNS WARNING - message`.
     pub(super) fn format_line(self, message: &str) -> String {
         let name = ["OK", "WARNING", "CRITICAL", "UNKNOWN"][self as usize];
         // A monitoring system reads everything after a `|` as performance data.

@@ -19,13 +19,11 @@ use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 /// The maximum number of rows in a list. When [`truncate_rows`] truncates one, a final row counts the rest.
 const MAX_ROWS: usize = 20;
 
-/// Returns the string `json[key]`, or an empty string if there is none.
 pub(crate) fn json_str<'v>(json: &'v Value, key: &str) -> &'v str {
     json[key].as_str().unwrap_or_default()
 }
 
-/// Returns how many DNS answers have sent clients to each cluster, by cluster name, whatever the reason the
-/// cluster was chosen.
+/// Counts answers by cluster name, whatever the reason the cluster was chosen.
 pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {
     let mut counts = BTreeMap::new();
     for row in &status.answers_by_cluster {
@@ -34,8 +32,7 @@ pub(crate) fn answer_counts(status: &ServerStatus) -> BTreeMap<&str, u64> {
     counts
 }
 
-/// Returns table rows for the recent throughput reports from video players: cluster, country, report count,
-/// throughput. Keeps only the rows with the most reports, in descending order.
+/// Keeps only the rows with the most reports, in descending order.
 pub(crate) fn player_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let mut players: Vec<&PlayerReportStatus> = status.players.iter().flatten().collect();
     players.sort_by_key(|row| Reverse(row.reports));
@@ -47,8 +44,6 @@ pub(crate) fn player_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     players.iter().take(MAX_ROWS).map(row).collect()
 }
 
-/// Returns a table row for each cluster that gets its nodes from an external inventory: cluster, source, node
-/// counts, and the age of the last valid list.
 pub(crate) fn inventory_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let row = |inventory: &InventoryStatus| {
         let mut counts = format!("{} listed", inventory.listed);
@@ -66,8 +61,7 @@ pub(crate) fn inventory_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(status.inventories.iter().map(row).collect(), "steerdns status --format json")
 }
 
-/// Returns a table row for each cluster that is out of rotation: its name, the share of traffic that it had,
-/// and where that traffic went. The cluster that had the most comes first.
+/// Returns a row for each cluster that is out of rotation. The one that had the most traffic comes first.
 pub(crate) fn failover_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let clusters = status.clusters.iter();
     let mut failovers: Vec<_> =
@@ -79,7 +73,6 @@ pub(crate) fn failover_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(rows.collect(), "steerdns status --format json")
 }
 
-/// Formats the server's version and uptime, and the age of its configuration.
 pub(crate) fn format_server_line(status: &ServerStatus) -> String {
     let ServerStatus { version, uptime_s: uptime_secs, loaded_s_ago, .. } = status;
     let mut line = format!(
@@ -94,8 +87,7 @@ pub(crate) fn format_server_line(status: &ServerStatus) -> String {
     line
 }
 
-/// Describes what is wrong with a probe target (one health check of one node address), such as the cause of
-/// its failure, an override or an expiring certificate. Returns an empty string if nothing is.
+/// Returns an empty string if nothing is wrong.
 fn describe_problems(target: &TargetStatus) -> String {
     let hold_down =
         |remaining_secs: u64| format!("flapping, in hold-down for another {}", format_age(remaining_secs));
@@ -113,14 +105,10 @@ fn describe_problems(target: &TargetStatus) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-/// Returns whether a probe target (one health check of one node address) is not up, or has another problem
-/// such as an override, a warning or an expiring certificate.
 pub(crate) fn has_problem(target: &TargetStatus) -> bool {
     target.verdict != DisplayState::Up || !describe_problems(target).is_empty()
 }
 
-/// Returns status table rows for the nodes that are not up, or have another problem such as an override or an
-/// expiring certificate. Truncates a long list.
 pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let clusters = status.clusters.iter();
     let targets =
@@ -131,8 +119,7 @@ pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(rows_by_node(targets.into_iter()), "steerdns nodes")
 }
 
-/// Returns status table rows for probe targets (one health check of one node address), each given with its
-/// cluster's name. Targets of one node that have the same problem share a row.
+/// Targets of one node that have the same problem share a row.
 pub(crate) fn rows_by_node<'v>(
     targets: impl Iterator<Item = (&'v Arc<str>, &'v TargetStatus)>,
 ) -> Vec<Vec<String>> {
@@ -162,8 +149,6 @@ pub(crate) fn rows_by_node<'v>(
     rows
 }
 
-/// Returns the status table row for one health check of one node address: node, address, check, verdict (such
-/// as `up` or `down`), age of the verdict, problems and connected clients.
 pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let TargetStatus { node, address, check, age_s: age_secs, .. } = target;
     let node = format!("{cluster}/{node}");
@@ -179,7 +164,6 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     ]
 }
 
-/// Returns a row for each current problem: its severity, its summary, and its impact on clients.
 pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     let row = |problem: &ActiveProblem| {
         let more = match problem.more.len() {
@@ -192,8 +176,7 @@ pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
     truncate_rows(status.problems().iter().map(row).collect(), "steerdns status --format json")
 }
 
-/// Truncates the `rows` of a status table to `MAX_ROWS`, and adds a row that counts the rest and names the
-/// `command` that lists them all.
+/// Truncates to `MAX_ROWS`, and adds a row that counts the rest and names the `command` that lists them all.
 fn truncate_rows(mut rows: Vec<Vec<String>>, command: &str) -> Vec<Vec<String>> {
     if rows.len() > MAX_ROWS {
         let more = format!("and {} more (run `{command}` for the full list)", rows.len() - MAX_ROWS);

@@ -43,7 +43,6 @@ struct StatusSample {
 }
 
 impl TopArgs {
-    /// Shows a continuously updated view of the server until the user quits.
     pub(crate) fn run(self) -> ExitCode {
         match crate::cli::block_on(self.run_display_loop()) {
             Ok(Ok(())) => ExitCode::SUCCESS,
@@ -51,7 +50,6 @@ impl TopArgs {
         }
     }
 
-    /// Polls the server and redraws the screen until the user quits.
     async fn run_display_loop(self) -> Result<(), String> {
         let socket = self.server.socket_path()?;
         let fetch_sample = async || {
@@ -103,8 +101,7 @@ struct QuitListener {
 }
 
 impl QuitListener {
-    /// Creates a listener for requests to quit `steerdns top`, by key or by signal. Spawns a thread that
-    /// reads standard input, and installs handlers for SIGINT, SIGTERM and SIGHUP.
+    /// Spawns a thread that reads standard input, and installs handlers for SIGINT, SIGTERM and SIGHUP.
     fn new() -> Result<QuitListener, String> {
         let (key_tx, keys) = mpsc::unbounded_channel();
         std::thread::spawn(move || {
@@ -137,8 +134,6 @@ impl QuitListener {
     }
 }
 
-/// Returns the lines of one `steerdns top` screen: the server's state in `last`, and its query and answer
-/// rates since `first`.
 fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> Vec<String> {
     let seconds =
         last.time.saturating_duration_since(first.time).as_secs_f64().max(POLL_INTERVAL.as_secs_f64());
@@ -191,8 +186,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
     out
 }
 
-/// Formats a cluster's load as a percentage of its capacity, or as an empty string without `load`. A `~`
-/// marks an assumed load, when no node reports one.
+/// A `~` marks an assumed load, when no node reports one.
 fn format_utilization(load: Option<&ClusterLoadStatus>) -> String {
     match load {
         None => String::new(),

@@ -29,7 +29,6 @@ pub(crate) struct CompletionsArgs {
 }
 
 impl CompletionsArgs {
-    /// Prints the completion script for the selected shell.
     pub(crate) fn run(self) -> ExitCode {
         // Write to memory, because the generator panics on a closed pipe.
         let mut script = Vec::new();

@@ -97,8 +97,6 @@ fn parse_zone_name(text: &str) -> Result<Name, String> {
 }
 
 impl From<ImportSourceArg> for ImportFormat {
-    /// Converts the command-line choice of which nameserver or DNS tool to import from into the importer's
-    /// matching format.
     fn from(source: ImportSourceArg) -> ImportFormat {
         match source {
             ImportSourceArg::Gdnsd => ImportFormat::Gdnsd,
@@ -115,8 +113,7 @@ impl From<ImportSourceArg> for ImportFormat {
 }
 
 impl ImportArgs {
-    /// Converts another nameserver's configuration, writes the new files, and checks that they load. Writes
-    /// nothing if the source files have errors.
+    /// Writes nothing if the source files have errors.
     pub(crate) fn run(self) -> ExitCode {
         let current_dir = std::env::current_dir().unwrap_or_default();
         let disk = FileSystem { read_file: &read_file, list_dir: &list_entries };
@@ -172,12 +169,11 @@ impl ImportArgs {
         }
     }
 
-    /// Renders the import's diagnostics in the format selected on the command line.
     fn format_diagnostics(&self, diagnostics: &[Diagnostic]) -> String {
         render::render_diagnostics(diagnostics, self.format.to_render_format(std::io::stdout().is_terminal()))
     }
 
-    /// Writes all files to the output directory. Without --force, writes none if any of them already exists.
+    /// Without --force, writes no file if any of them already exists.
     fn write_files(&self, files: &[(PathBuf, String)]) -> Result<(), String> {
         let existing = files.iter().map(|(path, _)| self.into.join(path)).filter(|path| path.exists());
         let existing: Vec<String> = existing.map(|path| path.display().to_string()).collect();

@@ -88,8 +88,7 @@ enum LanguageArg {
 }
 
 impl InitArgs {
-    /// Writes a starter configuration and prints the next steps. Without `--zone` and `--cluster`, requires a
-    /// terminal for its prompts.
+    /// Without `--zone` and `--cluster`, requires a terminal for its prompts.
     pub(crate) fn run(self) -> ExitCode {
         let has_required_flags = self.zone.is_some() && !self.clusters.is_empty();
         let mut starter = match self.starter_from_flags() {
@@ -107,8 +106,7 @@ impl InitArgs {
         }
     }
 
-    /// Builds the starter configuration for `steerdns init` from the command-line flags. The zone, clusters,
-    /// services and nameservers may still be empty.
+    /// The zone, clusters, services and nameservers may still be empty.
     fn starter_from_flags(&self) -> Result<InitConfig, String> {
         let zone = self.zone.clone().unwrap_or_default();
         let nameservers = input::parse_nameservers(&self.nameservers.join(","), &zone);
@@ -178,8 +176,7 @@ impl InitArgs {
         }
     }
 
-    /// Validates and writes the starter configuration of `steerdns init`, and returns a report of what was
-    /// written. First fills the gaps in `starter`: by prompting, or with defaults if the command line
+    /// First fills the gaps in `starter`: by prompting, or with defaults if the command line
     /// `has_required_flags`.
     fn generate_files(&self, starter: &mut InitConfig, has_required_flags: bool) -> Result<String, String> {
         if !has_required_flags {
@@ -236,8 +233,6 @@ impl InitArgs {
         Ok(report)
     }
 
-    /// Formats the instructions that `steerdns init` prints for trying the generated `starter` configuration
-    /// and delegating its zone.
     fn format_next_steps(&self, starter: &InitConfig) -> String {
         let serve = match self.into.join("steerdns.toml").to_string_lossy() {
             _ if starter.state == PACKAGED_STATE_DIR => "sudo systemctl restart steerdns".into(),
@@ -272,7 +267,6 @@ impl InitArgs {
     }
 }
 
-/// Prints a usage error, and returns exit status 2.
 fn report_usage_error(message: &str) -> ExitCode {
     report_failure(message);
     ExitCode::from(2)

@@ -11,7 +11,6 @@ use steerdns_core::base::text::format_list;
 use steerdns_io::load::ConfigLoader;
 use steerdns_io::load::disk::local_file_system;
 
-/// Fails if any of `paths` already exists in `dir`.
 pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p Path>) -> Result<(), String> {
     let existing = paths.into_iter().map(|path| join_path(dir, path)).filter(|path| path_exists(path));
     let existing: Vec<String> = existing.map(|path| path.display().to_string()).collect();
@@ -72,8 +71,7 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
     ))
 }
 
-/// Writes `files`, each a relative path and its contents, to `dir`, and returns a "wrote …" line for each. An
-/// existing file is first renamed as a backup.
+/// Returns a "wrote …" line for each file. An existing file is first renamed as a backup.
 pub(crate) fn write_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<String, String> {
     let mut report = String::new();
     for (path, text) in files {
@@ -127,7 +125,7 @@ fn back_up_existing(path: &Path) -> io::Result<Option<PathBuf>> {
     fs::rename(path, &free).map(|()| Some(free))
 }
 
-/// Writes `text` to a new file. Fails if `path` already exists.
+/// Fails if `path` already exists.
 fn create_new_file(path: &Path, text: &str) -> io::Result<()> {
     File::create_new(path)?.write_all(text.as_bytes())
 }

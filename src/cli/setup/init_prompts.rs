@@ -5,11 +5,8 @@ use std::io::BufRead;
 use steerdns_config::init::{InitCluster, InitConfig, InitLocation, InitService, input};
 use steerdns_core::topology::geo::places::PlaceMatch;
 
-/// The default name of the steered service.
 pub(crate) const DEFAULT_SERVICE: &str = "play";
 
-/// Asks the user of `steerdns init` for each part of the `starter` configuration that is still empty, such as
-/// the zone, clusters or service.
 pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufRead) -> Result<(), String> {
     if starter.zone.is_empty() {
         starter.zone =
@@ -42,8 +39,7 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
     Ok(())
 }
 
-/// Asks the user of `steerdns init` for the health check of `service`, unless it already has one. Returns the
-/// service, followed by any further services that the answer lists.
+/// Returns `service` with a check, followed by any further services that the answer lists.
 fn prompt_for_check(service: InitService, input: &mut impl BufRead) -> Result<Vec<InitService>, String> {
     if !service.has_default_check {
         return Ok(vec![service]);
@@ -57,9 +53,7 @@ fn prompt_for_check(service: InitService, input: &mut impl BufRead) -> Result<Ve
     })
 }
 
-/// Returns the location of a cluster for `steerdns init`. `place` is the result of looking up the cluster's
-/// name as a city. Unless it is exactly one city, lists the candidates and reads the user's choice from
-/// `input`.
+/// Prompts unless `place`, the result of looking up the cluster's name, is exactly one city.
 fn prompt_for_location(place: &PlaceMatch, input: &mut impl BufRead) -> Result<InitLocation, String> {
     if let PlaceMatch::Found(city) = *place {
         return Ok(InitLocation::City(city));
@@ -76,8 +70,7 @@ fn prompt_for_location(place: &PlaceMatch, input: &mut impl BufRead) -> Result<I
     })
 }
 
-/// Asks the user of `steerdns init` for the name, location and nodes of one more cluster, in addition to the
-/// `existing` ones. Returns `None` when the user enters an empty name to finish.
+/// Returns `None` when the user enters an empty name to finish.
 fn prompt_for_cluster(
     existing: &[InitCluster],
     input: &mut impl BufRead,
@@ -128,7 +121,6 @@ fn prompt_until_valid<T>(
     }
 }
 
-/// Returns the `answer` to a prompt, or `default` if it is empty.
 fn non_empty_or<'t>(answer: &'t str, default: &'t str) -> &'t str {
     if answer.is_empty() { default } else { answer }
 }

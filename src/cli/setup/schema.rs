@@ -27,7 +27,6 @@ pub(crate) struct SchemaArgs {
 }
 
 impl SchemaArgs {
-    /// Prints the JSON Schema or the text reference, for one kind of configuration file or for all.
     pub(crate) fn run(self) -> ExitCode {
         let file = self.file.map(|file| {
             schema::schema_for_file_name(&file.file_name().unwrap_or_default().to_string_lossy())

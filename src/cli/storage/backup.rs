@@ -32,8 +32,7 @@ pub(crate) struct BackupArgs {
 }
 
 impl BackupArgs {
-    /// Writes a backup archive and prints a summary. If the destination is `-`, writes only the archive to
-    /// standard output.
+    /// If the destination is `-`, writes only the archive to standard output.
     pub(crate) fn run(self) -> ExitCode {
         let output = Some(&*self.to).filter(|output| *output != Path::new("-"));
         let summary = match create_backup(&self.config.path(), output, self.databases) {

@@ -110,7 +110,6 @@ struct ManagedZone {
 }
 
 impl KeyArgs {
-    /// Lists, generates, imports or rolls over DNSSEC keys, or prints the records for the parent zone.
     pub(crate) fn run(self) -> ExitCode {
         let output = match self.subcommand {
             KeySubcommand::List { zone: args } => args.signed_zones().and_then(|zones| list_keys(&zones)),
@@ -143,16 +142,14 @@ impl KeyArgs {
     }
 }
 
-/// Loads the server settings and the compiled configuration (`Plan`) for DNSSEC key commands, skipping the
-/// GeoIP data.
+/// Skips the GeoIP data.
 fn load_config(config: &ConfigArgs) -> Result<(ServerConfig, Plan), String> {
     load_without_geo_data(&config.path())
         .ok_or_else(|| "the configuration has errors; run `steerdns check` for details".into())
 }
 
 impl KeyZoneArgs {
-    /// Returns the DNSSEC-signed zones that a key command applies to: the one given on the command line, or
-    /// else all of them. Fails if there is none.
+    /// Returns the zone given on the command line, or else all signed zones. Fails if there is none.
     fn signed_zones(&self) -> Result<Vec<ManagedZone>, String> {
         let (server, plan) = load_config(&self.config)?;
         let server = Arc::new(server);
@@ -185,8 +182,7 @@ impl KeyZoneArgs {
         }
     }
 
-    /// Returns the one DNSSEC-signed zone that a key command applies to: the one given on the command line,
-    /// or the only signed zone. Fails if there is none, or if there are several.
+    /// Returns the zone given on the command line, or else the only signed zone.
     fn single_zone(&self) -> Result<ManagedZone, String> {
         let mut zones = self.signed_zones()?;
         match zones.len() {
@@ -200,12 +196,12 @@ impl KeyZoneArgs {
 }
 
 impl ManagedZone {
-    /// Reads the zone's DNSSEC keys from the server's state directory. Fails if there are none.
+    /// Fails if the zone has no keys.
     fn load_keys(&self) -> Result<Vec<ZoneKey>, String> {
         self.load_keys_from(&self.server.state)
     }
 
-    /// Reads the zone's DNSSEC keys from `state_dir`. Fails if it has none.
+    /// Fails if the zone has no keys.
     fn load_keys_from(&self, state_dir: &Path) -> Result<Vec<ZoneKey>, String> {
         let keys = read_zone_keys(state_dir, &self.origin)?;
         match keys.is_empty() {
@@ -225,7 +221,6 @@ impl ManagedZone {
     }
 }
 
-/// Formats a table of the DNSSEC keys of `zones`, with the role (KSK, ZSK or CSK) and rollover state of each.
 fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
     let now = unix_now().as_secs();
     let mut rows =
@@ -299,7 +294,6 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
     Ok(text)
 }
 
-/// Generates a zone's first DNSSEC keys, and returns the text to print, including the DS record.
 fn generate_keys(zone: &ManagedZone, access: &mut StateDirAccess<'_>) -> Result<OfflineOutcome, String> {
     let state_dir = access.enter()?;
     if !read_zone_keys(&state_dir, &zone.origin)?.is_empty() {
@@ -323,8 +317,7 @@ fn generate_keys(zone: &ManagedZone, access: &mut StateDirAccess<'_>) -> Result<
     })
 }
 
-/// Imports the private keys in `files`, and returns the text to print. `dnskey` is an optional file with
-/// their DNSKEY records. `server` and `plan` are the server settings and the compiled configuration.
+/// `dnskey` is an optional file with the DNSKEY records of the private keys in `files`.
 fn import_keys(
     files: &[PathBuf],
     dnskey: Option<&Path>,
@@ -397,8 +390,7 @@ fn import_keys(
     Ok(OfflineOutcome { summary: format!("imported {}", imported.join(", ")), output })
 }
 
-/// Starts a rollover of the key-signing key, or of the zone-signing key if `roll_zsk` is set. Returns the
-/// text to print.
+/// Rolls the KSK, or the ZSK if `roll_zsk` is set.
 fn start_rollover(
     zone: &ManagedZone,
     roll_zsk: bool,

@@ -13,11 +13,9 @@ use steerdns_core::dns::dnssec::signer::ZoneKey;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_io::load::disk::read_file;
 
-/// DNSSEC keys by zone.
 type KeysByZone = BTreeMap<Name, Vec<ZoneKey>>;
 
-/// Reads DNSSEC key pairs from BIND-style `.private` files, each with the `.key` file next to it, and groups
-/// them by zone.
+/// Reads BIND-style `.private` files, each with the `.key` file next to it.
 pub(crate) fn read_key_pairs(files: &[PathBuf]) -> Result<KeysByZone, String> {
     let mut keys = KeysByZone::new();
     for file in files {
@@ -133,7 +131,6 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
     }
 }
 
-/// Reads a UTF-8 file. The error message names the file.
 fn read_text_file(path: &Path) -> Result<String, String> {
     let bytes = read_file(path).map_err(|error| file_error(path, &format!("cannot be read: {error}")))?;
     if let Some(kind) = FileKind::detect(&bytes) {
@@ -142,7 +139,6 @@ fn read_text_file(path: &Path) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|_| file_error(path, "is not valid UTF-8"))
 }
 
-/// Formats an error as the quoted path followed by `message`.
 fn file_error(path: &Path, message: &str) -> String {
     format!("`{}` {message}", path.display())
 }

@@ -45,7 +45,6 @@ pub(crate) struct RestoreArgs {
 }
 
 impl RestoreArgs {
-    /// Restores the configuration and state from a backup archive, and prints the outcome.
     pub(crate) fn run(self) -> ExitCode {
         match self.restore_backup() {
             Ok(output) => print_stdout(output),

@@ -32,16 +32,12 @@ pub(crate) struct ControlClient {
 }
 
 impl ControlClient {
-    /// Creates a control socket client for the running server whose steerdns.toml is at `config`, or at the
-    /// default location if it is `None`. Does not connect yet.
+    /// `config` is the path of steerdns.toml, or `None` for the default. Does not connect yet.
     pub(crate) fn new(config: Option<PathBuf>) -> ControlClient {
         ControlClient { explicit_path: config, config: OnceCell::new() }
     }
 
-    /// Returns the path of the server's steerdns.toml.
-    ///
-    /// # Errors
-    /// Several demos are running, and --config does not select one.
+    /// Fails if several demos are running, and --config does not select one.
     pub(crate) fn config_path(&self) -> Result<&Path, String> {
         if let Some(cached) = self.config.get() {
             return Ok(cached);
@@ -79,13 +75,11 @@ impl ControlClient {
         Ok(control::socket_path(&server.state))
     }
 
-    /// Sends a GET request for `path` to the running server's control socket, and returns the reply body.
     pub(crate) fn get(&self, path: &str) -> Result<String, ControlError> {
         self.send_request("GET", path, String::new())
     }
 
-    /// Sends an HTTP request with `body` to the running server's control socket, blocks until it replies, and
-    /// returns the reply body.
+    /// Blocks until the server replies, and returns the reply body.
     pub(crate) fn send_request(
         &self,
         method: &str,
@@ -98,14 +92,10 @@ impl ControlClient {
             .map_err(|error| ControlError::from_call(&socket, error))
     }
 
-    /// Sends a GET request for `path` to the running server's control socket, and parses the reply as untyped
-    /// JSON.
     pub(crate) fn get_json(&self, path: &str) -> Result<Value, String> {
         self.get_typed(path)
     }
 
-    /// Sends a GET request, and parses the reply as one of the [`status`](steerdns_core::observability::status)
-    /// types.
     pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         parse_reply(&self.get(path)?)
     }
@@ -151,8 +141,7 @@ fn is_server_reachable(config: &Path) -> bool {
     server.is_some_and(|(server, _)| control::is_server_reachable(&server.state))
 }
 
-/// Returns the human-readable `outcome` message from the server's JSON reply to a change request, such as a
-/// drain. Returns an empty string if there is none.
+/// Returns the `outcome` of a JSON reply, or an empty string if there is none.
 pub(crate) fn extract_outcome(reply: &str) -> String {
     serde_json::from_str::<ChangeOutcome>(reply).unwrap_or_default().outcome
 }
@@ -170,8 +159,6 @@ pub(crate) enum ControlError {
 }
 
 impl ControlError {
-    /// Converts the error of a failed request to the control socket at `socket`: either an I/O error or the
-    /// server's rejection.
     fn from_call(socket: &Path, error: CallError) -> ControlError {
         match error {
             CallError::Io(error) => connect_error(socket, &error),
@@ -182,7 +169,6 @@ impl ControlError {
 }
 
 impl fmt::Display for ControlError {
-    /// Writes the message that says why the control socket request failed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (ControlError::Unreachable(message)
         | ControlError::PermissionDenied(message)
@@ -193,13 +179,11 @@ impl fmt::Display for ControlError {
 }
 
 impl From<ControlError> for String {
-    /// Converts a failed control socket request's error into its message.
     fn from(error: ControlError) -> String {
         error.to_string()
     }
 }
 
-/// Sends a request to the control socket at `socket`, and parses the JSON reply.
 pub(crate) async fn request_json<T: DeserializeOwned>(
     socket: &Path,
     method: &str,
@@ -212,13 +196,11 @@ pub(crate) async fn request_json<T: DeserializeOwned>(
     parse_reply(&reply)
 }
 
-/// Parses a JSON reply from the server.
 pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String> {
     serde_json::from_str(reply).map_err(|_| "the server's response is not in the expected JSON format".into())
 }
 
-/// Builds the error for a control socket that could not be reached. If a demo is running, the message says
-/// how to reach it.
+/// If a demo is running, the message says how to reach it.
 pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
     let (display_path, is_permission_denied) =
         (socket.display(), error.kind() == io::ErrorKind::PermissionDenied);

@@ -38,21 +38,18 @@ pub(crate) struct StateDirAccess<'s> {
 }
 
 impl AttributionArgs {
-    /// Returns the audit log identity of the person who runs this command: `--who` or else the login name,
-    /// and the current user ID.
+    /// Returns `--who` or else the login name, and the current user ID.
     pub(crate) fn actor(&self) -> AuditActor {
         let origin = format!("uid {}", rustix::process::getuid().as_raw());
         let name = sanitize_text(&self.who.clone().unwrap_or_else(login_name));
         AuditActor::new(if name.is_empty() { origin.clone() } else { name }, origin)
     }
 
-    /// Returns the reason given with `--why`, or an empty string.
     pub(crate) fn reason(&self) -> String {
         sanitize_text(self.why.as_deref().unwrap_or_default())
     }
 
-    /// Runs `change`, which modifies the state directory of `server`, and appends its result to the audit log
-    /// as `action` with `params`, a JSON object. Returns the text to print, or why the change failed.
+    /// Runs `change`, and appends its result to the audit log as `action` with `params`, a JSON object.
     pub(crate) fn run_audited(
         &self,
         server: &ServerConfig,

@@ -21,12 +21,9 @@ pub(crate) struct AlternateScreen {
 }
 
 impl AlternateScreen {
-    /// Switches the terminal to full-screen mode. Keys are read one at a time without echo, and Ctrl-C still
-    /// raises a signal. Ctrl-Z and Ctrl-\\ are disabled, because they would leave the shell on the alternate
-    /// screen.
-    ///
-    /// # Errors
-    /// Standard input or output is not a terminal.
+    /// Keys are read one at a time without echo, and Ctrl-C still raises a signal. Ctrl-Z and Ctrl-\\ are
+    /// disabled, because they would leave the shell on the alternate screen. Fails if standard input or
+    /// output is not a terminal.
     pub(crate) fn enter() -> io::Result<AlternateScreen> {
         let saved_termios = tcgetattr(io::stdin())?;
         tcgetwinsize(io::stdout())?;
@@ -41,9 +38,6 @@ impl AlternateScreen {
     }
 
     /// Redraws the screen with as many of `lines` as fit.
-    ///
-    /// # Errors
-    /// The terminal is gone.
     pub(crate) fn draw(&self, lines: &[String]) -> io::Result<()> {
         let height = match tcgetwinsize(io::stdout())?.ws_row {
             0 => DEFAULT_ROWS,
@@ -55,14 +49,12 @@ impl AlternateScreen {
 }
 
 impl Drop for AlternateScreen {
-    /// Leaves full-screen mode, and restores the terminal's original settings.
     fn drop(&mut self) {
         let _ = write_and_flush(LEAVE_SEQUENCE);
         let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.saved_termios);
     }
 }
 
-/// Writes `text` to standard output, and flushes it.
 fn write_and_flush(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;

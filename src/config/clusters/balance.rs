@@ -7,16 +7,11 @@ use steerdns_core::steering::balance::settings::{BalanceConfig, LoadWatermarks};
 /// The parsed `[balance]` table.
 #[derive(Clone, Debug)]
 pub struct BalanceSection {
-    /// The span of `[balance]`, if present.
     pub span: Option<SourceSpan>,
-    /// Whether `enabled` is false.
     pub is_disabled: bool,
-    /// The load balancing parameters.
     pub settings: BalanceConfig,
 }
 
-/// Takes `[balance]`, the settings for capacity-based load balancing between clusters, from the root table of
-/// clusters.toml and parses it.
 pub(crate) fn parse_balance(root: &mut TableReader<'_>) -> BalanceSection {
     let is_present = root.peek("balance").is_some();
     let mut table = root.take_table_or_default("balance");

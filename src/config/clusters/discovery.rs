@@ -26,14 +26,10 @@ pub struct RawDiscovery {
     pub settings: NodeDiscovery,
     /// The span of `max`.
     pub max_span: SourceSpan,
-    /// The file with the bearer token.
     pub token_file: Option<SpannedValue<PathBuf>>,
-    /// The file with the root certificates.
     pub roots: Option<SpannedValue<PathBuf>>,
 }
 
-/// Parses a cluster's `inventory` table, which says how to fetch its node list from a URL, a file or DNS.
-/// Reports an error and returns `None` if it is invalid.
 pub(super) fn parse_discovery(value: &ConfigValue<'_>) -> Option<RawDiscovery> {
     let mut table = value.parse_table("`inventory`")?;
     for (key, source_key) in SOURCE_SPECIFIC_KEYS {
@@ -63,9 +59,8 @@ pub(super) fn parse_discovery(value: &ConfigValue<'_>) -> Option<RawDiscovery> {
     Some(RawDiscovery { settings, max_span: max?.span, token_file, roots })
 }
 
-/// Reports an error if `max`, the most nodes that a cluster accepts from its external inventory, does not
-/// suit the cluster: together with the configured `nodes`, that many nodes would exceed the address limit, or
-/// would be fewer than `min_nodes`.
+/// Reports if `max` discovered nodes plus the configured `nodes` would exceed the address limit, or be fewer
+/// than `min_nodes`.
 pub(super) fn validate_nodes_max(
     discovery: &RawDiscovery,
     nodes: &[RawNode],
@@ -104,8 +99,7 @@ pub(super) fn validate_nodes_max(
     }
 }
 
-/// Consumes the keys of an `inventory` table that say where the nodes are listed, and reports an error
-/// unless exactly one of `url`, `file` and `dns` is set. `token_file` is the table's key of that name.
+/// Requires exactly one of `url`, `file` and `dns`.
 fn take_source(
     table: &mut TableReader<'_>,
     token_file: Option<&SpannedValue<PathBuf>>,
@@ -134,7 +128,6 @@ fn take_source(
     }
 }
 
-/// Parses the `url` and `headers` with which a cluster's node list is fetched from an external inventory.
 /// Reports a `token_file` that would be sent without TLS, or that conflicts with an `Authorization` header.
 /// Errors never quote the URL, which may contain a secret.
 fn parse_endpoint(
@@ -182,9 +175,7 @@ fn parse_url_host(url: &str) -> Result<String, String> {
     split_host_port(authority).map(|(host, _)| host)
 }
 
-/// Parses the `dns` key of a cluster's `inventory` table: the name whose address or SRV records list the
-/// cluster's nodes, which is absolute even without a trailing dot. `record_type` is the `type` key; without
-/// it, a leading underscore means SRV.
+/// The name is absolute even without a trailing dot. Without `record_type`, a leading underscore means SRV.
 fn parse_dns_source(
     value: &ConfigValue<'_>,
     record_type: Option<&ConfigValue<'_>>,

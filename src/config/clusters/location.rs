@@ -47,8 +47,8 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>) -> Option<GeoPoint> {
     validate_coordinates(lat, lon, format_point).map_err(report).ok()
 }
 
-/// Returns a note if `text`, the location in the TOML `value`, really names a place far from `city`, but is
-/// read as `city` because of its similar spelling, for compatibility with earlier releases.
+/// Returns a note if `text` names a place far from `city`, but is read as `city` for compatibility with
+/// earlier releases.
 fn lint_misread_city(value: &ConfigValue<'_>, text: &str, city: &DataCenterCity) -> Option<Diagnostic> {
     let named = places::find_place(text).city()?;
     (named.point().distance_km(city.point()) > MISREAD_KM).then(|| {
@@ -135,13 +135,12 @@ pub(crate) fn parse_coordinates(text: &str) -> Option<(f64, f64)> {
     lat.trim().parse().ok().zip(lon.trim().parse().ok())
 }
 
-/// Formats a point as `[latitude, longitude]`, the TOML value of a cluster's `place` (location) key.
+/// Formats a point as `[latitude, longitude]`.
 pub fn format_point(point: GeoPoint) -> String {
     format!("[{}, {}]", point.lat(), point.lon())
 }
 
-/// Formats a city as a quoted TOML string for a cluster's `place` (location) key. Adds the country if the
-/// name is ambiguous.
+/// Formats a city as a quoted TOML string, with its country if the name is ambiguous.
 pub(crate) fn format_city(city: &DataCenterCity) -> String {
     format!("\"{}\"", unambiguous_name(city))
 }

@@ -47,20 +47,16 @@ pub struct ClustersConfig {
     pub clusters: Vec<RawCluster>,
     /// The policies, in file order.
     pub policies: Vec<RawPolicy>,
-    /// Load balancing settings.
     pub balance: BalanceSection,
     /// The vantage points (regions of the fleet's nameservers), in file order.
     pub vantages: Vec<RawVantage>,
-    /// Whether clusters.toml exists.
     pub exists: bool,
-    /// Whether the file parsed without syntax errors.
     pub parse_status: ParseStatus,
 }
 
 /// A parsed `[cluster.…]` table with unresolved references.
 #[derive(Clone, Debug)]
 pub struct RawCluster {
-    /// The key of the cluster.
     pub key: SpannedValue<Arc<str>>,
     /// The location. `None` only for an external target whose location is unknown.
     pub location: Option<GeoPoint>,
@@ -68,7 +64,6 @@ pub struct RawCluster {
     pub location_span: Option<SourceSpan>,
     /// The host name of an external target, such as a CDN, which replaces nodes.
     pub target: Option<Name>,
-    /// The operator-defined region of the cluster.
     pub region: Option<Arc<str>>,
     /// The capacity, in the unit that all clusters share.
     pub capacity: Option<u64>,
@@ -105,8 +100,6 @@ pub struct RawCluster {
 
 impl RawCluster {}
 
-/// Parses clusters.toml, which defines the clusters (groups of servers), their health checks and the steering
-/// policies. Adds any errors to `diagnostics`.
 pub fn parse_clusters_config(
     source: &Arc<SourceFile>,
     edition: Edition,
@@ -117,14 +110,11 @@ pub fn parse_clusters_config(
     ClustersConfig { parse_status, ..file }
 }
 
-/// Returns the configuration without any clusters that is used when clusters.toml does not exist.
 pub(crate) fn missing_clusters_config(edition: Edition) -> ClustersConfig {
     let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
     ClustersConfig { exists: false, ..parse_clusters_config(&empty, edition, &mut Vec::new()) }
 }
 
-/// Parses the top level of clusters.toml. Reports names that differ only in case, and too many health checks,
-/// clusters or vantage points (the regions that nodes are probed from).
 fn parse_root_table(mut table: TableReader<'_>) -> ClustersConfig {
     let diagnostics = table.diagnostics();
     let checks = table.take_named_entries("check", parse_check);
@@ -145,9 +135,8 @@ fn parse_root_table(mut table: TableReader<'_>) -> ClustersConfig {
     ClustersConfig { checks, clusters, policies, balance, vantages, exists: true, parse_status }
 }
 
-/// Parses one `[cluster.…]` table of clusters.toml: a group of servers at one location, or an external host
-/// name. If `value` is not a table, returns a stand-in with its name, so that references to it cause no
-/// further errors.
+/// If `value` is not a table, returns a stand-in with its name, so that references to it cause no further
+/// errors.
 fn parse_cluster(value: &ConfigValue<'_>) -> Option<RawCluster> {
     let key = value.parse_key_as_label("cluster");
     match value.parse_named_table("cluster") {
@@ -165,7 +154,6 @@ fn parse_cluster(value: &ConfigValue<'_>) -> Option<RawCluster> {
     }
 }
 
-/// Parses and validates the settings and nodes of the cluster named `key`.
 fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) -> Option<RawCluster> {
     let diagnostics = table.diagnostics();
     let target = table.take("target");
@@ -289,8 +277,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
     })
 }
 
-/// Reports each address family in which the cluster named `key` can never be up: some of its `nodes` have
-/// such an address, but fewer than `min_nodes`, the number that must be healthy.
+/// Reports each address family in which some `nodes` have an address, but fewer than `min_nodes`.
 fn validate_min_nodes(
     min_nodes: &SpannedValue<u16>,
     key: &str,

@@ -12,7 +12,6 @@ use steerdns_core::topology::cluster::{Node, NodeAddress, NodeOrigin, OverrideKi
 /// A parsed node with its source spans.
 #[derive(Clone, Debug)]
 pub struct RawNode {
-    /// The node.
     pub node: Node,
     /// The span of each address.
     pub address_spans: Vec<SourceSpan>,
@@ -22,8 +21,7 @@ pub struct RawNode {
     pub probe_checks: Vec<SpannedValue<Arc<str>>>,
 }
 
-/// Parses one entry of a cluster's `node` table: a server, given as a list of its addresses or as a table
-/// with further settings such as its weight. Returns the node's name and the node.
+/// Parses a list of addresses, or a table with further settings.
 pub(super) fn parse_node(value: &ConfigValue<'_>) -> Option<(SpannedValue<Arc<str>>, RawNode)> {
     let key = value.parse_key_as_label("node");
     // `sin-1 = ["192.0.2.11"]` is shorthand for a table with only `addresses`.
@@ -54,7 +52,6 @@ pub(super) fn parse_node(value: &ConfigValue<'_>) -> Option<(SpannedValue<Arc<st
     ))
 }
 
-/// Parses a list of IP addresses, reporting and skipping invalid ones.
 fn parse_addresses(value: &ConfigValue<'_>) -> Vec<SpannedValue<IpAddr>> {
     let elements = value.parse_list();
     elements.iter().filter_map(parse_address).collect()
@@ -115,9 +112,8 @@ fn validate_unicast(ip: IpAddr, value: &ConfigValue<'_>) -> bool {
 /// A probe address, and a port if it differs from the check's.
 type ProbeEndpoint = (IpAddr, Option<u16>);
 
-/// Parses a node's `probe` key, which gives the IP address and port to health-check in place of each served
-/// address, and stores these in `addresses`. A list applies to all checks, and a table to the checks that it
-/// names. Returns those names.
+/// Parses a node's `probe` key into `addresses`. A list applies to all checks, and a table to the checks that
+/// it names. Returns those names.
 fn apply_probe_addresses(
     value: &ConfigValue<'_>,
     addresses: &mut [NodeAddress],
@@ -143,9 +139,7 @@ fn apply_probe_addresses(
     value.parse_entries().iter().map(parse_entry).collect()
 }
 
-/// Parses `elements`, the items of the list `value`, into the IP address and optional port to health-check in
-/// place of each of a node's addresses, in order. An invalid item yields `None`. Reports an error unless
-/// there are `address_count` of them.
+/// An invalid item yields `None`. Reports an error unless there are `address_count` items.
 fn parse_probe_endpoints(
     value: &ConfigValue<'_>,
     elements: &[ConfigValue<'_>],
@@ -164,8 +158,6 @@ fn parse_probe_endpoints(
     elements.iter().map(parse_probe_endpoint).collect()
 }
 
-/// Parses the IP address, with an optional port, that health checks connect to instead of a node's served
-/// address. Reports an error and returns `None` if it is invalid.
 fn parse_probe_endpoint(value: &ConfigValue<'_>) -> Option<ProbeEndpoint> {
     let text = value.parse_string()?;
     let target = match (text.parse::<IpAddr>(), text.parse::<SocketAddr>()) {
@@ -190,8 +182,6 @@ fn parse_probe_endpoint(value: &ConfigValue<'_>) -> Option<ProbeEndpoint> {
     validate_unicast(target.0, value).then_some(target)
 }
 
-/// Parses the `override` table of a cluster or node, which forces its state to `drain`, `down` or `up` and
-/// gives the reason.
 pub(super) fn parse_override(value: &ConfigValue<'_>) -> Option<StaticOverride> {
     let mut table = value.parse_table("`override`")?;
     let kinds = OverrideKind::ALL.map(|kind| (kind.keyword(), kind));
@@ -201,8 +191,7 @@ pub(super) fn parse_override(value: &ConfigValue<'_>) -> Option<StaticOverride> 
     Some(StaticOverride { kind: kind?, reason: reason?.into() })
 }
 
-/// Parses a cluster's `target`: the external host name, such as a CDN's, that it has instead of nodes. The
-/// name is absolute even without a trailing dot.
+/// The name is absolute even without a trailing dot.
 pub(super) fn parse_target_host(value: &ConfigValue<'_>) -> Option<Name> {
     let text = value.parse_non_empty_string()?;
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);

@@ -43,8 +43,7 @@ pub struct RawPolicy {
 }
 
 impl RawPolicy {
-    /// Creates a steering policy named `key` that has no rules, and sends each client to the nearest of
-    /// `clusters`.
+    /// Creates a policy without rules, which sends each client to the nearest of `clusters`.
     pub(crate) fn by_distance(
         key: SpannedValue<Arc<str>>,
         clusters: SpannedValue<Vec<SpannedValue<Arc<str>>>>,
@@ -68,7 +67,6 @@ impl RawPolicy {
 /// A parsed policy rule.
 #[derive(Clone, Debug)]
 pub struct RawRule {
-    /// The span of the start of the rule.
     pub span: SourceSpan,
     /// The clients that the rule matches, excluding those in `prefix_file`.
     pub from: ClientMatch,
@@ -98,8 +96,7 @@ pub enum RawClusterOrder {
 }
 
 impl RawClusterOrder {
-    /// Returns the cluster names that a steering rule either prefers (`prefer`) or restricts its clients to
-    /// (`only`). Returns an empty slice if the rule's list was invalid.
+    /// Returns an empty slice if the rule is invalid.
     pub(crate) fn clusters(&self) -> &[SpannedValue<Arc<str>>] {
         match self {
             RawClusterOrder::Prefer(clusters) => clusters,
@@ -109,8 +106,6 @@ impl RawClusterOrder {
     }
 }
 
-/// Parses one `[policy.…]` table of clusters.toml: a steering policy, which decides which clients get which
-/// clusters. Reports an error and returns `None` if `value` is not a table.
 pub(crate) fn parse_policy(value: &ConfigValue<'_>) -> Option<RawPolicy> {
     let key = value.parse_key_as_label("policy");
     let mut table = value.parse_named_table("policy")?;
@@ -119,8 +114,7 @@ pub(crate) fn parse_policy(value: &ConfigValue<'_>) -> Option<RawPolicy> {
     Some(policy)
 }
 
-/// Takes the settings of a steering policy (its clusters, rules, traffic shares and so on) from `table`, and
-/// names the policy `key`. `table` is a `[policy.…]` table, or a service's table with the settings inline.
+/// `table` is a `[policy.…]` table, or a service's table with the settings inline.
 pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedValue<Arc<str>>) -> RawPolicy {
     let clusters = table.take("clusters").map(|value| parse_cluster_list(&value));
     let clusters = clusters.filter(|clusters| !clusters.value.is_empty());
@@ -143,13 +137,11 @@ pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedVal
     RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, quality }
 }
 
-/// Returns the default of a policy's `distance`.
 pub(crate) fn default_distance(edition: Edition) -> DistanceModel {
     if edition >= Edition::V2 { DistanceModel::Backbone } else { DistanceModel::GreatCircle }
 }
 
-/// Parses a policy's `quality` table, which makes a cluster count as farther away while the network path to
-/// it is slower than usual. `{}` selects the defaults.
+/// Parses `quality`. `{}` selects the defaults.
 fn parse_quality_weight(value: &ConfigValue<'_>) -> Option<QualityWeight> {
     let mut table = value.parse_table("`quality`")?;
     let weight = table.take_number("weight") as f32;
@@ -158,8 +150,7 @@ fn parse_quality_weight(value: &ConfigValue<'_>) -> Option<QualityWeight> {
     Some(QualityWeight { weight, tolerate_ms })
 }
 
-/// Warns if a steering policy's rule follows one that matches all clients. The first matching rule applies,
-/// so the later one is never used.
+/// Warns about a rule that follows a catch-all rule.
 fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &DiagnosticSink) {
     let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
     if let Some(next) = rules.get(catch_all_index + 1) {
@@ -180,8 +171,6 @@ pub(crate) fn parse_cluster_list(value: &ConfigValue<'_>) -> SpannedValue<Vec<Sp
     value.with_span(reject_duplicates(clusters, value.diagnostics()))
 }
 
-/// Takes a policy's `spread` table: the IPv4 and IPv6 prefix lengths of the networks whose clients all get
-/// the same nodes. Absent keys have their defaults.
 fn parse_spread(policy: &mut TableReader<'_>) -> SpreadPrefixLen {
     let mut table = policy.take_table_or_default("spread");
     let spread = SpreadPrefixLen { ipv4: table.take_integer("ipv4"), ipv6: table.take_integer("ipv6") };
@@ -189,8 +178,7 @@ fn parse_spread(policy: &mut TableReader<'_>) -> SpreadPrefixLen {
     spread
 }
 
-/// Parses one rule of a steering policy: the clients it matches, the clusters they get in order of
-/// preference, and any percentage split of their traffic. Returns `None` only if `value` is not a table.
+/// Returns `None` only if `value` is not a table.
 fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
     let mut table = value.parse_table("a rule")?;
     let span = table.span().clone();
@@ -234,12 +222,10 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
     Some(rule)
 }
 
-/// Cluster keys with their spans.
 type SpannedKeys = Vec<SpannedValue<Arc<str>>>;
 
-/// Parses a rule's cluster preference order, such as `[["fra", "ams"], "iad"]`, in which the clusters of a
-/// nested list are ordered by distance. Returns the flattened list without duplicates, and the index ranges
-/// of the nested lists.
+/// Flattens an order such as `[["fra", "ams"], "iad"]` without duplicates. Also returns the index ranges of
+/// the nested lists.
 fn parse_cluster_order(value: &ConfigValue<'_>) -> (SpannedValue<SpannedKeys>, Vec<Range<usize>>) {
     let (mut keys, mut distance_groups) = (SpannedKeys::new(), Vec::new());
     for element in value.parse_list() {
@@ -255,8 +241,6 @@ fn parse_cluster_order(value: &ConfigValue<'_>) -> (SpannedValue<SpannedKeys>, V
     (value.with_span(reject_duplicates(keys, value.diagnostics())), distance_groups)
 }
 
-/// Parses a policy rule's `from` table, which selects the clients that the rule applies to, into `rule`.
-/// Warns if it is empty.
 fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule) {
     let Some(mut table) = value.parse_table("`from`") else { return };
     (rule.from, rule.prefixes) = parse_client_match(&mut table);
@@ -270,11 +254,8 @@ fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule) {
     table.finish();
 }
 
-/// Takes the keys that select clients (`continent`, `country`, `subdivision`, `asn` and `prefix`) from
-/// `table`. Returns the match, and its prefixes with their spans.
+/// Returns the match, and its prefixes with their spans.
 pub(crate) fn parse_client_match(table: &mut TableReader<'_>) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
-    /// Consumes the optional TOML list `key` from `table`, and parses each element with `read`, skipping
-    /// invalid ones. Returns an empty list if the key is absent.
     fn parse_list<'d, T>(
         table: &mut TableReader<'d>,
         key: &'static str,

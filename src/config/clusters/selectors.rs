@@ -13,11 +13,8 @@ use steerdns_core::topology::cluster::{HOST_SEPARATOR, Inventory};
 /// Maximum number of nodes listed in the error for an ambiguous selector.
 const LISTED_NODES_MAX: usize = 5;
 
-/// Returns `selector` if it matches nodes in `inventory`, the configured clusters. Otherwise expands a bare
-/// node name (`sin-1`), or an address that belongs to exactly one node, to `cluster/node` form (`sin/sin-1`).
-///
-/// # Errors
-/// No node matches, or several nodes have this key or address.
+/// Returns `selector` if it matches nodes. Otherwise expands a bare node name (`sin-1`) or an address to
+/// `cluster/node`, which fails unless it belongs to exactly one node.
 pub fn resolve_selector(
     selector: &NodeSelector,
     inventory: &Inventory,
@@ -42,10 +39,8 @@ pub fn resolve_selector(
     }
 }
 
-/// Why a node selector could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SelectorError {
-    /// No node matches the selector.
     NoMatch {
         /// The selector as given.
         selector: String,
@@ -62,8 +57,6 @@ pub enum SelectorError {
 }
 
 impl SelectorError {
-    /// Returns the message that says that the node selector matches no node, or which nodes make it
-    /// ambiguous, without a hint.
     pub(crate) fn message(&self) -> String {
         match self {
             SelectorError::NoMatch { selector, .. } => format!("no node matches `{selector}`"),
@@ -84,8 +77,6 @@ impl SelectorError {
         }
     }
 
-    /// Returns a suggested fix for a node selector that is ambiguous or matches nothing, such as "did you
-    /// mean …?". Returns `None` if nothing matches and no name is similar.
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             SelectorError::NoMatch { suggestion, .. } => {
@@ -102,7 +93,6 @@ impl SelectorError {
 }
 
 impl fmt::Display for SelectorError {
-    /// Writes why the node selector is ambiguous or matches no node, followed by a suggested fix, if any.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let message = self.message();
         match (self, self.hint()) {
@@ -115,9 +105,8 @@ impl fmt::Display for SelectorError {
     }
 }
 
-/// Returns the cluster name and node name of every configured node that has `address`. A machine that
-/// registered itself under several DNS names through dynamic updates counts once, under the cluster that
-/// registered it.
+/// Returns (cluster, node) names. A machine that registered several DNS names through dynamic updates counts
+/// once, under the cluster that registered it.
 fn find_nodes_by_address(address: IpAddr, inventory: &Inventory) -> Vec<(&str, &str)> {
     let mut found = BTreeSet::new();
     for cluster in &inventory.clusters {
@@ -129,8 +118,7 @@ fn find_nodes_by_address(address: IpAddr, inventory: &Inventory) -> Vec<(&str, &
     found.into_iter().collect()
 }
 
-/// Returns the cluster name and node name of every node whose name is the whole `selector`. This handles a
-/// user who typed only `sin-1`, which parses as a cluster, instead of `sin/sin-1`.
+/// Returns (cluster, node) names for a bare `sin-1`, which parses as a cluster selector.
 fn find_nodes_by_bare_key<'i>(selector: &NodeSelector, inventory: &'i Inventory) -> Vec<(&'i str, &'i str)> {
     let NodeSelector::Nodes { cluster: key, node: node_pattern } = selector else { return Vec::new() };
     if &**node_pattern != "*" {
@@ -143,8 +131,7 @@ fn find_nodes_by_bare_key<'i>(selector: &NodeSelector, inventory: &'i Inventory)
     inventory.clusters.iter().flat_map(matching_nodes).collect()
 }
 
-/// Returns the cluster, node or region selector that is most similar to `input`. Completions (`asia` to
-/// `region:asia`, `edge-*` to `*/edge-*`) take precedence over similar spellings.
+/// Completions (`asia` to `region:asia`, `edge-*` to `*/edge-*`) take precedence over similar spellings.
 fn suggest_selector(input: &str, inventory: &Inventory) -> Option<String> {
     let matches = |selector: &String| {
         NodeSelector::parse(selector).is_ok_and(|selector| selector.count_matching_nodes(inventory) > 0)

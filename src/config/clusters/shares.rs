@@ -14,14 +14,12 @@ pub(crate) const OWN_GROUP: &str = "own";
 /// A parsed `share` table.
 #[derive(Clone, Debug)]
 pub struct RawShare {
-    /// The span of the table.
     pub span: SourceSpan,
     /// The name of each group (a cluster, a region or `own`), and its range among the 1000 client buckets.
     pub groups: Vec<(SpannedValue<Arc<str>>, Range<u16>)>,
 }
 
-/// Parses a table that splits the clients by percentage, such as `share = { own = 90, cdn-a = 10 }`. The
-/// percentages must add up to 100.
+/// Parses a table such as `share = { own = 90, cdn-a = 10 }`. The percentages must add up to 100.
 pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
     let diagnostics = value.diagnostics();
     let start_index = diagnostics.len();

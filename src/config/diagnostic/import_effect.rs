@@ -32,8 +32,8 @@ impl Diagnostic {
         self
     }
 
-    /// Marks a diagnostic from importing another DNS product's configuration as reporting `count` records
-    /// that the importer made up, such as a stand-in NS record for a zone that has none.
+    /// Marks an import diagnostic as reporting `count` records that the importer made up, such as a missing
+    /// NS record.
     pub(crate) fn adding_placeholders(mut self, count: usize) -> Diagnostic {
         self.import_effect.outcome = ImportOutcome::Placeholders(count);
         self
@@ -45,8 +45,8 @@ impl Diagnostic {
         self
     }
 
-    /// Marks an import diagnostic as concerning the DNS name `name`, so that the summary does not count that
-    /// name as imported exactly.
+    /// Marks an import diagnostic as concerning `name`, so that the summary does not count it as imported
+    /// exactly.
     pub(crate) fn affecting(mut self, name: &Name) -> Diagnostic {
         self.import_effect.names.push(name.clone());
         self

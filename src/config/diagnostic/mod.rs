@@ -20,20 +20,17 @@ use steerdns_core::base::redact::redact_url_credentials;
 pub struct SourceFile {
     /// The path to display in diagnostics.
     pub path: Arc<str>,
-    /// The contents of the file.
     pub text: String,
 }
 
 /// A byte range in a source file.
 #[derive(Clone, Debug)]
 pub struct SourceSpan {
-    /// The file.
     pub source: Arc<SourceFile>,
     /// The byte range within the file's text. May be empty.
     pub range: Range<usize>,
 }
 
-/// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// The configuration still loads. The finding is informational, or earlier releases did not report it, so
@@ -49,7 +46,6 @@ pub enum Severity {
 /// An error, warning or note about the configuration.
 #[derive(Clone, Debug)]
 pub struct Diagnostic {
-    /// How severe the problem is.
     pub severity: Severity,
     /// The location of the problem. `None` if it concerns a whole file (which the message names) or no
     /// particular file.
@@ -69,7 +65,6 @@ pub struct Diagnostic {
     pub import_effect: ImportEffect,
 }
 
-/// Returns whether any of the diagnostics is an error.
 pub fn has_errors(diagnostics: &[Diagnostic]) -> bool {
     diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
 }
@@ -89,7 +84,6 @@ pub(crate) fn downgrade_errors(diagnostics: &mut [Diagnostic]) {
 }
 
 impl Diagnostic {
-    /// Creates an error at `span`.
     pub fn error(span: SourceSpan, message: impl Into<String>) -> Diagnostic {
         Diagnostic { span: Some(span), ..Diagnostic::global_error(message) }
     }
@@ -109,22 +103,18 @@ impl Diagnostic {
         }
     }
 
-    /// Creates a warning at `span`.
     pub fn warning(span: SourceSpan, message: impl Into<String>) -> Diagnostic {
         Diagnostic { severity: Severity::Warning, ..Diagnostic::error(span, message) }
     }
 
-    /// Creates a note at `span`.
     pub fn note(span: SourceSpan, message: impl Into<String>) -> Diagnostic {
         Diagnostic { severity: Severity::Note, ..Diagnostic::error(span, message) }
     }
 
-    /// Adds a suggested fix.
     pub fn with_hint(self, hint: impl Into<String>) -> Diagnostic {
         Diagnostic { hint: Some(hint.into()), ..self }
     }
 
-    /// Adds a related location and its label.
     pub fn with_related(self, span: SourceSpan, label: impl Into<String>) -> Diagnostic {
         Diagnostic { related: Some((span, label.into())), ..self }
     }
@@ -137,8 +127,7 @@ impl Diagnostic {
         self
     }
 
-    /// Marks the diagnostic as being about the unusable file at `path`, which another program generates: a
-    /// GeoIP database, geofeed or RTT table. A running server keeps using that file's previous contents.
+    /// Sets [`Diagnostic::external_file`].
     pub fn with_external_file(self, path: &str) -> Diagnostic {
         Diagnostic { external_file: Some(path.into()), ..self }
     }

@@ -32,8 +32,6 @@ const MULTILINE_QUOTES: [&str; 2] = ["\"\"\"", "'''"];
 pub(super) struct SecretSpans(Vec<Range<usize>>);
 
 impl SecretSpans {
-    /// Finds the byte ranges of all possible secrets in a configuration file, such as secret settings and the
-    /// credentials and query strings of URLs, so that diagnostics can mask them when they quote the file.
     pub(super) fn scan(source: &SourceFile) -> SecretSpans {
         let mut toml = is_toml(source).then(TomlSecretScanner::default);
         let (mut ranges, mut start): (Vec<Range<usize>>, _) = (Vec::new(), 0);
@@ -114,8 +112,8 @@ enum OpenSecret {
 }
 
 impl<'t> TomlSecretScanner<'t> {
-    /// Returns the byte ranges of the secrets in `line`, so that diagnostics can mask them. Call it with each
-    /// line of a TOML file in order, because it tracks the current table and multi-line values.
+    /// Call this with each line of the file in order, because it tracks the current table and multi-line
+    /// values.
     fn scan_line(&mut self, line: &'t str) -> Vec<Range<usize>> {
         let text = trim_indent(line);
         let whole_line = std::iter::once(line.len() - text.len()..line.len());
@@ -192,9 +190,7 @@ impl<'t> TomlSecretScanner<'t> {
 }
 
 impl OpenSecret {
-    /// Returns the kind of multi-line TOML secret that `value`, the rest of the line after a secret's key,
-    /// leaves open, so that the following lines can be masked too. Returns `None` if the secret ends on that
-    /// line.
+    /// `value` is the rest of the line after a secret's key. Returns `None` if the secret ends on that line.
     fn from_first_line(value: &str) -> Option<OpenSecret> {
         match MULTILINE_QUOTES.into_iter().find(|quotes| value.starts_with(quotes)) {
             Some(quotes) => {
@@ -309,12 +305,10 @@ fn split_quoted_string(text: &str) -> Option<(&str, &str)> {
     Some((&text[1..offset], &text[offset + 1..]))
 }
 
-/// Splits a leading bare (unquoted) key off `text`, and returns it and the remaining text.
 fn split_bare_key(text: &str) -> (&str, &str) {
     text.split_at(text.find(|character| !is_bare_key_char(character)).unwrap_or(text.len()))
 }
 
-/// Returns whether `character` is allowed in an unquoted TOML key.
 fn is_bare_key_char(character: char) -> bool {
     character.is_ascii_alphanumeric() || "-_".contains(character)
 }

@@ -20,7 +20,6 @@ pub const RENDERED_MAX: usize = 1000;
 /// A quoted source line is truncated this many bytes after the highlighted range.
 const TRAILING_CONTEXT_BYTES: usize = 120;
 
-/// The output format of diagnostics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiagnosticFormat {
     /// With source excerpts, like rustc.
@@ -30,7 +29,6 @@ pub enum DiagnosticFormat {
     Colored,
     /// One per line: `path:line:column: error: message (hint)`.
     Short,
-    /// One JSON object per line.
     Json,
 }
 
@@ -56,16 +54,14 @@ pub fn render_diagnostics(diagnostics: &[Diagnostic], format: DiagnosticFormat) 
     out
 }
 
-/// Returns the diagnostics of error severity that [`render_diagnostics`] would show: sorted by file and
-/// position, without duplicates, and cut off at the display limit.
+/// Returns the errors that [`render_diagnostics`] would show.
 pub fn rendered_errors(diagnostics: &[Diagnostic]) -> Vec<&Diagnostic> {
     let mut shown = within_render_limit(&sort_and_dedup(diagnostics));
     shown.retain(|diagnostic| diagnostic.severity == Severity::Error);
     shown
 }
 
-/// Selects at most [`RENDERED_MAX`] of the `sorted` diagnostics for display, keeping their order. Notes are
-/// dropped before warnings and errors.
+/// Keeps the order. Notes are dropped before warnings and errors.
 fn within_render_limit<'d>(sorted: &[&'d Diagnostic]) -> Vec<&'d Diagnostic> {
     // Notes in the first files must not crowd out an error in the last one.
     let mut notes_left = RENDERED_MAX
@@ -96,7 +92,6 @@ pub fn format_counts(diagnostics: &[Diagnostic]) -> String {
 
 /// Sorts diagnostics by file and position, and removes duplicates. Those without a location come first.
 fn sort_and_dedup(diagnostics: &[Diagnostic]) -> Vec<&Diagnostic> {
-    /// Orders diagnostics by file, byte offset, message and hint. Those without a location come first.
     fn sort_key(diagnostic: &Diagnostic) -> (Option<(&str, usize)>, &str, Option<&str>) {
         let position = diagnostic.span.as_ref().map(|span| (&*span.source.path, span.range.start));
         (position, &diagnostic.message, diagnostic.hint.as_deref())
@@ -115,19 +110,14 @@ struct SpanLocator<'i> {
 }
 
 impl<'i> SpanLocator<'i> {
-    /// Returns the index that converts byte offsets in the file `source` to lines and columns, building it on
-    /// first use.
     fn line_index(&mut self, source: &'i Arc<SourceFile>) -> &LineIndex<'i> {
         self.lines.entry(Arc::as_ptr(source)).or_insert_with(|| LineIndex::new(&source.text))
     }
 
-    /// Returns the positions of the secrets in the file `source`, which diagnostics must mask when they quote
-    /// it. Scans the file on first use.
     fn secret_spans(&mut self, source: &Arc<SourceFile>) -> &SecretSpans {
         self.secrets.entry(Arc::as_ptr(source)).or_insert_with(|| SecretSpans::scan(source))
     }
 
-    /// Returns the line and column at which `span` starts.
     fn start_position(&mut self, span: &'i SourceSpan) -> LineColumn {
         self.line_index(&span.source).position(span.range.start)
     }
@@ -138,7 +128,6 @@ impl<'i> SpanLocator<'i> {
     }
 }
 
-/// Returns the word that labels a diagnostic in output: `error`, `warning` or `note`.
 fn severity_label(severity: Severity) -> &'static str {
     match severity {
         Severity::Error => "error",
@@ -147,8 +136,7 @@ fn severity_label(severity: Severity) -> &'static str {
     }
 }
 
-/// Appends one line to `out`: `file:line:column: severity: message (hint)`. The location and hint are
-/// optional.
+/// Appends `file:line:column: severity: message (hint)`. The location and hint are optional.
 fn render_short<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, out: &mut String) {
     if let Some(span) = &diagnostic.span {
         let LineColumn { line, column } = locator.start_position(span);
@@ -162,7 +150,6 @@ fn render_short<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, o
     out.push('\n');
 }
 
-/// The JSON representation of a diagnostic.
 #[derive(Serialize)]
 struct JsonDiagnostic<'i> {
     severity: &'static str,
@@ -191,7 +178,6 @@ struct JsonSpan<'i> {
     end_column: usize,
 }
 
-/// Appends the diagnostic to `out` as a JSON object on one line.
 fn render_json<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, out: &mut String) {
     let mut to_json_span = |span: &'i SourceSpan| {
         let (start, end) = (locator.start_position(span), locator.end_position(span));
@@ -218,7 +204,6 @@ fn render_json<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, ou
     out.push('\n');
 }
 
-/// Appends a diagnostic to `out` in rustc style, with source excerpts.
 fn render_full<'i>(
     diagnostic: &'i Diagnostic,
     locator: &mut SpanLocator<'i>,
@@ -247,8 +232,6 @@ fn render_full<'i>(
     out.push_str("\n\n");
 }
 
-/// Adds the source line of `span` to `group`, a diagnostic being rendered in rustc style, with the span
-/// highlighted and labeled, and secrets masked.
 fn add_snippet<'i>(
     group: Group<'i>,
     span: &'i SourceSpan,
@@ -266,9 +249,8 @@ fn add_snippet<'i>(
     group.element(Snippet::source(text).path(&*span.source.path).line_start(index + 1).annotation(annotation))
 }
 
-/// Returns the part of a source `line` to show in a diagnostic, without a byte order mark and cut off shortly
-/// after the highlight. Also returns the range in it of the highlight: the `len` bytes at `start`, clamped to
-/// the line.
+/// Cuts `line` off shortly after the highlight (`len` bytes at `start`), and removes a byte order mark. Also
+/// returns the highlight's range in the excerpt, clamped to the line.
 fn excerpt_line(line: &str, start: usize, len: usize) -> (&str, Range<usize>) {
     let floor = |mut offset: usize| {
         offset = offset.min(line.len());

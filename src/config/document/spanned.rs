@@ -10,14 +10,11 @@ use steerdns_core::base::edition::Edition;
 /// A value and its span in the source file.
 #[derive(Clone, Debug)]
 pub struct SpannedValue<T> {
-    /// The value.
     pub value: T,
-    /// The span of the value.
     pub span: SourceSpan,
 }
 
 impl<T> SpannedValue<T> {
-    /// Applies `f` to the value and keeps the span.
     pub(crate) fn map<U>(self, f: impl FnOnce(T) -> U) -> SpannedValue<U> {
         SpannedValue { value: f(self.value), span: self.span }
     }
@@ -26,7 +23,6 @@ impl<T> SpannedValue<T> {
 /// Whether a TOML document parsed without syntax errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ParseStatus {
-    /// The document has no syntax errors.
     #[default]
     Complete,
     /// Some lines have syntax errors. A key that seems to be missing may be on one of them.
@@ -44,7 +40,6 @@ pub(super) struct DocumentContext<'d> {
 }
 
 impl DocumentContext<'_> {
-    /// Converts a byte range in this document to a span that includes the source file.
     pub(super) fn source_span(self, span: Range<usize>) -> SourceSpan {
         SourceSpan { source: self.source.clone(), range: span }
     }

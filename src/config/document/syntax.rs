@@ -28,8 +28,7 @@ pub(crate) struct SyntaxReport {
 }
 
 impl SyntaxReport {
-    /// Converts the TOML parser's `errors` for `source` into diagnostics, dropping follow-on errors, and
-    /// records which lines are invalid. `root` is the partially parsed document.
+    /// Drops follow-on errors. `root` is the partially parsed document.
     pub(crate) fn new(
         source: &Arc<SourceFile>,
         lines: &LineIndex<'_>,
@@ -72,19 +71,18 @@ impl SyntaxReport {
         SyntaxReport { diagnostics, invalid_lines }
     }
 
-    /// Returns whether the TOML file has a syntax error on the line with the zero-based index `line`.
+    /// `line` is zero-based.
     pub(crate) fn has_error_on_line(&self, line: usize) -> bool {
         self.invalid_lines.binary_search(&line).is_ok()
     }
 }
 
-/// Returns the byte offset at which a TOML error starts, or 0 if it has no location.
 fn error_offset(error: &Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
 
-/// Returns the byte offset in `text` of the unclosed `[` that caused the TOML syntax `error` on the line with
-/// index `line`, if any: either the file ends inside the list, or that line is inside it and assigns a key.
+/// Returns the offset of the unclosed `[` that caused `error`: either the file ends inside the list, or
+/// `line` is inside it and assigns a key.
 fn find_unclosed_list_for_error(
     text: &str,
     lines: &LineIndex<'_>,
@@ -138,8 +136,7 @@ fn string_or_comment_len(text: &[u8]) -> usize {
     (offset + end.len()).min(text.len())
 }
 
-/// Returns the unquoted IP address around byte `offset` in the TOML `text`, if any. The TOML parser treats it
-/// as a number or a time, and fails in the middle of it.
+/// Returns the unquoted IP address around `offset`, which the TOML parser treats as a number or a time.
 fn find_unquoted_address(text: &str, offset: usize) -> Option<&str> {
     let is_part = |c: char| c.is_ascii_hexdigit() || ".:/".contains(c);
     let token = &text[text.get(..offset)?.trim_end_matches(is_part).len()..];
@@ -149,9 +146,8 @@ fn find_unquoted_address(text: &str, offset: usize) -> Option<&str> {
     is_address.then_some(token)
 }
 
-/// Returns the value on a TOML `key = value` line if it is an unquoted word or is in curly quotes, so that a
-/// hint can suggest proper quotes. The TOML parser's own message is misleading here: it treats `info` as a
-/// number and `tcp` as `true`.
+/// Returns the value on a `key = value` line if it is unquoted or in curly quotes. The TOML parser's own
+/// message is misleading here: it treats `info` as a number and `tcp` as `true`.
 fn find_unquoted_value(line: &str) -> Option<&str> {
     const CURLY: [char; 6] = ['“', '”', '„', '‘', '’', '‚'];
     let (_, value) = line.split_once('=')?;
@@ -163,8 +159,7 @@ fn find_unquoted_value(line: &str) -> Option<&str> {
     (is_curly && !token.contains('"') || is_word && !["true", "false"].contains(&token)).then_some(token)
 }
 
-/// Returns the first invisible character, such as a zero-width space, outside the strings and comments of a
-/// TOML `line`, with its classification. Skips control characters, which the TOML parser reports itself.
+/// Skips strings and comments, and control characters, which the TOML parser reports itself.
 fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
     let mut offset = 0;
     while let Some(character) = line.get(offset..)?.chars().next() {
@@ -183,9 +178,8 @@ fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
     None
 }
 
-/// Returns the part of `value`, found at `offset` in the TOML document `text`, that is safe to show in a
-/// syntax error's hint. Returns `…` if its key is unknown, or if the key, an enclosing key or the table may
-/// contain a secret.
+/// Returns the part of `value` that is safe to show in a hint: `…` if its key is unknown, or if the key, an
+/// enclosing key or the table may contain a secret.
 fn redact_value<'t>(text: &str, offset: usize, value: &'t str) -> Cow<'t, str> {
     let before = &text[..offset];
     let key = before.rsplit_once('=').and_then(|(before, _)| is_secret_key(trailing_key(before)));
@@ -203,15 +197,12 @@ fn redact_value<'t>(text: &str, offset: usize, value: &'t str) -> Cow<'t, str> {
     if key == Some(false) && !is_inside_secret { redact_url_secrets(value) } else { "…".into() }
 }
 
-/// Returns the unquoted TOML key (letters, digits, `-` and `_`) at the end of `text`, ignoring trailing
-/// whitespace.
 fn trailing_key(text: &str) -> &str {
     let text = text.trim_end();
     &text[text.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || "-_".contains(c)).len()..]
 }
 
-/// Converts a TOML parser `error` in `source` into a diagnostic, with a hint for common errors such as
-/// missing quotes. `root` is the partially parsed document, used to find a duplicate key's first definition.
+/// `root` is the partially parsed document, used to find a duplicate key's first definition.
 fn diagnose_syntax_error(
     source: &Arc<SourceFile>,
     lines: &LineIndex<'_>,
@@ -270,8 +261,8 @@ fn diagnose_syntax_error(
     }
 }
 
-/// Removes the duplicate-key errors inside a TOML table that is defined twice, keeping only the error on its
-/// header. Each of `errors` is paired with its line index.
+/// Keeps only the error on the header of a table that is defined twice. Each error is paired with its line
+/// index.
 fn drop_errors_in_duplicate_tables(errors: &mut Vec<(usize, &Error)>, lines: &LineIndex<'_>) {
     let mut duplicate_lines = 0..0;
     errors.retain(|(line, error)| {
@@ -287,8 +278,8 @@ fn drop_errors_in_duplicate_tables(errors: &mut Vec<(usize, &Error)>, lines: &Li
     });
 }
 
-/// Returns the byte range of the first definition of `key`, a TOML key or table header that is repeated at
-/// `duplicate_offset` in `source`, or `None` if it is not found. `root` is the partially parsed document.
+/// Returns the byte range of the first definition of the key or table header that is repeated at
+/// `duplicate_offset`.
 fn find_first_definition(
     source: &SourceFile,
     lines: &LineIndex<'_>,
@@ -313,7 +304,6 @@ fn find_first_definition(
     nearest
 }
 
-/// Calls `callback` with the span of every key in `table` and its nested tables.
 fn visit_key_spans(table: &DeTable<'_>, callback: &mut impl FnMut(Range<usize>)) {
     for (key, value) in table {
         callback(key.span());
@@ -321,7 +311,6 @@ fn visit_key_spans(table: &DeTable<'_>, callback: &mut impl FnMut(Range<usize>))
     }
 }
 
-/// Calls `callback` with the span of every key in the tables within `value`, including those in arrays.
 fn visit_nested_key_spans(value: &DeValue<'_>, callback: &mut impl FnMut(Range<usize>)) {
     match value {
         DeValue::Table(table) => visit_key_spans(table, callback),

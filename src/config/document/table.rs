@@ -15,7 +15,6 @@ use crate::text::wording::{closest_match, format_value};
 use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_list;
 
-/// A key and its value, as the TOML parser returns them.
 type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
 
 /// A TOML table whose keys are consumed one at a time. Keys that are left over are reported as errors.
@@ -35,9 +34,8 @@ pub(crate) struct TableReader<'d> {
 }
 
 impl<'d> TableReader<'d> {
-    /// Creates a reader that consumes the keys of a TOML `table` and validates them against `schema`. `title`
-    /// names the table in diagnostics. If `table` is `None`, it is absent from the file and every key has its
-    /// default.
+    /// `title` names the table in diagnostics. If `table` is `None`, it is absent from the file and every key
+    /// has its default.
     pub(super) fn new(
         document: DocumentContext<'d>,
         schema: &'static schema::TableSchema,
@@ -82,14 +80,11 @@ impl<'d> TableReader<'d> {
         self.document.edition = edition;
     }
 
-    /// Returns whether the table has no keys in the file.
     pub(crate) fn is_empty(&self) -> bool {
         self.is_empty
     }
 
-    /// Returns the definition (type, default and so on) of the TOML key `name` in the configuration schema,
-    /// among the keys that this table's `kind` (such as the type of a health check) allows. Panics if the
-    /// schema has no such key.
+    /// Panics if the schema has no such key for this table's `kind`.
     fn key_schema(&self, name: &str) -> &'static KeySchema {
         let mut allowed_keys = self.schema.keys_for_kind(self.kind);
         allowed_keys
@@ -97,14 +92,12 @@ impl<'d> TableReader<'d> {
             .expect("every key that is read must be defined in config/schema/")
     }
 
-    /// Returns the value of a key without consuming it.
     pub(crate) fn peek(&self, name: &'static str) -> Option<ConfigValue<'d>> {
         let (key, value) = self.remaining.iter().find(|(key, _)| key.get_ref() == name)?;
         Some(ConfigValue::new(self.document, key, value, &self.key_schema(name).value_type))
     }
 
-    /// Removes the key `name` from the TOML table's unread keys, so that it is not reported as unknown, and
-    /// returns its value, if present.
+    /// Consumes the key `name`, so that it is not reported as unknown.
     pub(crate) fn take(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
         let value_type = &self.key_schema(name).value_type;
         self.requested_keys.push(name);
@@ -113,7 +106,7 @@ impl<'d> TableReader<'d> {
         Some(ConfigValue::new(self.document, key, value, value_type))
     }
 
-    /// Consumes a required key and returns its value. Reports an error if it is missing.
+    /// Reports an error if the key is missing.
     pub(crate) fn take_required(&mut self, name: &'static str) -> Option<ConfigValue<'d>> {
         let value = self.take(name);
         if value.is_none() {
@@ -122,8 +115,7 @@ impl<'d> TableReader<'d> {
         value
     }
 
-    /// Reports an error that this TOML table lacks the required key `name`, unless the file has syntax errors
-    /// that may hide the key.
+    /// Reports nothing if the file has syntax errors that may hide the key.
     pub(crate) fn report_missing(&self, name: &str) {
         if self.document.parse_status == ParseStatus::Partial {
             return;
@@ -136,15 +128,13 @@ impl<'d> TableReader<'d> {
         self.report(Diagnostic::error(self.span.clone(), message).with_hint(hint));
     }
 
-    /// Returns the schema's default for the key `name`, converted by `parse`. Panics if there is no valid
-    /// default.
+    /// Panics if the schema has no valid default.
     pub(crate) fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
         let default = self.key_schema(name).default_in(self.edition()).and_then(parse);
         default.expect("the key must have a valid default in config/schema/")
     }
 
-    /// Consumes the TOML key `name` as a non-empty string. Returns the schema's default if the key is absent
-    /// or invalid.
+    /// Takes a non-empty string. Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_string(&mut self, name: &'static str) -> SpannedValue<&'d str> {
         let explicit =
             self.take(name).and_then(|value| Some(value.with_span(value.parse_non_empty_string()?)));
@@ -154,15 +144,13 @@ impl<'d> TableReader<'d> {
         })
     }
 
-    /// Consumes the TOML key `name` as a boolean. Returns the schema's default if the key is absent or
-    /// invalid.
+    /// Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_bool(&mut self, name: &'static str) -> bool {
         let explicit = self.take(name).and_then(|value| value.parse_bool());
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
-    /// Consumes the TOML key `name` as an integer. Returns the schema's default if the key is absent or
-    /// invalid.
+    /// Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_integer<T: TryFrom<i64>>(&mut self, name: &'static str) -> T {
         let explicit = self.take(name).and_then(|value| value.parse_integer());
         explicit.unwrap_or_else(|| {
@@ -170,31 +158,26 @@ impl<'d> TableReader<'d> {
         })
     }
 
-    /// Consumes the TOML key `name` as a number. Returns the schema's default if the key is absent or
-    /// invalid.
+    /// Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_number(&mut self, name: &'static str) -> f64 {
         let explicit = self.take(name).and_then(|value| value.parse_number());
         explicit.unwrap_or_else(|| self.default_value(name, |default| default.parse().ok()))
     }
 
-    /// Consumes the TOML key `name` as a duration. Returns the schema's default if the key is absent or
-    /// invalid.
+    /// Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_duration(&mut self, name: &'static str) -> Duration {
         let explicit = self.take(name).and_then(|value| value.parse_duration());
         explicit.unwrap_or_else(|| self.default_value(name, duration::parse_duration))
     }
 
-    /// Consumes the TOML key `name`, whose value is one of the keywords in `variants`, and returns the
-    /// matching variant. Returns the schema's default if the key is absent or invalid.
+    /// Returns the schema's default if the key is absent or invalid.
     pub(crate) fn take_enum<T: Copy>(&mut self, name: &'static str, variants: &[(&'static str, T)]) -> T {
         let explicit = self.take(name).and_then(|value| value.parse_enum(variants));
         explicit
             .unwrap_or_else(|| self.default_value(name, |default| Some(lookup_variant(default, variants))))
     }
 
-    /// Consumes the table's required `kind` key, such as a health check's type, and returns the matching
-    /// entry of `variants`. The kind determines which other keys are allowed. Reports an error and returns
-    /// `None` if it is missing or invalid.
+    /// Takes the required `kind` key, which determines which other keys are allowed.
     pub(crate) fn take_kind<T: Copy>(&mut self, variants: &[(&'static str, T)]) -> Option<T> {
         let value = self.take_required("kind")?;
         let variant = value.parse_enum(variants)?;
@@ -203,8 +186,7 @@ impl<'d> TableReader<'d> {
         Some(variant)
     }
 
-    /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call `title`.
-    /// Returns `None` if it is absent or, with an error, if it is not a table.
+    /// Returns `None` if the table is absent or, with an error, if it is not a table.
     pub(crate) fn take_table(&mut self, name: &'static str, title: &str) -> Option<TableReader<'d>> {
         self.take(name)?.parse_table(title)
     }
@@ -214,14 +196,12 @@ impl<'d> TableReader<'d> {
         self.take_titled_table_or_default(name, format!("`[{name}]`"))
     }
 
-    /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call by that
-    /// name. If it is absent, returns an empty table in which every key has its default.
+    /// If the table is absent, returns an empty one in which every key has its default.
     pub(crate) fn take_table_or_default(&mut self, name: &'static str) -> TableReader<'d> {
         self.take_titled_table_or_default(name, format!("`{name}`"))
     }
 
-    /// Consumes the nested TOML table `name`, and returns a reader for it, which diagnostics call `title`. If
-    /// it is absent, returns an empty table in which every key has its default.
+    /// Like `take_table_or_default`, but diagnostics call the table `title`.
     fn take_titled_table_or_default(&mut self, name: &'static str, title: String) -> TableReader<'d> {
         let explicit = self.take_table(name, &title);
         explicit.unwrap_or_else(|| {
@@ -235,8 +215,8 @@ impl<'d> TableReader<'d> {
         })
     }
 
-    /// Consumes the TOML table `name`, whose keys the user chooses, as in `[cluster.fra]`. Parses each entry
-    /// with `parse`, in file order, and returns the valid ones.
+    /// Parses each entry of a table whose keys the user chooses, as in `[cluster.fra]`. Returns the valid
+    /// ones in file order.
     pub(crate) fn take_named_entries<T>(
         &mut self,
         name: &'static str,
@@ -246,8 +226,8 @@ impl<'d> TableReader<'d> {
         entries.iter().filter_map(parse).collect()
     }
 
-    /// Returns the span of the first key that has not been taken yet and that the schema `other` defines.
-    /// This detects, for example, policy settings written inline in a service's table.
+    /// Returns the span of the first remaining key that `other` defines, such as a policy setting written
+    /// inline in a service.
     pub(crate) fn find_key_in_schema(&self, other: &schema::TableSchema) -> Option<SourceSpan> {
         let (key, _) = self
             .remaining
@@ -274,8 +254,7 @@ impl<'d> TableReader<'d> {
         }
     }
 
-    /// Finishes reading this TOML table, and reports an error for each key that the parser has not consumed:
-    /// it is unknown, or not valid for the table's `kind`.
+    /// Reports an error for each key that was not consumed.
     pub(crate) fn finish(self) {
         let has_kinds = self.schema.all_keys().any(|key| key.name == "kind");
         let mut known_keys: Vec<&str> = self.schema.keys_for_kind(self.kind).map(|key| key.name).collect();
@@ -322,16 +301,14 @@ impl<'d> TableReader<'d> {
     }
 }
 
-/// Lists the kinds of configuration file whose schema allows the top-level key `name`, for use in a message.
-/// Returns `None` if there are none.
+/// Lists the kinds of file that allow the top-level key `name`, for a message.
 fn list_files_with_root_key(name: &str) -> Option<String> {
     let files = schema::FILES.iter().filter(|file| file.root.all_keys().any(|key| key.name == name));
     let files: Vec<&str> = files.map(|file| file.name).collect();
     (!files.is_empty()).then(|| format_list(&files, "or"))
 }
 
-/// Returns the schema of the keys in a TOML table, given the `value_type` that the configuration schema
-/// declares for that table. Panics if the type does not allow a table.
+/// Panics if the type does not allow a table.
 fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema {
     let table =
         |value_type: &ValueType| if let ValueType::Table(schema) = value_type { Some(*schema) } else { None };
@@ -343,7 +320,6 @@ fn table_schema(value_type: &'static ValueType) -> &'static schema::TableSchema 
 }
 
 impl<'d> ConfigValue<'d> {
-    /// Returns a reader for this value, which must be a table. `title` names it in diagnostics.
     pub(crate) fn parse_table(&self, title: impl Into<String>) -> Option<TableReader<'d>> {
         let Some(table) = self.value.as_table() else {
             self.report_type_mismatch("a table", None);
@@ -355,21 +331,19 @@ impl<'d> ConfigValue<'d> {
         Some(TableReader::new(self.document, table_schema(self.value_type), Some(table), title.into(), span))
     }
 
-    /// Returns a reader for this value, a TOML table whose key the user chose, such as `[cluster.fra]`.
-    /// `noun` says in diagnostics what it defines, such as "cluster". Reports an error and returns `None` if
-    /// it is not a table.
+    /// Reads a table whose key the user chose, such as `[cluster.fra]`. `noun` names it in diagnostics, such
+    /// as "cluster".
     pub(crate) fn parse_named_table(&self, noun: &str) -> Option<TableReader<'d>> {
         self.parse_table(format!("{noun} `{}`", format_value(self.key)))
     }
 
-    /// Returns a reader for an empty TOML table, in which every key has its default, to use when this value
-    /// is not a table, for example because it is a shorthand. Diagnostics point to this value.
+    /// Returns a table of defaults for a value that is not a table, such as a shorthand. Diagnostics point to
+    /// this value.
     pub(crate) fn empty_table(&self) -> TableReader<'d> {
         TableReader::new(self.document, table_schema(self.value_type), None, String::new(), self.span.clone())
     }
 
-    /// Returns the entries of a TOML table whose keys the user chooses, such as cluster names, in file order.
-    /// Reports an error and returns an empty list if the value is not a table.
+    /// Returns the entries of a table whose keys the user chooses, in file order.
     pub(crate) fn parse_entries(&self) -> Vec<ConfigValue<'d>> {
         let element = self.select_type(|value_type| match value_type {
             ValueType::Map(_, element) => Some(*element),

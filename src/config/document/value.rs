@@ -37,7 +37,6 @@ const ANY_NUMBER: ValueType = ValueType::Number(f64::MIN, f64::MAX, &[]);
 const SCHEMA_MISMATCH: &str = "a key must be parsed as the type that config/schema/ defines for it";
 
 impl<'d> ConfigValue<'d> {
-    /// Wraps a TOML value with its key, the source spans of both, and its type in the schema.
     pub(super) fn new(
         document: DocumentContext<'d>,
         key: &'d Spanned<Cow<'d, str>>,
@@ -48,8 +47,8 @@ impl<'d> ConfigValue<'d> {
         ConfigValue { key: key.get_ref(), key_span, span, value_type, document, value: value.get_ref() }
     }
 
-    /// Applies `select` to each type that the schema allows for this value, and returns the first `Some`,
-    /// such as the range of its integer type. Panics if there is none.
+    /// Applies `select` to each type that the schema allows, and returns the first `Some`. Panics if there is
+    /// none.
     pub(super) fn select_type<T>(&self, select: impl Fn(&'static ValueType) -> Option<T>) -> T {
         self.value_type.alternatives().iter().find_map(select).expect(SCHEMA_MISMATCH)
     }
@@ -80,8 +79,7 @@ impl<'d> ConfigValue<'d> {
         self.report(Diagnostic { hint, ..diagnostic });
     }
 
-    /// Returns whether the schema says that this value, or part of it, may be a secret, which diagnostics
-    /// must not show.
+    /// Returns whether the schema marks this value, or part of it, as a possible secret.
     pub(crate) fn may_contain_secret(&self) -> bool {
         self.value_type.may_contain_secret()
     }
@@ -109,8 +107,6 @@ impl<'d> ConfigValue<'d> {
         )
     }
 
-    /// Wraps `value`, typically parsed from this TOML value, with this TOML value's location in the file, for
-    /// later diagnostics.
     pub(crate) fn with_span<T>(&self, value: T) -> SpannedValue<T> {
         SpannedValue { value, span: self.span.clone() }
     }
@@ -126,22 +122,18 @@ impl<'d> ConfigValue<'d> {
         i64::from_str_radix(integer.as_str(), integer.radix()).ok()
     }
 
-    /// Returns whether the value is a list.
     pub(crate) fn is_list(&self) -> bool {
         self.value.is_array()
     }
 
-    /// Returns whether the value is a boolean.
     pub(crate) fn is_bool(&self) -> bool {
         self.value.is_bool()
     }
 
-    /// Returns whether the value is an integer or a float.
     pub(crate) fn is_number(&self) -> bool {
         self.value.is_integer() || self.value.is_float()
     }
 
-    /// Returns whether the value is a table.
     pub(crate) fn is_table(&self) -> bool {
         self.value.is_table()
     }
@@ -233,7 +225,6 @@ impl<'d> ConfigValue<'d> {
         is_in_range.then_some(number)
     }
 
-    /// Parses a boolean.
     pub(crate) fn parse_bool(&self) -> Option<bool> {
         let boolean = self.value.as_bool();
         if boolean.is_none() {
@@ -335,8 +326,8 @@ impl<'d> ConfigValue<'d> {
         elements.iter().map(element).collect()
     }
 
-    /// Returns this value's TOML key, such as `fra` in `[cluster.fra]`, and reports an error unless it is a
-    /// single DNS label of letters, digits and hyphens. `noun` is what it names, such as "cluster".
+    /// Reports an error unless the key is a single label of letters, digits and hyphens. `noun` is what it
+    /// names, such as "cluster".
     pub(crate) fn parse_key_as_label(&self, noun: &str) -> SpannedValue<Arc<str>> {
         if let Some(problem) = invalid_key_reason(self.key) {
             let message = format!("{noun} name `{}` {problem}", format_value(self.key));
@@ -373,12 +364,10 @@ impl<'d> ConfigValue<'d> {
     }
 }
 
-/// Returns the value that `variants` pairs with `keyword`, a configuration keyword that the schema allows.
-/// Panics if `variants` lacks it.
+/// Panics if `variants` lacks `keyword`.
 pub(super) fn lookup_variant<T: Copy>(keyword: &str, variants: &[(&'static str, T)]) -> T {
     variants.iter().find(|(known, _)| *known == keyword).expect(SCHEMA_MISMATCH).1
 }
 
-/// The hint for a name that is not a single label.
 const LABEL_HINT: &str =
     "use a single DNS label: letters, digits and hyphens, with no leading or trailing hyphen";

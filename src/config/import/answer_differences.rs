@@ -10,12 +10,10 @@ use crate::diagnostic::Diagnostic;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::cluster::IpFamily;
 
-/// The maximum number of values listed in a warning.
 const MAX_LISTED: usize = 6;
 
-/// Changes the rules of an imported service so that every client gets addresses, and warns about the clients
-/// that got none from the old nameserver. Whether a name has addresses must not depend on the client (RFC
-/// 7871 §7.4).
+/// Makes every client get addresses, and warns about those that got none from the source. Whether a name has
+/// addresses must not depend on the client (RFC 7871 §7.4).
 pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     let is_answered =
         |rule: &ImportedRule| rule.site_indexes().any(|index| !service.sites[index].nodes.is_empty());
@@ -61,9 +59,8 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
 }
 
-/// Returns the indexes of the sites (address groups) of `service` that should serve clients that match none
-/// of `rules`. Avoids sites with private addresses or meant for specific networks, because they may be usable
-/// only there.
+/// Returns the sites for clients that match none of `rules`. Avoids sites with private addresses or meant for
+/// specific networks, because they may be usable only there.
 fn catch_all_sites(service: &ImportedService, rules: &[ImportedRule]) -> Vec<usize> {
     let geo_sites =
         rules.iter().filter(|rule| rule.clients.prefixes.is_empty()).flat_map(ImportedRule::site_indexes);
@@ -93,7 +90,6 @@ pub(super) fn is_private(address: &IpAddr) -> bool {
     }
 }
 
-/// Joins already quoted parts as `a, b and c`.
 fn join_with_and(parts: &[String]) -> String {
     match parts {
         [rest @ .., last] if !rest.is_empty() => format!("{} and {last}", rest.join(", ")),
@@ -101,8 +97,7 @@ fn join_with_and(parts: &[String]) -> String {
     }
 }
 
-/// Describes an imported site (address group) for a message by its first address, or else its host name
-/// target, or else its name.
+/// Describes a site by its first address, or else its target, or else its name.
 fn describe_site(site: &ImportedSite) -> String {
     let first = site.nodes.iter().flat_map(|node| &node.addresses).next().map(ToString::to_string);
     let first = first.or_else(|| site.target().map(ToString::to_string));
@@ -111,8 +106,7 @@ fn describe_site(site: &ImportedSite) -> String {
 
 const ELSEWHERE: &str = "outside the configured locations";
 
-/// Describes the networks and locations that a rule matches, as a phrase that follows the word "clients" in a
-/// warning, such as "in `DE` and `FR`".
+/// Returns a phrase that follows the word "clients", such as "in `DE` and `FR`".
 fn describe_clients(clients: &ClientMatch) -> String {
     let format_values = |values: Vec<String>| {
         let more = values.len().saturating_sub(MAX_LISTED);
@@ -132,12 +126,9 @@ fn describe_clients(clients: &ClientMatch) -> String {
     if parts.is_empty() { ELSEWHERE.into() } else { parts.join(" ") }
 }
 
-/// Returns the number of addresses per answer for an imported service, whose sites (address groups) may each
-/// have their own limit.
-///
-/// This is the lowest limit of any site, because weights distribute clients only if an answer omits some
-/// addresses. But if another site returns all its addresses and has more than that, the size of the largest
-/// site is used.
+/// Returns the lowest answer limit of any site, because weights distribute clients only if an answer omits
+/// some addresses. But if another site returns all its addresses and has more than that, the size of the
+/// largest site is used.
 pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut Vec<Diagnostic>) -> usize {
     let size = |site: &ImportedSite| {
         IpFamily::ALL.map(|family| site.address_count(family)).into_iter().max().unwrap_or(0)
@@ -172,9 +163,8 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     min_limit
 }
 
-/// Returns the `ipv6` setting for an imported service that has IPv6 at only some of its sites (address
-/// groups): `far` answers AAAA queries from those sites, and `off` serves no AAAA records. Returns `None` if
-/// all or none have IPv6.
+/// `far` answers AAAA queries from the sites with IPv6, and `off` serves no AAAA records. Returns `None` if
+/// all sites or none have IPv6.
 pub(super) fn choose_ipv6_setting(
     service: &ImportedService,
     diagnostics: &mut Vec<Diagnostic>,

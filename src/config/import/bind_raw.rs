@@ -25,17 +25,14 @@ const CORRUPT_MESSAGE: &str = "is in BIND's raw format, but is truncated or has 
 pub(super) struct BindByteReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> BindByteReader<'a> {
-    /// Consumes the next `len` bytes. Returns `None` and consumes nothing if fewer remain.
     pub(super) fn read_bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         self.0.split_off(..len)
     }
 
-    /// Consumes a big-endian `u16`. Returns `None` if too few bytes remain.
     pub(super) fn read_u16(&mut self) -> Option<u16> {
         Some(u16::from_be_bytes(self.read_bytes(2)?.try_into().ok()?))
     }
 
-    /// Consumes a big-endian `u32`. Returns `None` if too few bytes remain.
     pub(super) fn read_u32(&mut self) -> Option<u32> {
         Some(u32::from_be_bytes(self.read_bytes(4)?.try_into().ok()?))
     }
@@ -47,9 +44,8 @@ impl<'a> BindByteReader<'a> {
     }
 }
 
-/// Converts a zone in BIND's binary `raw` format into master file text. Returns `None` if `bytes` is not in a
-/// binary BIND format. Fails if it is corrupt or in the `map` format, with a message fragment that follows
-/// the file's path.
+/// Returns `None` if `bytes` is not in a binary BIND format. Fails if it is corrupt or in the `map` format,
+/// with a message fragment that follows the file's path.
 pub(super) fn decode_to_master_file(bytes: &[u8]) -> Option<Result<String, &'static str>> {
     let mut reader = BindByteReader(bytes);
     match reader.read_u32()? {
@@ -61,7 +57,6 @@ pub(super) fn decode_to_master_file(bytes: &[u8]) -> Option<Result<String, &'sta
     }
 }
 
-/// Formats records as master file lines.
 pub(super) fn format_records(records: &[Record]) -> String {
     let mut text = String::new();
     for record in records {
@@ -72,8 +67,7 @@ pub(super) fn format_records(records: &[Record]) -> String {
     text
 }
 
-/// Parses the records of a zone file in BIND's binary `raw` format. `reader` starts after the leading format
-/// ID. Returns `None` if the file is truncated or has an unknown version.
+/// `reader` starts after the format ID. Returns `None` if the file is truncated or has an unknown version.
 fn parse_records(mut reader: BindByteReader<'_>) -> Option<Vec<Record>> {
     let rest_of_header = match reader.read_u32()? {
         0 => 4,

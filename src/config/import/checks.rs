@@ -22,8 +22,6 @@ const FALLBACK_TIMINGS: [ProbeTiming; 4] = [
     timing_from_millis(200, 250, 2),
 ];
 
-/// Builds a health check's timing from its interval, its timeout and `fall`, the number of failures that mark
-/// a node down.
 const fn timing_from_millis(interval_ms: u64, timeout_ms: u64, fall: u32) -> ProbeTiming {
     (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms), fall)
 }
@@ -53,8 +51,7 @@ pub(super) struct OutputChecks {
 }
 
 impl OutputChecks {
-    /// Converts the health checks of the imported `services` into distinct steerdns checks. Sites (address
-    /// groups) without a check get a TCP check on `default_port`.
+    /// Sites without a check get a TCP check on `default_port`.
     pub(super) fn from_services(
         services: &[&ImportedService],
         default_port: u16,
@@ -110,8 +107,6 @@ impl OutputChecks {
         checks
     }
 
-    /// Returns the health checks that the imported configuration defines for the addresses in `site`, or the
-    /// default TCP check if it defines none.
     fn probes_or_default(&self, site: &ImportedSite, service: &ImportedService) -> Vec<ImportedProbe> {
         if !site.probes.is_empty() {
             return site.probes.clone();
@@ -123,16 +118,12 @@ impl OutputChecks {
         }]
     }
 
-    /// Returns whether a generated health check already has the name `key`, whether it probes nodes or
-    /// combines other checks.
     fn is_key_taken(&self, key: &str) -> bool {
         self.probes.iter().map(|(_, check)| check).chain(&self.combined).any(|check| check.key == key)
     }
 
-    /// Converts another nameserver's health check into a steerdns check with a unique name.
-    ///
-    /// Keeps the interval, timeout and thresholds if both the old nameserver and steerdns detect an
-    /// unresponsive node within `ttl` with them. Otherwise uses faster timing.
+    /// Keeps the interval, timeout and thresholds if both the source and steerdns detect an unresponsive node
+    /// within `ttl` with them. Otherwise uses faster timing.
     fn convert_probe(
         &self,
         probe: &ImportedProbe,
@@ -174,8 +165,7 @@ impl OutputChecks {
         OutputCheck { key, comment, body: OutputCheckBody::Probe(check.into()) }
     }
 
-    /// Returns the names of the individual generated `[check.…]` health checks for `site`, an imported
-    /// address group, as opposed to the check that combines them.
+    /// Returns the keys of the site's individual checks, as opposed to the check that combines them.
     fn member_keys(&self, site: &ImportedSite) -> Vec<String> {
         let default = [&self.default_check];
         let checks: Vec<&HealthCheck> = site.probes.iter().map(|probe| &probe.check).collect();
@@ -185,8 +175,7 @@ impl OutputChecks {
         output.map(|(_, output)| output.key.clone()).collect()
     }
 
-    /// Returns the name of the generated `[check.…]` health check for `site`, an imported address group. If
-    /// it has several, this is the check that requires all of them to pass.
+    /// If the site has several checks, this is the one that requires all of them to pass.
     pub(super) fn key_for_site(&self, site: &ImportedSite) -> String {
         let mut keys = self.member_keys(site);
         let combined = self
@@ -196,15 +185,13 @@ impl OutputChecks {
         combined.map_or_else(|| keys.swap_remove(0), |check| check.key.clone())
     }
 
-    /// Returns all generated health checks: first those that probe nodes, then those that combine the results
-    /// of other checks.
+    /// Returns the checks that probe nodes first, then the composite ones.
     pub(super) fn into_list(self) -> Vec<OutputCheck> {
         self.probes.into_iter().map(|(_, check)| check).chain(self.combined).collect()
     }
 }
 
-/// Returns a copy of the health `check` whose interval, timeout and `fall` (the number of failures that mark
-/// a node down) are at most the given values.
+/// Returns a copy of `check` whose timing is at most the given values.
 fn cap_timing(check: &HealthCheck, (interval, timeout, fall): ProbeTiming) -> HealthCheck {
     HealthCheck {
         interval: interval.min(check.interval),
@@ -214,8 +201,7 @@ fn cap_timing(check: &HealthCheck, (interval, timeout, fall): ProbeTiming) -> He
     }
 }
 
-/// Creates a health check named `key` with the given timing. `fall`, the number of failures that mark a node
-/// down, is also used as `rise`, the number of successes that mark it up.
+/// `fall` is also used as `rise`.
 pub(super) fn build_check(
     key: &str,
     kind: CheckKind,

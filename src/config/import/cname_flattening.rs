@@ -32,9 +32,8 @@ enum FlattenError {
     NoAddresses(&'static str),
 }
 
-/// Replaces the host names that imported services point to with their addresses from `zones` (CNAME
-/// flattening). Keeps external names where a CNAME can point to them. Skips names that have no addresses
-/// anywhere, with a warning.
+/// Keeps external names where a CNAME can point to them. Skips names that have no addresses anywhere, with a
+/// warning.
 pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let uses_hostnames = |service: &ImportedService| service.sites.iter().any(has_hostname_node);
     if !zones.iter().flat_map(|zone| &zone.services).any(uses_hostnames) {
@@ -52,14 +51,11 @@ pub(super) fn flatten_targets(zones: &mut [ImportedZone], diagnostics: &mut Vec<
     }
 }
 
-/// Returns whether any node of `site`, an imported address group, points to a host name (a CNAME target)
-/// instead of having addresses.
 fn has_hostname_node(site: &ImportedSite) -> bool {
     site.target().is_some()
 }
 
-/// Returns whether `name` is valid as a cluster's `target` host name: it has at least two labels, made of
-/// letters, digits, `-` and `_`.
+/// A `target` needs at least two labels, made of letters, digits, `-` and `_`.
 fn is_valid_target(name: &Name) -> bool {
     let is_host_char = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
     name.label_count() > 1 && name.labels().flatten().all(is_host_char)
@@ -77,9 +73,6 @@ struct FlatteningIndex {
 }
 
 impl FlatteningIndex {
-    /// Builds the lookup table for replacing host names with their addresses (CNAME flattening). Indexes the
-    /// addresses, CNAME targets, services (names whose answers depend on the client) and delegations of all
-    /// imported `zones` by owner name.
     fn from_zones(zones: &[ImportedZone]) -> FlatteningIndex {
         let mut names: BTreeMap<Name, NameRecords> = BTreeMap::new();
         let origins: BTreeSet<Name> = zones.iter().map(|zone| zone.origin.clone()).collect();
@@ -108,8 +101,8 @@ impl FlatteningIndex {
         FlatteningIndex { names, steered: steered.collect(), origins, delegated }
     }
 
-    /// Returns the error for a CNAME or alias target that has no addresses in the imported zones: `External`
-    /// if other servers are authoritative for it, otherwise `NoAddresses` with `reason`.
+    /// Returns `External` if other servers are authoritative for `name`, otherwise `NoAddresses` with
+    /// `reason`.
     fn classify_missing(&self, name: &Name, reason: &'static str) -> FlattenError {
         let ancestors = std::iter::successors(Some(name.clone()), Name::parent);
         let mut cuts = ancestors.filter(|name| self.origins.contains(name) || self.delegated.contains(name));
@@ -117,8 +110,8 @@ impl FlatteningIndex {
         if is_ours { FlattenError::NoAddresses(reason) } else { FlattenError::External }
     }
 
-    /// Resolves `name` within the imported zones, and returns its addresses as nodes, with their TTL in
-    /// seconds. `depth` counts the CNAMEs followed so far.
+    /// Returns the addresses of `name` as nodes, with their TTL in seconds. `depth` counts the CNAMEs
+    /// followed so far.
     fn resolve_nodes(&self, name: &Name, depth: usize) -> Result<(Vec<ImportedNode>, u32), FlattenError> {
         if let Some(nodes) = self.steered.get(name) {
             return nodes.clone().map(|nodes| (nodes, u32::MAX)).ok_or(FlattenError::External);
@@ -150,9 +143,8 @@ impl FlatteningIndex {
         self.names.get(&encloser.prepend_label(b"*")?)
     }
 
-    /// Replaces the host names in a service's nodes with their addresses from the imported zones. Keeps an
-    /// external name if the service can answer with a CNAME to it, and drops other unresolved names with a
-    /// warning.
+    /// Keeps an external name if the service can answer with a CNAME to it, and drops other unresolved names
+    /// with a warning.
     fn flatten_service(
         &self,
         service: &mut ImportedService,

@@ -21,7 +21,6 @@ use steerdns_core::steering::rules::ClientMatch;
 /// The maximum line length in bytes. Longer lists are wrapped.
 const MAX_LINE_LEN: usize = 110;
 
-/// Renders zones/clusters.toml, with `banner` in its header comment.
 pub(super) fn render_clusters_toml(config: &OutputConfig, banner: &str) -> String {
     let mut out = format!(
         "# Clusters, nodes, health checks and policies, shared by all zones in this directory.\n# {banner}\n\n\
@@ -40,7 +39,6 @@ pub(super) fn render_clusters_toml(config: &OutputConfig, banner: &str) -> Strin
     out.trim_end().to_owned() + "\n"
 }
 
-/// Renders `zones/<file_stem>.toml`, which holds the services of the zone `origin`.
 pub(super) fn render_zone_toml(
     file_stem: &str,
     origin: &Name,
@@ -75,9 +73,8 @@ pub(super) fn render_zone_toml(
     out
 }
 
-/// Renders the steerdns.toml that an import generates, with `banner` in its header comment. `databases` holds
-/// the path of each GeoIP database of the old nameserver, and whether it exists on this machine. If one
-/// exists, no built-in table is used, so that clients are located as before.
+/// `databases` holds each GeoIP database of the source, and whether it exists on this machine. If one does,
+/// no built-in table is used, so that clients are located as before.
 pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) -> String {
     let mut out = format!(
         "# Server configuration. {banner}\n# Run `steerdns check` to validate it.\n\n\
@@ -108,7 +105,6 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
     out + "# Serves /metrics (Prometheus) and /status.\n[admin]\nlisten = \"127.0.0.1:9353\"\n"
 }
 
-/// Renders an imported health check as a `[check.…]` TOML table, preceded by its comment.
 fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
     let mut out = format!("# {comment}\n[check.{key}]\n");
     let check = match body {
@@ -139,7 +135,6 @@ fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
     out + &render_timing(check) + "\n"
 }
 
-/// Renders the `interval`, `timeout`, `fall` and `rise` lines of a check's TOML table.
 fn render_timing(check: &HealthCheck) -> String {
     let (interval, timeout) = (format_duration(check.interval), format_duration(check.timeout));
     format!(
@@ -148,7 +143,6 @@ fn render_timing(check: &HealthCheck) -> String {
     )
 }
 
-/// Renders the TOML lines for an HTTP check's request and expected response.
 fn render_http_settings(http: &HttpCheck) -> String {
     let mut out = String::new();
     if http.method == HttpMethod::Head {
@@ -176,7 +170,6 @@ fn render_http_settings(http: &HttpCheck) -> String {
     out
 }
 
-/// Renders the `sni` and `verify` lines of a check's TOML table, omitting defaults.
 fn render_tls_settings(tls: &CheckTlsConfig) -> String {
     let mut out = String::new();
     if let Some(sni) = &tls.sni {
@@ -188,7 +181,6 @@ fn render_tls_settings(tls: &CheckTlsConfig) -> String {
     out
 }
 
-/// Renders a `[cluster.…]` table as TOML, with its nodes or its host name target.
 fn render_cluster(cluster: &OutputCluster) -> String {
     let OutputCluster { key, region, location, location_comment: comment, check, min_nodes, nodes, .. } =
         cluster;
@@ -239,15 +231,11 @@ fn render_node(node: &ImportedNode) -> String {
     format!("{} = {{ addresses = {addresses}{weight}{} }}\n", node.name, override_state.unwrap_or_default())
 }
 
-/// Renders the state that the imported configuration forces on a node, such as `down`, and its reason as an
-/// inline TOML table. Returns `None` if there is no such override.
 fn render_override(node: &ImportedNode) -> Option<String> {
     let (verdict, reason) = node.override_state.as_ref()?;
     Some(format!("{{ verdict = {}, why = {} }}", render_string(verdict), render_string(reason)))
 }
 
-/// Renders an imported steering policy, which assigns clients to clusters, as a `[policy.…]` TOML table with
-/// its rules. The policy's cluster indices refer to `all_clusters`.
 fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> String {
     let display_name = |index: usize| match &all_clusters[index].region {
         Some(region) if policy.is_shared => render_string(region),
@@ -303,8 +291,6 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
     out + "\n"
 }
 
-/// Renders the value of a policy rule's `from`, which selects clients by location, ASN or prefix, as an
-/// inline TOML table. Omits empty lists.
 fn render_client_match(clients: &ClientMatch) -> String {
     let texts =
         |texts: Vec<String>| -> Vec<String> { texts.iter().map(|text| render_string(text)).collect() };
@@ -340,7 +326,7 @@ fn render_list(values: Vec<String>, column: usize) -> String {
     out + "\n]"
 }
 
-/// Appends the line `key = value` to `out`. `value` must already be formatted as TOML.
+/// `value` must already be formatted as TOML.
 fn write_key_value(out: &mut String, key: &str, value: &str) {
     writeln!(out, "{key} = {value}").expect("writing to a String cannot fail");
 }
@@ -373,7 +359,6 @@ pub(super) fn format_relative_name(owner: &Name, origin: &Name) -> String {
     relative.map(str::to_owned).unwrap_or(owner)
 }
 
-/// Returns the header sentence of each generated file, which names the import command and its input.
 pub(super) fn format_banner(format_name: &str, source_path: &Path) -> String {
     let source_path: String =
         source_path.to_string_lossy().chars().map(|c| if c.is_control() { '?' } else { c }).collect();

@@ -19,21 +19,19 @@ use steerdns_core::steering::service::GENERATED_LABEL;
 use steerdns_core::steering::slots::SHARE_BUCKETS;
 use steerdns_core::topology::cluster::IpFamily;
 
-/// Returns whether an imported `service` (a name whose answer depends on the client) sends some clients to a
-/// host name, such as a CDN's, and therefore answers all clients with a CNAME.
+/// Returns whether `service` sends some clients to a host name, and therefore answers all clients with a
+/// CNAME.
 fn has_external_target(service: &ImportedService) -> bool {
     service.sites.iter().any(|site| site.target().is_some())
 }
 
-/// Returns the default name for a cluster that points to the external host `name`, such as a CDN's: its
-/// second-level label, such as `cloudfront` for `d111111abcdef8.cloudfront.net`.
+/// Returns the second-level label, such as `cloudfront` for `d111111abcdef8.cloudfront.net`.
 pub(super) fn provider_name(name: &Name) -> String {
     let label = name.labels().nth(name.label_count().saturating_sub(2));
     label.map(|label| String::from_utf8_lossy(label).into_owned()).unwrap_or_default()
 }
 
-/// Removes imported records and addresses that cannot coexist with a service that answers with a CNAME, such
-/// as other records at the same name, with a warning for each.
+/// Removes what cannot coexist with a service that answers with a CNAME, with a warning for each.
 pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let mut aliases: HashMap<Name, SourceSpan> = HashMap::new();
     for service_span in zones
@@ -63,8 +61,8 @@ pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut
     }
 }
 
-/// Removes the addresses of IPv6-only sites (address groups) from a service that answers with a CNAME, with a
-/// warning. A CNAME applies to both families, and steerdns selects it by the IPv4 addresses.
+/// A CNAME applies to both families, and steerdns selects it by the IPv4 addresses. Warns about each dropped
+/// site.
 fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     for site in &mut service.sites {
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
@@ -81,12 +79,9 @@ fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns a message, a hint and the service's span if the imported `record` conflicts with a service (a name
-/// whose answer depends on the client) that answers with a CNAME, for example by having the same owner.
-///
-/// `aliases` holds the names of those services. `generated` is the subdomain that steerdns reserves for the
-/// per-cluster CNAME targets it generates, with the span of a service that needs it. Records at or below it
-/// conflict too.
+/// Returns a message, a hint and the service's span if `record` conflicts with one of `aliases`, the services
+/// that answer with a CNAME. Records at or below `generated`, the subdomain reserved for per-cluster CNAME
+/// targets, conflict too.
 fn find_cname_conflict<'a>(
     record: &Record,
     aliases: &'a HashMap<Name, SourceSpan>,
@@ -119,9 +114,8 @@ fn find_cname_conflict<'a>(
     Some((message, "not imported; move the record to another name", service))
 }
 
-/// Splits each site (a group of endpoints that the import turns into a cluster) so that every external host
-/// name, such as a CDN's, has a site of its own, because a cluster has either nodes or one `target` host name.
-/// The endpoints' weights become the percentages of the original site's traffic that each new site gets.
+/// Gives every external host name a site of its own, because a cluster has either nodes or one `target`.
+/// Weights become shares of the original site's traffic.
 pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     if !has_external_target(service) {
         return;
@@ -179,8 +173,8 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
     }
 }
 
-/// Splits a site (a future cluster) into one site for its nodes with addresses, and one for each external
-/// host name, such as a CDN's. Returns them with their weights, highest first.
+/// Returns one site for the nodes with addresses and one for each host name, with their weights, highest
+/// first.
 fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
     let (target_nodes, address_nodes): (Vec<ImportedNode>, Vec<ImportedNode>) =
         std::mem::take(&mut site.nodes).into_iter().partition(|node| node.target.is_some());
@@ -214,16 +208,14 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
     parts
 }
 
-/// Returns whether any nonzero weight is so small a part of the total that its share of the traffic, in steps
-/// of 0.1%, would round to zero.
+/// Returns whether the share of any nonzero weight, in steps of 0.1%, would round to zero.
 fn has_negligible_weight(weights: &[u32]) -> bool {
     let sum: u64 = weights.iter().copied().map(u64::from).sum();
     weights.iter().any(|weight| *weight > 0 && u64::from(*weight) * u64::from(SHARE_BUCKETS) * 2 < sum)
 }
 
-/// Converts load balancing `weights` to shares of the traffic, in tenths of a percent, that add up to 100%.
-/// Every nonzero weight gets at least 0.1%. A weight of 0 gets nothing, except that the traffic is split
-/// evenly if all weights are 0.
+/// Returns shares in tenths of a percent that add up to 100%. Every nonzero weight gets at least 0.1%. A
+/// weight of 0 gets nothing, unless all are 0, which splits evenly.
 fn weights_to_shares(weights: &[u32]) -> Vec<u16> {
     let all_zero = weights.iter().all(|weight| *weight == 0);
     let weights: Vec<f64> =

@@ -111,8 +111,7 @@ pub(super) fn guess_site_location(
     )
 }
 
-/// Returns the name of the first city in `named`, the cities that an imported data center's name may refer
-/// to, that is near its coordinates `location`. Returns an empty string if there is none.
+/// Returns the name of the first city in `named` that is near `location`, or an empty string.
 fn name_of_nearby_city(named: &PlaceMatch, location: GeoPoint) -> String {
     let nearby =
         named.candidates().into_iter().find(|city| city.point().distance_km(location) <= SAME_CITY_KM);
@@ -132,7 +131,7 @@ fn population_center(continent: Continent) -> GeoPoint {
     }
 }
 
-/// Creates a point from a latitude and longitude. Panics if either is out of range.
+/// Panics if a coordinate is out of range.
 fn point_from_degrees(lat: f64, lon: f64) -> GeoPoint {
     GeoPoint::new(lat, lon).expect("hard-coded coordinates should be a valid latitude and longitude")
 }

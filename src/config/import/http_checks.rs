@@ -8,8 +8,7 @@ use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck, HttpMet
 /// The default of `expires_within`, so the key is omitted from the output.
 const DEFAULT_EXPIRES_WITHIN: std::time::Duration = std::time::Duration::from_secs(14 * 86_400);
 
-/// Returns an HTTP(S) health check that requests `url`, and its port, or `None` if it is not an HTTP or HTTPS
-/// URL. `status` is the expected range of status codes, and `body` the expected text.
+/// Also returns the port. Returns `None` if `url` is not HTTP or HTTPS.
 pub(super) fn check_from_url(url: &str, status: (u16, u16), body: Option<&str>) -> Option<(CheckKind, u16)> {
     let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
     let path = &url[Position::BeforePath..Position::AfterQuery];
@@ -24,11 +23,8 @@ pub(super) fn has_credentials(url: &str) -> bool {
     Url::parse(url).is_ok_and(|url| !url.username().is_empty() || url.password().is_some())
 }
 
-/// Builds an HTTP or HTTPS health check for `path`. `status` is the expected range, and `body` the expected
-/// text.
-///
-/// The check does not verify certificates, because none of the systems that can be imported does: a node
-/// whose certificate is for another name must stay up.
+/// The check does not verify certificates, because none of the importable systems does: a node whose
+/// certificate is for another name must stay up.
 pub(super) fn build_http_check(
     use_tls: bool,
     host: Option<&str>,
@@ -58,8 +54,7 @@ pub(super) fn build_http_check(
     )
 }
 
-/// Returns the name for a health check that requests `url`: the URL's host, or an empty string if it has
-/// none.
+/// Returns the URL's host, or an empty string if it has none.
 pub(super) fn check_name_from_url(url: &str) -> String {
     Url::parse(url).ok().and_then(|url| url.host_str().map(String::from)).unwrap_or_default()
 }

@@ -17,7 +17,6 @@ const MAX_WARNINGS_PER_TABLE: usize = 10;
 /// The maximum number of warnings about one key. If more tables have the key, as when each record has its own
 /// table, they share a single warning.
 const MAX_WARNINGS_PER_KEY: usize = 3;
-/// The hint of each warning about something that no importer consumed.
 const LEFTOVER_HINT: &str = "the importer does not convert this part of the source; if it affects DNS responses, \
      add an equivalent to the generated files";
 
@@ -78,15 +77,13 @@ struct TreePosition<'a> {
 }
 
 impl ImportLedger {
-    /// Registers `root`, a parsed file of another DNS product, so that the settings in it that the importer
-    /// never reads are reported when the import ends. `rules` says which ones need no warning. Reading a
-    /// clone of a value counts as reading the value.
+    /// Registers a parsed file, whose unread settings are reported when the import ends. Reading a clone of a
+    /// value counts as reading the value.
     pub(super) fn track(&self, root: &SourceValue, rules: &'static LedgerRules) {
         self.trees.borrow_mut().push((root.clone(), rules));
     }
 
-    /// Finishes tracking the imported files, and returns the settings in them that the importer never read,
-    /// so that they can be reported as not imported. Releases the files.
+    /// Returns the settings that the importer never read, and releases the files.
     pub(super) fn close(&self) -> LedgerBalance {
         let mut balance = LedgerBalance::default();
         for (root, rules) in self.trees.take() {
@@ -99,7 +96,6 @@ impl ImportLedger {
 }
 
 impl LedgerBalance {
-    /// Returns "not imported" warnings about the settings in the imported files that the importer never read.
     /// All occurrences of a key share one warning, and so do the keys of a table that has many unread ones.
     pub(super) fn warnings(&self) -> Vec<Diagnostic> {
         let mut tables: BTreeMap<&str, Vec<(&str, LeftoverGroup)>> = BTreeMap::new();
@@ -121,9 +117,7 @@ impl LedgerBalance {
         warnings
     }
 
-    /// Records the settings that the importer never read in each item or entry of `value`, a list or table at
-    /// `position` in an imported file. Returns whether any of them need a "not imported" warning under
-    /// `rules`.
+    /// Returns whether any item or entry of `value` needs a warning.
     fn collect_children(
         &mut self,
         value: &SourceValue,
@@ -151,9 +145,8 @@ impl LedgerBalance {
         has_leftovers
     }
 
-    /// Records the parts of `value`, at `position` in an imported file, that the importer never read. A list
-    /// or table of which nothing was read counts as one part. Returns whether any of them need a "not
-    /// imported" warning under `rules`.
+    /// A list or table of which nothing was read counts as one part. Returns whether any part needs a
+    /// warning.
     fn collect_value(
         &mut self,
         value: &SourceValue,
@@ -196,9 +189,8 @@ impl LedgerBalance {
     }
 }
 
-/// Creates one "not imported" warning about the keys that the importer never read in the source file's tables
-/// named `parent`. `groups` pairs each key with its occurrences, and must not be empty. Values are not
-/// quoted, because they may be secrets.
+/// `groups` pairs each key with its occurrences, and must not be empty. Values are not quoted, because they
+/// may be secrets.
 fn leftover_warning(parent: &str, groups: &[(&str, LeftoverGroup)]) -> Diagnostic {
     let (first_key, first) = &groups[0];
     let count: usize = groups.iter().map(|(_, group)| group.count).sum();

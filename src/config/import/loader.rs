@@ -34,8 +34,7 @@ pub(super) struct ImportFileLoader<'a> {
 }
 
 impl<'a> ImportFileLoader<'a> {
-    /// Creates a loader that reads the configuration files of the nameserver being imported from `fs`. `root`
-    /// is the local directory that represents `/` on that nameserver's machine, if the files were copied from
+    /// `root` is the local directory that represents `/` on the source machine, if the files were copied from
     /// there.
     pub(super) fn new(fs: FileSystem<'a>, root: Option<PathBuf>) -> ImportFileLoader<'a> {
         ImportFileLoader {
@@ -47,9 +46,8 @@ impl<'a> ImportFileLoader<'a> {
         }
     }
 
-    /// Sets the location of the configuration being imported, a file or a directory. The files that it refers
-    /// to are also looked for there, because it may have been copied from another machine. A relative path is
-    /// resolved against `current_dir`.
+    /// Referenced files are also looked for at `config`, a file or a directory, because it may have been
+    /// copied from another machine.
     pub(super) fn set_config_path(&self, config: &Path, current_dir: &Path) {
         let is_directory = self.list_directory(config).is_some_and(|names| !names.is_empty());
         self.relocator
@@ -57,21 +55,19 @@ impl<'a> ImportFileLoader<'a> {
             .set_config_dir(if is_directory { config } else { parent_directory(config) }, current_dir);
     }
 
-    /// Returns warnings about files that the importer read from a different path than the old nameserver's
-    /// configuration gives, or that may belong to another machine.
+    /// Warns about files that were read from a different path than the source gives, or that may belong to
+    /// another machine.
     pub(super) fn diagnostics(&self) -> Vec<Diagnostic> {
         self.relocator.borrow().diagnostics().map(Diagnostic::advisory).collect()
     }
 
-    /// Returns the cached file names in `directory`, or `None` if it cannot be read. Uses the path as given,
-    /// without mapping it from the old nameserver's machine to a local copy.
+    /// Cached. Uses the path as given, without relocating it.
     fn list_directory(&self, directory: &Path) -> DirListing {
         let list = || (self.fs.list_dir)(directory).ok().map(|names| Rc::new(names.into_iter().collect()));
         self.listings.borrow_mut().entry(directory.to_owned()).or_insert_with(list).clone()
     }
 
-    /// Returns whether `path` exists on this machine as given, without mapping it from the old nameserver's
-    /// machine to a local copy.
+    /// Uses the path as given, without relocating it.
     fn exists_locally(&self, path: &Path) -> bool {
         let name = path.file_name().map(|name| name.to_string_lossy());
         name.is_some_and(|name| {
@@ -79,14 +75,12 @@ impl<'a> ImportFileLoader<'a> {
         })
     }
 
-    /// Returns where to find the file that the imported configuration calls `path`. This differs from `path`
-    /// if the files were copied from the old nameserver's machine.
+    /// Differs from `path` if the files were copied from the source machine.
     pub(super) fn resolve_file(&self, path: &Path) -> PathBuf {
         self.relocator.borrow().resolve_path(path, |path| self.exists_locally(path))
     }
 
-    /// Returns where to find the directory that the imported configuration calls `path`. This differs from
-    /// `path` if the files were copied from the old nameserver's machine.
+    /// Differs from `path` if the files were copied from the source machine.
     fn resolve_directory(&self, path: &Path) -> PathBuf {
         self.relocator.borrow().resolve_directory(path, |path| self.list_directory(path).is_some())
     }
@@ -122,7 +116,6 @@ impl<'a> ImportFileLoader<'a> {
         decoded.map_err(|message| format!("`{}` {message}", format_value(&display_path)))
     }
 
-    /// Returns whether `path` is a readable directory.
     pub(super) fn is_directory(&self, path: &Path) -> bool {
         self.list_directory(&self.resolve_directory(path)).is_some()
     }
@@ -133,20 +126,15 @@ impl<'a> ImportFileLoader<'a> {
         names.iter().filter(|name| !name.starts_with('.')).cloned().collect()
     }
 
-    /// Returns whether the file that the imported configuration calls `path` exists, after mapping the path
-    /// from the old nameserver's machine to a local copy.
     pub(super) fn exists(&self, path: &Path) -> bool {
         self.exists_locally(&self.resolve_file(path))
     }
 
     /// Returns the files that match `pattern`, relative to the file `parent`. The last component can contain
-    /// `*` and `?`.
+    /// `*` and `?`, and a directory matches all files in it.
     ///
-    /// A directory matches all files in it. A pattern without matches is not an error, because an empty
-    /// `conf.d` is common.
-    ///
-    /// # Errors
-    /// The pattern's directory cannot be read.
+    /// An unreadable directory is an error, but a pattern without matches is not, because an empty `conf.d`
+    /// is common.
     pub(super) fn expand_glob(&self, parent: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
         let path = resolve_relative_to(Path::new(parent), pattern);
         let file_pattern =
@@ -170,7 +158,6 @@ impl<'a> ImportFileLoader<'a> {
     }
 }
 
-/// Resolves `path` relative to the directory of the file `parent`.
 pub(super) fn resolve_relative_to(parent: &Path, path: &str) -> PathBuf {
     parent_directory(parent).join(path).components().collect()
 }

@@ -19,9 +19,7 @@ use steerdns_core::topology::cluster::IpFamily;
 use steerdns_core::topology::geo::location::GeoPoint;
 use steerdns_core::topology::geo::location_table::LocationTable;
 
-/// The maximum number of addresses in an answer.
 const MAX_ANSWERS: usize = 64;
-/// The maximum TTL of a service.
 const MAX_TTL_SECS: u32 = 86_400;
 /// The maximum key length in bytes. Keys are also DNS labels, and need space for a suffix that makes them
 /// unique.
@@ -58,13 +56,11 @@ pub(super) struct OutputCluster {
 }
 
 impl OutputCluster {
-    /// Returns the name that the imported configuration uses for this cluster, or an empty string if it has
-    /// none.
+    /// Returns the source's name for this cluster, or an empty string if it has none.
     pub(super) fn site_name(&self) -> &str {
         &self.site.name
     }
 
-    /// Returns the external host name, such as a CDN's, that the cluster has instead of nodes, if any.
     pub(super) fn target(&self) -> Option<&Name> {
         self.site.target()
     }
@@ -109,8 +105,7 @@ pub(super) struct OutputService {
     pub(super) ipv6: Option<&'static str>,
 }
 
-/// Converts what an importer read from another nameserver's configuration into steerdns clusters, policies,
-/// checks and zones. Addresses without a health check get a TCP check on `default_port`.
+/// Addresses without a health check get a TCP check on `default_port`.
 pub(super) fn lower_model(
     mut model: ImportModel,
     default_port: u16,
@@ -152,9 +147,7 @@ pub(super) fn lower_model(
 }
 
 impl OutputConfig {
-    /// Adds the clusters and the steering policy of an imported `service` (a name whose answer depends on the
-    /// client) to the generated configuration, reusing equal ones. Returns the service's entry for its zone's
-    /// TOML file.
+    /// Adds the service's clusters and policy, reusing equal ones.
     fn add_service(
         &mut self,
         service: &ImportedService,
@@ -228,9 +221,7 @@ impl OutputConfig {
         }
     }
 
-    /// Returns the index of the output cluster for `service.sites[site_index]`, an imported address group,
-    /// adding the cluster if there is no equal one. `check` names the cluster's own health check, if it has
-    /// one.
+    /// `check` names the cluster's own health check, if it has one.
     fn find_or_add_cluster(
         &mut self,
         service: &ImportedService,
@@ -271,8 +262,7 @@ impl OutputConfig {
         self.clusters.len() - 1
     }
 
-    /// Renames generated clusters that share a name, by appending the DNS label of the service that each was
-    /// created for, and a number if needed.
+    /// Appends the label of each cluster's service to a shared name, and a number if needed.
     fn make_cluster_keys_unique(&mut self) {
         let wanted: Vec<String> = self.clusters.iter().map(|cluster| cluster.key.clone()).collect();
         let mut taken: BTreeSet<String> = BTreeSet::new();
@@ -305,8 +295,7 @@ impl OutputConfig {
     }
 }
 
-/// Adjusts the TTL of an imported service (steered name) to the range that steerdns allows. Warns if that
-/// changes the TTL, or if the service lost client routing rules because it had too many.
+/// Clamps the TTL. Warns if that changes it, or if the service lost rules because it had too many.
 fn apply_service_limits(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     let (owner, span) = (&service.owner, &service.span);
     if service.sites.iter().any(|site| site.has_dropped_rules) {
@@ -329,8 +318,8 @@ fn apply_service_limits(service: &mut ImportedService, diagnostics: &mut Vec<Dia
     service.ttl_secs = ttl_secs;
 }
 
-/// Returns whether any client chooses between `service.sites[site_index]` and another site (address group) by
-/// distance, so that its location matters.
+/// Returns whether any client chooses between this site and another by distance, so that its location
+/// matters.
 fn is_selected_by_distance(service: &ImportedService, site_index: usize) -> bool {
     let mut groups = service.rules.iter().flat_map(|rule| &rule.tiers);
     match service.rules.is_empty() {
@@ -339,14 +328,13 @@ fn is_selected_by_distance(service: &ImportedService, site_index: usize) -> bool
     }
 }
 
-/// Returns `clusters` without duplicates, in order of first occurrence.
 fn dedup_in_order(clusters: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut seen = BTreeSet::new();
     clusters.filter(|cluster| seen.insert(*cluster)).collect()
 }
 
-/// Returns whether two imported sites (address groups) can become one cluster: they have the same location,
-/// and either the same name, nodes and `min_nodes`, or the same external host name and override.
+/// True if they have the same location, and either the same name, nodes and `min_nodes`, or the same target
+/// and override.
 fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
     if let (Some(name), [node], [other_node]) = (site.target(), &site.nodes[..], &other.nodes[..]) {
         return other.target() == Some(name)

@@ -16,7 +16,7 @@ pub(super) struct SiteRouting {
 }
 
 impl SiteRouting {
-    /// Creates a routing that sends every client to the first of `sites` (address groups) that is up.
+    /// Sends every client to the first of `sites` that is up.
     pub(super) fn from_failover_order(sites: Vec<ImportedSite>) -> SiteRouting {
         let rules = if sites.is_empty() {
             Vec::new()
@@ -26,9 +26,8 @@ impl SiteRouting {
         SiteRouting { sites, rules }
     }
 
-    /// Combines `routings` into one that sends every client to the nearest of their sites (address groups).
-    /// Each must have a single rule for all clients. Their fallback sites are used only when the primary
-    /// sites of all of them are down.
+    /// Sends every client to the nearest site. Each routing must have a single rule for all clients. Fallback
+    /// sites are used only when all primary sites are down.
     pub(super) fn from_nearest(routings: Vec<SiteRouting>) -> SiteRouting {
         let (mut merged, mut groups) = (SiteRouting::default(), Vec::<Vec<usize>>::new());
         for routing in routings {
@@ -45,13 +44,12 @@ impl SiteRouting {
         merged
     }
 
-    /// Returns whether all clients are routed alike: there is only one rule, and it matches every client.
+    /// Returns whether there is only one rule, and it matches every client.
     pub(super) fn is_client_independent(&self) -> bool {
         self.rules.len() == 1 && self.rules[0].clients == ClientMatch::default()
     }
 
-    /// Appends the sites (address groups) of `fallback` to each rule's failover order. They are used when all
-    /// earlier sites are down.
+    /// Appends the sites of `fallback` to each rule's failover order.
     pub(super) fn append_fallback(&mut self, fallback: SiteRouting) {
         let fallback = self.absorb_sites(fallback);
         if self.rules.is_empty() {
@@ -74,16 +72,15 @@ impl SiteRouting {
         self.rules = rules;
     }
 
-    /// Appends the client routing rules of `other`, and the sites (address groups) they use. They apply to
-    /// clients that match none of the existing rules.
+    /// The rules of `other` apply to clients that match none of the existing rules.
     pub(super) fn append_rules(&mut self, other: SiteRouting) {
         let other = self.absorb_sites(other);
         self.rules.extend(other);
         self.drop_excess_rules();
     }
 
-    /// Drops the client routing rules after the first [`MAX_RULES`], except for one rule that matches all
-    /// clients, and records the loss for a warning.
+    /// Drops the rules after the first [`MAX_RULES`], except for one catch-all, and records the loss for a
+    /// warning.
     fn drop_excess_rules(&mut self) {
         let excess = self.rules.split_off(self.rules.len().min(MAX_RULES));
         let excess_count = excess.len();
@@ -94,18 +91,14 @@ impl SiteRouting {
         self.rules.extend(catch_all);
     }
 
-    /// Records that some of an imported name's rules for routing clients to addresses were dropped, so that
-    /// the import later warns about that name.
     fn mark_dropped_rules(&mut self) {
         if let Some(site) = self.sites.first_mut() {
             site.has_dropped_rules = true;
         }
     }
 
-    /// Merges `other`, the same name's routing for the other address family (A or AAAA). Clients that match
-    /// rules in both get the sites (address groups) of both, and each family uses its own.
-    ///
-    /// Returns `None` if the result would have too many rules.
+    /// Clients that match rules in both get the sites of both, and each address family uses its own. Returns
+    /// `None` if the result would have too many rules.
     pub(super) fn merge_other_family(mut self, other: SiteRouting) -> Option<SiteRouting> {
         if self.rules.len() * other.rules.len() + self.rules.len() + other.rules.len() > MAX_RULES {
             return None;
@@ -117,8 +110,7 @@ impl SiteRouting {
         Some(SiteRouting { rules, ..self })
     }
 
-    /// Narrows each routing rule so that it matches only those of its clients that also match `clients`.
-    /// Drops the rules that then match no one.
+    /// Narrows each rule to `clients`, and drops those that then match no one.
     pub(super) fn restrict_to(mut self, clients: &ClientMatch) -> SiteRouting {
         self.rules.retain_mut(|rule| {
             let common = intersect_clients(&rule.clients, clients);
@@ -130,8 +122,7 @@ impl SiteRouting {
         self
     }
 
-    /// Moves the sites (address groups) of `other` to the end of this routing's list. Returns the rules of
-    /// `other`, with their site indexes adjusted, for the caller to merge.
+    /// Appends the sites of `other`, and returns its rules with their site indexes adjusted.
     fn absorb_sites(&mut self, other: SiteRouting) -> Vec<ImportedRule> {
         let offset = self.sites.len();
         self.sites.extend(other.sites);
@@ -141,8 +132,8 @@ impl SiteRouting {
     }
 }
 
-/// Returns a rule for each pair of a `left` and a `right` rule that have clients in common. Those clients get
-/// the left rule's sites (address groups), and fail over to the right rule's.
+/// Returns a rule for each pair that has clients in common. They get the left rule's sites, and fail over to
+/// the right rule's.
 fn cross_rules(left: &[ImportedRule], right: &[ImportedRule]) -> impl Iterator<Item = ImportedRule> {
     let pairs = left.iter().flat_map(move |first| right.iter().map(move |second| (first, second)));
     pairs.filter_map(|(first, second)| {
@@ -174,8 +165,7 @@ fn intersect_prefixes(left: &[Prefix], right: &[Prefix]) -> Option<Vec<Prefix>> 
 
 /// Returns the clients that match both `first` and `second`, or `None` if there are none.
 pub(super) fn intersect_clients(first: &ClientMatch, second: &ClientMatch) -> Option<ClientMatch> {
-    /// Intersects two lists of values that routing rules match on, such as countries, where an empty list
-    /// matches every value. Returns `None` if no value matches both.
+    /// An empty list matches every value. Returns `None` if no value matches both.
     fn intersect<T: Clone + PartialEq>(first: &[T], second: &[T]) -> Option<Vec<T>> {
         if first.is_empty() || second.is_empty() {
             return Some([first, second].concat());

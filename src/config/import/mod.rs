@@ -75,7 +75,6 @@ const NO_ZONE_MESSAGE: &str = "no importable zones found in the input files";
 /// The server or tool whose configuration is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportFormat {
-    /// gdnsd 3.
     Gdnsd,
     /// Knot DNS with mod-geoip.
     Knot,
@@ -83,20 +82,15 @@ pub enum ImportFormat {
     Pdns,
     /// Amazon Route 53, in the output format of the AWS CLI.
     Route53,
-    /// octoDNS.
     Octodns,
-    /// BIND 9.
     Bind,
-    /// NSD.
     Nsd,
     /// Terraform or OpenTofu: a state or a plan, as JSON.
     Terraform,
-    /// DNSControl.
     Dnscontrol,
 }
 
 impl ImportFormat {
-    /// Returns the name of this format on the command line.
     pub(crate) fn cli_name(self) -> &'static str {
         match self {
             ImportFormat::Gdnsd => "gdnsd",
@@ -129,7 +123,6 @@ pub struct ImportOptions {
     pub zones: Vec<Name>,
 }
 
-/// The result of a successful import.
 #[derive(Clone, Debug)]
 pub struct ImportOutput {
     /// The path and contents of each generated file. Paths are relative to the directory of steerdns.toml.
@@ -140,10 +133,7 @@ pub struct ImportOutput {
     pub summary: ImportSummary,
 }
 
-/// Converts `files`, and the files they reference, from `format` into steerdns configuration files.
-///
-/// # Errors
-/// Returns all diagnostics if any of them is an error.
+/// Converts `files`, and the files they reference. Fails with all diagnostics if any of them is an error.
 pub fn import_config(
     format: ImportFormat,
     files: &[PathBuf],
@@ -253,14 +243,12 @@ pub fn import_config(
     Ok(ImportOutput { files: output_files, diagnostics, summary })
 }
 
-/// Creates a warning without a source location.
 fn global_warning(message: impl Into<String>) -> Diagnostic {
     Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) }
 }
 
 /// Formats `values` as a list for a message, replacing all but the first few with "and N more".
 fn format_truncated_list<T: ToString>(values: impl IntoIterator<Item = T>) -> String {
-    /// The maximum number of values listed.
     const MAX_LISTED: usize = 6;
     let values: Vec<String> = values.into_iter().map(|value| format_value(&value.to_string())).collect();
     if values.len() <= MAX_LISTED {
@@ -284,8 +272,8 @@ fn reject_duplicate_zones(zones: &[ImportedZone], diagnostics: &mut Vec<Diagnost
     }
 }
 
-/// Removes the ordinary address and CNAME records of each name that is also a service (a name whose answer
-/// depends on the client), with a warning. A name cannot be both.
+/// Removes the address and CNAME records of each name that is also a service, with a warning. A name cannot
+/// be both.
 fn remove_static_addresses(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagnostic>) {
     let owners: Vec<_> =
         zone.services.iter().map(|service| (service.owner.clone(), service.span.clone())).collect();

@@ -70,7 +70,6 @@ pub(super) struct ImportedService {
     pub(super) policy_name: String,
     pub(super) ttl_secs: u32,
     pub(super) ecs: bool,
-    /// The sites whose addresses are served.
     pub(super) sites: Vec<ImportedSite>,
     /// The first matching rule wins. A client that matches no rule gets no answer from the source. If there
     /// are no rules, every client gets the nearest site.
@@ -144,8 +143,7 @@ pub(super) struct ImportedProbe {
 }
 
 impl ImportedZone {
-    /// Keeps the services (names whose answers depend on the client) that `keep` accepts. For the others,
-    /// marks their commented-out lines in the imported zone file as skipped.
+    /// Marks the zone file lines of the dropped services as skipped.
     pub(super) fn retain_services(&mut self, mut keep: impl FnMut(&mut ImportedService) -> bool) {
         self.services.retain_mut(|service| {
             let is_retained = keep(service);
@@ -160,26 +158,22 @@ impl ImportedZone {
 }
 
 impl ImportedSite {
-    /// Returns the number of IPv4 or IPv6 (`family`) addresses across the nodes of this imported address
-    /// group.
     pub(super) fn address_count(&self, family: IpFamily) -> usize {
         self.nodes.iter().map(|node| node.address_count(family)).sum()
     }
 
-    /// Returns whether any node of this imported address group has an address of `family` (IPv4 or IPv6).
     pub(super) fn has_family(&self, family: IpFamily) -> bool {
         self.address_count(family) > 0
     }
 
-    /// Returns the first host name (a CNAME target, such as a CDN's) that a node of this imported address
-    /// group points to instead of having addresses, if any.
+    /// Returns the first host name target among the nodes.
     pub(super) fn target(&self) -> Option<&Name> {
         self.nodes.iter().find_map(ImportedNode::target)
     }
 }
 
 impl ImportedNode {
-    /// Creates an imported node (a server to send clients to) with one address and weight 1.
+    /// Creates a node with weight 1.
     pub(super) fn new(name: impl Into<String>, address: IpAddr) -> ImportedNode {
         ImportedNode {
             name: name.into(),
@@ -190,27 +184,22 @@ impl ImportedNode {
         }
     }
 
-    /// Returns the number of the node's addresses in `family`.
     pub(super) fn address_count(&self, family: IpFamily) -> usize {
         self.addresses.iter().filter(|address| IpFamily::from_address(**address) == family).count()
     }
 
-    /// Creates a node that points to the host name `target` (a CNAME target) instead of having addresses.
-    /// `span` is where the imported configuration gives that name.
     pub(super) fn from_hostname(name: impl Into<String>, target: Name, span: SourceSpan) -> ImportedNode {
         let target = Some(HostnameTarget { name: target, span, probes: None });
         ImportedNode { name: name.into(), addresses: Vec::new(), weight: 1, override_state: None, target }
     }
 
-    /// Returns the host name that the node has instead of addresses, if any.
     pub(super) fn target(&self) -> Option<&Name> {
         self.target.as_ref().map(|target| &target.name)
     }
 }
 
 impl ImportedRule {
-    /// Creates a rule that sends `clients` to the first of `sites` that is up. `sites` are indexes of the
-    /// service's address groups.
+    /// Sends `clients` to the first of `sites` that is up.
     pub(super) fn from_failover_order(
         clients: ClientMatch,
         sites: impl IntoIterator<Item = usize>,
@@ -222,8 +211,7 @@ impl ImportedRule {
         }
     }
 
-    /// Creates a rule that sends `clients` to the nearest of `sites`, which are indexes of the service's
-    /// address groups.
+    /// Sends `clients` to the nearest of `sites`.
     pub(super) fn from_nearest(clients: ClientMatch, sites: impl IntoIterator<Item = usize>) -> ImportedRule {
         ImportedRule { clients, tiers: vec![sites.into_iter().collect()], ..ImportedRule::default() }
     }
@@ -236,13 +224,12 @@ impl ImportedRule {
         }
     }
 
-    /// Returns the indexes of all sites (address groups) that the rule sends clients to, in failover order.
+    /// Iterates in failover order.
     pub(super) fn site_indexes(&self) -> impl Iterator<Item = usize> {
         self.tiers.iter().flatten().copied()
     }
 
-    /// Adds the address group with index `site` to the end of the rule's failover order, unless the rule
-    /// already has it.
+    /// Appends `site` to the failover order, unless the rule already has it.
     pub(super) fn add_fallback(&mut self, site: usize) {
         if self.site_indexes().all(|existing| existing != site) {
             self.tiers.push(vec![site]);
@@ -250,8 +237,7 @@ impl ImportedRule {
     }
 }
 
-/// Merges the addresses of `nodes` into one node with the given `name` and `weight`. Leaves out nodes with
-/// weight 0, unless all have weight 0.
+/// Leaves out nodes with weight 0, unless all have weight 0.
 pub(super) fn merge_nodes(name: &str, nodes: Vec<ImportedNode>, weight: u32) -> ImportedNode {
     let all_zero = nodes.iter().all(|node| node.weight == 0);
     let nodes = nodes.into_iter().filter(|node| all_zero || node.weight > 0);
@@ -284,9 +270,8 @@ pub(super) fn add_node(nodes: &mut Vec<ImportedNode>, node: ImportedNode) {
     }
 }
 
-/// Adds an imported `service` (a name whose answer depends on the client) to `services`, or merges it into
-/// the one with the same name for the other address family (A or AAAA). Warns and drops it if the merge needs
-/// too many client routing rules. Also warns if the merge loses one of its health checks.
+/// Adds `service`, or merges it into the one with the same name for the other address family. Warns and drops
+/// it if the merge needs too many rules. Also warns if the merge loses a health check.
 pub(super) fn add_service(
     services: &mut Vec<ImportedService>,
     service: ImportedService,
@@ -325,8 +310,7 @@ pub(super) fn add_service(
 }
 
 impl ImportedService {
-    /// Creates an imported service (a name whose addresses depend on the client) that has no addresses or
-    /// rules yet. Its steering policy is named after the first label of `owner`.
+    /// The policy is named after the first label of `owner`.
     pub(super) fn new(owner: Name, ttl_secs: u32, span: &SourceSpan) -> ImportedService {
         let policy = owner.to_string().split('.').next().unwrap_or_default().into();
         ImportedService {
@@ -342,8 +326,7 @@ impl ImportedService {
         }
     }
 
-    /// Merges `other`, the imported service for the same DNS name and the other address family (A or AAAA).
-    /// Returns `false` and drops `other` if the result would have too many client routing rules.
+    /// Returns `false` and drops `other` if the result would have too many rules.
     fn merge_other_family(&mut self, other: ImportedService) -> bool {
         self.ttl_secs = self.ttl_secs.min(other.ttl_secs);
         self.part_spans.push(other.span.clone());
@@ -357,8 +340,7 @@ impl ImportedService {
         true
     }
 
-    /// Merges `other`, the imported service for the same DNS name and the other address family (A or AAAA),
-    /// when the two divide clients into different routing rules. Returns `false` and changes nothing if the
+    /// Merges the other address family when its rules differ. Returns `false` and changes nothing if the
     /// result would have too many rules.
     fn merge_different_rules(&mut self, other: &ImportedService) -> bool {
         let Some(SiteRouting { sites, rules }) = self.to_routing().merge_other_family(other.to_routing())
@@ -369,8 +351,7 @@ impl ImportedService {
         true
     }
 
-    /// Returns a copy of the service's sites (address groups) and the rules that assign clients to them. If
-    /// it has no rules, adds the equivalent rule that sends every client to the nearest site.
+    /// Without rules, adds the equivalent rule that sends every client to the nearest site.
     fn to_routing(&self) -> SiteRouting {
         let rules = match self.rules.is_empty() {
             true => vec![ImportedRule::from_nearest(ClientMatch::default(), 0..self.sites.len())],
@@ -379,8 +360,8 @@ impl ImportedService {
         SiteRouting { sites: self.sites.clone(), rules }
     }
 
-    /// Merges `other`, the same name's service for the other address family, when its rules match the same
-    /// clients as these do. Sites (address groups) with the same name become one.
+    /// Merges the other address family when its rules match the same clients. Sites with the same name become
+    /// one.
     fn merge_matching_rules(&mut self, other: ImportedService) {
         let mut new_indexes = Vec::new();
         let count = |site: &ImportedSite| site.nodes.iter().filter(|node| node.target.is_none()).count();

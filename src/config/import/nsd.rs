@@ -50,7 +50,6 @@ const MAX_PATTERNS_PER_ZONE: usize = 64;
 /// Where NSD on Debian lists the zones added with `nsd-control addzone`.
 const DEFAULT_ZONE_LIST: &str = "/var/lib/nsd/zone.list";
 
-/// Imports an nsd.conf, including the zones that were added at run time.
 pub(super) fn import_file(
     config: &Path,
     loader: &ImportFileLoader<'_>,
@@ -119,9 +118,8 @@ pub(super) fn import_file(
     model
 }
 
-/// Returns the settings of an NSD `zone:` clause in order, replacing each `include-pattern` with the settings
-/// of that one of `patterns` (named groups of settings). A reference to an unknown pattern is left unread, so
-/// that the import warns about it.
+/// Returns a zone's settings in order, with each `include-pattern` expanded. An unknown pattern is left
+/// unread, so that the import warns about it.
 fn expand_patterns<'v>(zone_config: &'v SourceValue, patterns: &[&'v SourceValue]) -> Vec<&'v SourceEntry> {
     let mut pending: Vec<&SourceEntry> = zone_config.entries().iter().rev().collect();
     let (mut settings, mut pattern_count) = (Vec::new(), 0);
@@ -152,8 +150,7 @@ fn expand_zonefile_pattern(file: &str, name: &str) -> String {
     })
 }
 
-/// Loads the zones that were added to NSD at run time from its `zonelistfile`, whose lines are
-/// `add NAME PATTERN`. Returns each as the equivalent `zone:` clause.
+/// Converts each `add NAME PATTERN` line of the `zonelistfile` into the equivalent `zone:` clause.
 fn load_zone_list(
     list: &Path,
     loader: &ImportFileLoader<'_>,
@@ -182,13 +179,11 @@ fn load_zone_list(
     zones
 }
 
-/// Creates the warning about a line of an NSD file that cannot be parsed. `message` says what was expected.
 fn skipped_line_warning(span: SourceSpan, message: &str) -> Diagnostic {
     Diagnostic::warning(span, message).with_hint("the line is not imported").omitting(1)
 }
 
-/// Parses an nsd.conf and the files it includes, and appends each clause (`zone:`) with its settings
-/// (`name: example.com`) to `clauses`. `depth` counts the enclosing includes.
+/// Appends each clause (`zone:`) with its settings to `clauses`. `depth` counts the enclosing includes.
 fn load_with_includes(
     path: &Path,
     loader: &ImportFileLoader<'_>,
@@ -249,8 +244,7 @@ fn load_with_includes(
     Ok(())
 }
 
-/// Warns about each imported setting among `tokens`, the words of the nsd.conf line at `span`, whose value is
-/// followed by a word that does not start another setting.
+/// Warns about each imported setting whose value is followed by a word that does not start another setting.
 fn warn_extra_values(tokens: &[&str], span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
     for words in tokens.windows(3) {
         let (key, extra) = (words[0], words[2]);

@@ -51,7 +51,6 @@ fn format_service_binding(rdata: &[u8]) -> Option<String> {
     Some(fields.join(" "))
 }
 
-/// Returns the name of an SVCB parameter, such as `alpn` or `key65000`.
 fn format_svcb_key(key: u16) -> String {
     SVCB_KEYS.get(usize::from(key)).map_or_else(|| format!("key{key}"), |name| (*name).to_owned())
 }
@@ -107,7 +106,6 @@ fn format_location(rdata: &[u8]) -> Option<String> {
     ))
 }
 
-/// Splits a big-endian 16-bit number off the front of `bytes`.
 fn split_u16(bytes: &[u8]) -> Option<(u16, &[u8])> {
     bytes.split_first_chunk::<2>().map(|(number, rest)| (u16::from_be_bytes(*number), rest))
 }

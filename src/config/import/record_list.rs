@@ -28,9 +28,8 @@ impl ImportedZoneBuilder {
         ImportedZoneBuilder { origin, span, lines, apex_types: BTreeSet::new(), services: Vec::new() }
     }
 
-    /// Adds a record to the zone being imported. `data` is its RDATA in master file syntax, and `span` is its
-    /// location in the imported file. A CNAME at the apex is instead added as a service (steered name) that
-    /// answers with the target's addresses.
+    /// `data` is RDATA in master file syntax. A CNAME at the apex becomes a service that answers with the
+    /// target's addresses.
     pub(super) fn add_record(
         &mut self,
         owner: &Name,
@@ -51,9 +50,8 @@ impl ImportedZoneBuilder {
         self.lines.push((format!("{owner} {ttl_secs} {record_type} {data}"), span.clone()));
     }
 
-    /// Adds a service (steered name) to the zone being imported. Services with the same name and different
-    /// address families are merged. A service is skipped with a warning if it has no nodes, or if it
-    /// conflicts with an earlier one for the same name and family.
+    /// Merges services with the same name and different address families. Skips, with a warning, one that has
+    /// no nodes or conflicts with an earlier one.
     pub(super) fn add_service(&mut self, service: ImportedService, diagnostics: &mut Vec<Diagnostic>) {
         let families = |service: &ImportedService| {
             IpFamily::ALL.map(|family| service.sites.iter().any(|site| site.has_family(family)))
@@ -98,14 +96,13 @@ impl ImportedZoneBuilder {
         add_service(&mut self.services, service, diagnostics);
     }
 
-    /// Consumes the builder and returns the zone's services (steered names), discarding its static records.
+    /// Discards the static records.
     pub(super) fn into_services(self) -> Vec<ImportedService> {
         self.services
     }
 
-    /// Finishes the imported zone by parsing the collected records. If the source leaves the SOA or NS
-    /// records to its DNS provider, adds a placeholder SOA and, with a warning, a placeholder nameserver.
-    /// Returns `None` if the zone has no valid SOA.
+    /// If the source leaves the SOA or NS records to its provider, adds a placeholder SOA and, with a
+    /// warning, a placeholder nameserver. Returns `None` if the zone has no valid SOA.
     pub(super) fn build(mut self, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedZone> {
         let (origin, span) = (self.origin.clone(), self.span.clone());
         let subdomain = |label: &[u8]| origin.prepend_label(label).unwrap_or_else(|| origin.clone());
@@ -144,8 +141,7 @@ impl ImportedZoneBuilder {
     }
 }
 
-/// Creates an imported service (steered name) that makes `owner` resolve to the addresses of `target`, like
-/// an ALIAS record.
+/// Makes `owner` resolve to the addresses of `target`, like an ALIAS record.
 pub(super) fn alias_service(owner: Name, target: Name, ttl_secs: u32, span: &SourceSpan) -> ImportedService {
     let site = ImportedSite {
         nodes: vec![ImportedNode::from_hostname("1", target, span.clone())],

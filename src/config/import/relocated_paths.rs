@@ -34,15 +34,10 @@ pub(super) struct PathRelocator {
 }
 
 impl PathRelocator {
-    /// Creates a helper that maps the paths in an imported configuration, which may have been copied from
-    /// another machine, to local files. `root` is the local directory that represents `/` on that machine
-    /// (`--root`).
     pub(super) fn new(root: Option<PathBuf>) -> PathRelocator {
         PathRelocator { root, ..PathRelocator::default() }
     }
 
-    /// Sets the directory of the configuration being imported. A relative `directory` is resolved against
-    /// `current_dir`.
     pub(super) fn set_config_dir(&mut self, directory: &Path, current_dir: &Path) {
         let mut absolute = PathBuf::new();
         for part in current_dir.join(directory).components() {
@@ -54,25 +49,23 @@ impl PathRelocator {
         self.config_dir = Some((directory.to_owned(), absolute));
     }
 
-    /// Returns whether the configuration being imported is in a directory where a package installs it, and
-    /// therefore belongs to this machine instead of being a copy from another.
+    /// Returns whether the configuration is where a package installs it, and so belongs to this machine
+    /// instead of being a copy.
     fn is_installed(&self) -> bool {
         let is_config_dir =
             |path: PathBuf| self.config_dir.as_ref().is_some_and(|(_, absolute)| *absolute == path);
         ETC_DIRS.iter().any(|etc| PACKAGE_SUBDIRS.iter().any(|name| is_config_dir(Path::new(etc).join(name))))
     }
 
-    /// Returns whether `path`, from the imported configuration, may refer to the machine that the
-    /// configuration was copied from: it is absolute, and not inside a directory known to be local.
+    /// Returns whether `path` is absolute, and not inside a directory known to be local.
     fn may_be_foreign(&self, path: &Path) -> bool {
         self.config_dir.is_some()
             && path.is_absolute()
             && !path.ancestors().any(|ancestor| self.local_dirs.contains(ancestor))
     }
 
-    /// Returns the local path of the file or directory that an imported configuration calls `path`. If that
-    /// configuration was copied from another machine, looks for the copy under `--root`, or else in and above
-    /// the configuration's directory. Returns `path` unchanged if there is no copy.
+    /// Looks for a copy under `--root`, or else in and above the configuration's directory. Returns `path`
+    /// unchanged if there is none.
     pub(super) fn resolve_path(&self, path: &Path, exists: impl Fn(&Path) -> bool) -> PathBuf {
         let Some((given, absolute)) = self.config_dir.as_ref().filter(|_| self.may_be_foreign(path)) else {
             return path.to_owned();
@@ -99,9 +92,8 @@ impl PathRelocator {
         found.unwrap_or_else(|| path.to_owned())
     }
 
-    /// Returns the local path of the directory that an imported configuration calls `path`. If the
-    /// configuration was copied from another machine, a directory such as `/etc/knot` maps to the one that
-    /// holds the copy, whatever its name is now.
+    /// For a copied configuration, a directory such as `/etc/knot` maps to the one that holds the copy,
+    /// whatever its name is now.
     pub(super) fn resolve_directory(&self, path: &Path, exists: impl Fn(&Path) -> bool) -> PathBuf {
         let found = self.resolve_path(path, exists);
         let is_etc = path.parent().is_some_and(|parent| ETC_DIRS.iter().any(|etc| parent == Path::new(etc)));
@@ -110,8 +102,6 @@ impl PathRelocator {
         config_dir.map_or(found, |(given, _)| given.clone())
     }
 
-    /// Records that the file that an imported configuration calls `path` was read from the local path
-    /// `found`, for a later warning that it may not be the intended file.
     pub(super) fn record_read(&mut self, path: &Path, found: &Path) {
         let should_report = path != found || self.may_be_foreign(path) && !self.is_installed();
         if should_report && self.root.is_none() {
@@ -122,16 +112,14 @@ impl PathRelocator {
         }
     }
 
-    /// Records that `directory` is on this machine, so that the import reads paths inside it as they are,
-    /// instead of looking for copies of another machine's files. This matters because a file found there may
-    /// refer to its siblings.
+    /// Paths inside `directory` are then read as they are. This matters because a file found there may refer
+    /// to its siblings.
     pub(super) fn mark_local(&mut self, directory: &Path) {
         self.local_dirs.extend(directory.parent().map(|_| directory.to_owned()));
     }
 
-    /// Returns a warning for each directory named in the imported configuration whose files were read from a
-    /// different path, or were read from this machine although the configuration may have been copied from
-    /// another.
+    /// Warns about each directory whose files were read from a different path, or from this machine although
+    /// the configuration may be a copy.
     pub(super) fn diagnostics(&self) -> impl Iterator<Item = Diagnostic> {
         self.files_read.iter().map(|((configured, actual), names)| {
             let (names, is_moved) = (format_truncated_list(names.iter()), configured != actual);

@@ -8,10 +8,8 @@ use super::lower::{OutputConfig, OutputPolicy, sanitize_key};
 /// A policy with fewer rules is not shared, because that would not shorten the file.
 const MIN_SHARED_RULES: usize = 2;
 
-/// Shortens the configuration that an import generates: steered names whose policies have the same rules but
-/// different addresses are changed to share the first such policy. Each name then lists its own clusters, and
-/// the shared rules refer to them by region, which is set to the name that each cluster had in the imported
-/// configuration.
+/// Services whose policies have the same rules share the first one. Each service then lists its own clusters,
+/// and the rules refer to them by region, which is set to each cluster's name in the source.
 pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
     let regions: Vec<String> =
         config.clusters.iter().map(|cluster| sanitize_key(cluster.site_name(), "")).collect();

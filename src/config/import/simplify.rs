@@ -9,8 +9,7 @@ use steerdns_core::topology::cluster::WEIGHT_MAX;
 /// The reason for draining a node with weight 0. The minimum weight in steerdns is 1.
 const ZERO_WEIGHT_REASON: &str = "weight was 0 in the imported configuration";
 
-/// Simplifies an imported service: removes empty and unused sites (address groups), merges rules, and scales
-/// node weights down to the allowed range.
+/// Removes empty and unused sites, merges rules, and scales node weights down to the allowed range.
 pub(super) fn simplify_service(service: &mut ImportedService) {
     let catch_all = service.rules.iter().position(|rule| rule.clients == ClientMatch::default());
     if let Some(last) = catch_all {
@@ -63,9 +62,8 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
     service.rules = merge_rules(std::mem::take(&mut service.rules));
 }
 
-/// Merges imported steering rules that send clients to the same address groups, within each run of
-/// consecutive rules that match on the same single criterion, such as country. Such rules do not overlap, so
-/// their order does not matter.
+/// Merges rules with the same sites within each run of rules that match on the same single criterion. Such
+/// rules do not overlap, so their order does not matter.
 fn merge_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
     let mut merged: Vec<ImportedRule> = Vec::new();
     let mut run_start = 0;

@@ -19,7 +19,7 @@ pub struct ImportSummary {
     /// The number of static records that were imported unchanged. SOA records are not counted, because
     /// many sources have none.
     pub exact_records: usize,
-    /// The number of services (steered names) that no warning concerns.
+    /// The number of services that no warning concerns.
     pub exact_services: usize,
     /// The names that were imported, but whose answers or failover may differ from the source's.
     pub approximated_names: BTreeSet<Name>,
@@ -31,16 +31,13 @@ pub struct ImportSummary {
     pub irrelevant: Vec<&'static str>,
 }
 
-/// The name of an imported service (steered name), and the source locations that define it.
+/// The name of a service and the source locations that define it, by which the summary finds its diagnostics.
 pub(super) struct ServiceSource {
     owner: Name,
     spans: Vec<SourceSpan>,
 }
 
 impl ServiceSource {
-    /// Collects the locations in the imported files that define `service` (a name whose answer depends on the
-    /// client), including its pools, further records, health checks and host name targets. The import summary
-    /// uses them to find the diagnostics that concern the service.
     pub(super) fn new(service: &ImportedService) -> ServiceSource {
         let mut spans = vec![service.span.clone()];
         spans.extend_from_slice(&service.part_spans);
@@ -54,17 +51,12 @@ impl ServiceSource {
         ServiceSource { owner: service.owner.clone(), spans }
     }
 
-    /// Returns the service's DNS name.
     pub(super) fn owner(&self) -> &Name {
         &self.owner
     }
 }
 
 impl ImportSummary {
-    /// Counts how much of another DNS product's configuration was imported exactly, approximated or left out,
-    /// from the `zones` and `services` (steered names) that the import wrote, the settings that it never read
-    /// (`balance`), and all its `diagnostics`.
-    ///
     /// A service counts as approximated if a diagnostic is marked with its name or points to its definition,
     /// or if its definition has an unread part.
     pub(super) fn new(
@@ -124,8 +116,6 @@ impl ImportSummary {
 }
 
 impl fmt::Display for ImportSummary {
-    /// Writes one line each for what was imported exactly, approximated and left out, and one for the
-    /// irrelevant settings if there are any.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (records, services) =
             (format_count(self.exact_records, "record"), format_count(self.exact_services, "service"));
@@ -152,13 +142,11 @@ impl fmt::Display for ImportSummary {
     }
 }
 
-/// Returns the file path and byte range of a source location, as a key for hash sets.
 fn span_key(span: &SourceSpan) -> (&str, Range<usize>) {
     (&*span.source.path, span.range.clone())
 }
 
-/// Runs `convert`, and marks each diagnostic that it adds as concerning the DNS name `owner`, so that the
-/// import's summary does not count that name as imported exactly.
+/// Runs `convert`, and marks each diagnostic that it adds as affecting `owner`.
 pub(super) fn attribute_to_name<T>(
     owner: &Name,
     diagnostics: &mut Vec<Diagnostic>,

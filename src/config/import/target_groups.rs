@@ -30,7 +30,6 @@ const NO_CONTENT: &str = "the document is empty; write `[]` for a list without n
 /// The syntax of a list of target groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetListSyntax {
-    /// Strict JSON.
     Json,
     /// YAML, which includes JSON.
     Yaml,
@@ -45,11 +44,8 @@ pub struct TargetList {
     pub skipped: Vec<String>,
 }
 
-/// Parses a list of target groups in the format of Prometheus's `http_sd` and `file_sd`, and returns one
-/// entry for each valid target. Ignores a UTF-8 byte order mark, and the labels of other programs.
-///
-/// # Errors
-/// Returns a one-line message if the structure of the document is invalid, or if all of its targets are.
+/// Returns one entry for each valid target. Ignores a UTF-8 byte order mark, and the labels of other
+/// programs. Fails with a one-line message if the structure is invalid, or if all targets are.
 pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<TargetList, String> {
     let document = parse_document(decode_text(bytes)?, syntax)?;
     let groups = match &document.content {
@@ -79,8 +75,8 @@ pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<Tar
     }
 }
 
-/// Returns `bytes`, a list of Prometheus target groups, as UTF-8 text without a byte order mark. The error
-/// says what the document is instead, such as binary data, an HTML page or empty.
+/// Strips a byte order mark. The error says what the document is instead, such as binary data, an HTML page
+/// or empty.
 fn decode_text(bytes: &[u8]) -> Result<&str, String> {
     // The parser's messages for a web page and an error response suit an API better than download advice.
     let is_response = |kind: &FileKind| matches!(kind, FileKind::WebPage | FileKind::DownloadError);
@@ -96,7 +92,7 @@ fn decode_text(bytes: &[u8]) -> Result<&str, String> {
     }
 }
 
-/// Parses JSON or YAML text into a tree of values. The error has the line of the invalid syntax.
+/// The error has the line of the invalid syntax.
 fn parse_document(text: &str, syntax: TargetListSyntax) -> Result<SourceValue, String> {
     let source = Arc::new(SourceFile { path: "inventory".into(), text: text.into() });
     if syntax == TargetListSyntax::Json {
@@ -117,7 +113,6 @@ fn parse_document(text: &str, syntax: TargetListSyntax) -> Result<SourceValue, S
     })
 }
 
-/// Returns an entry or an error for each target of one target group, with the group's node name and weight.
 /// Unknown keys are errors, as in Prometheus, so that another API's response is not taken for an empty list.
 fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>>, String> {
     let SourceContent::Table(keys) = &group.content else {
@@ -153,7 +148,6 @@ fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>
     Ok(targets.iter().take(MAX_TARGETS + 1).map(parse_entry).collect())
 }
 
-/// Returns the value of the label `name` in a Prometheus target group, or `None` if it is not set.
 fn read_label(group: &SourceValue, name: &str) -> Result<Option<String>, String> {
     let Some(labels) = group.get("labels") else { return Ok(None) };
     match labels.get(name).map(|value| &value.content) {
@@ -189,7 +183,6 @@ mod tests {
     use super::TargetListSyntax::{Json, Yaml};
     use super::*;
 
-    /// Returns an entry without labels.
     fn entry(ip: &str, port: Option<u16>) -> InventoryEntry {
         InventoryEntry::new(ip.parse().unwrap(), port)
     }

@@ -11,9 +11,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::health::check::CheckKind;
 
-/// Removes from imported zones, with warnings, what steerdns cannot serve: services (steered names) that are
-/// duplicates or that no query to their zone can reach, invalid node addresses, and invalid parts of HTTP
-/// health checks.
+/// Drops duplicate and unreachable services, invalid node addresses, and invalid parts of HTTP checks.
 pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let origins: HashSet<Name> = zones.iter().map(|zone| zone.origin.clone()).collect();
     for zone in zones {
@@ -78,8 +76,8 @@ fn not_served_reason(
     })
 }
 
-/// Removes unusable addresses (unspecified, multicast, broadcast or IPv4-mapped) from the nodes of an
-/// imported `service`, with a warning for each. Some DNS products use `0.0.0.0` to block clients.
+/// Removes unspecified, multicast, broadcast and IPv4-mapped addresses. Some DNS products use `0.0.0.0` to
+/// block clients.
 fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     let is_usable = |address: &IpAddr| match address {
         IpAddr::V4(v4) => !v4.is_unspecified() && !v4.is_multicast() && !v4.is_broadcast(),
@@ -103,8 +101,8 @@ fn drop_invalid_addresses(service: &mut ImportedService, diagnostics: &mut Vec<D
     }
 }
 
-/// Removes the host name, expected body and headers of an imported HTTP health check, with a warning, where
-/// they contain characters that are invalid in HTTP or in clusters.toml.
+/// Removes the host name, expected body and headers where they contain characters that are invalid in HTTP or
+/// in clusters.toml.
 fn sanitize_http_request(probe: &mut ImportedProbe, diagnostics: &mut Vec<Diagnostic>) {
     let (CheckKind::Http(http) | CheckKind::Https(http, _)) = &mut probe.check.kind else { return };
     let mut warn = |message: String| {

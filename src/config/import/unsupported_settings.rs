@@ -22,8 +22,6 @@ pub(super) const QUERY_ACL_HINT: &str =
 pub(super) struct UnsupportedSettings(BTreeMap<String, (SourceSpan, &'static str, Vec<Name>)>);
 
 impl UnsupportedSettings {
-    /// Records that the imported zone `origin` has the setting `key`, which steerdns does not support, so
-    /// that one warning with `hint` can later list all such zones.
     pub(super) fn record_setting(&mut self, key: &str, hint: &'static str, origin: &Name, span: &SourceSpan) {
         let (.., zones) = self.0.entry(key.to_owned()).or_insert_with(|| (span.clone(), hint, Vec::new()));
         if zones.last() != Some(origin) {
@@ -31,7 +29,6 @@ impl UnsupportedSettings {
         }
     }
 
-    /// Adds one warning for each setting that the import does not carry over, listing the zones that have it.
     pub(super) fn report(self, diagnostics: &mut Vec<Diagnostic>) {
         for (key, (span, hint, zones)) in self.0 {
             let count = zones.len();

@@ -34,7 +34,6 @@ pub(super) enum SourceContent {
     Table(Vec<SourceEntry>),
 }
 
-/// A key and its value in a table.
 #[derive(Clone, Debug)]
 pub(super) struct SourceEntry {
     pub(super) key: String,
@@ -43,15 +42,12 @@ pub(super) struct SourceEntry {
 }
 
 impl SourceValue {
-    /// Creates a value (a scalar, list or table) found at `span` in an imported file. It starts out unread,
-    /// so it is reported as not imported unless the importer uses it.
+    /// The value starts out unread.
     pub(super) fn new(span: SourceSpan, content: SourceContent) -> SourceValue {
         SourceValue { span, content, is_read: Rc::default() }
     }
 
-    /// Returns a deep copy of this value from an imported file, with every part marked as not yet read. A
-    /// clone shares those marks, which decide what is reported as not imported; reading this copy does not
-    /// affect the original.
+    /// Returns a deep copy with every part unread. Unlike a clone, reading it does not affect the original.
     pub(super) fn unread_copy(&self) -> SourceValue {
         let copy_entry = |entry: &SourceEntry| SourceEntry {
             key: entry.key.clone(),
@@ -68,14 +64,12 @@ impl SourceValue {
         SourceValue::new(self.span.clone(), content)
     }
 
-    /// Returns the text of this scalar from an imported file, and marks it as read so that it is not reported
-    /// as not imported. Returns `None` for a list, a table or null.
+    /// Returns the text of a scalar, and consumes it.
     pub(super) fn as_str(&self) -> Option<&str> {
         self.peek_text().inspect(|_| self.is_read.set(true))
     }
 
-    /// Returns the text of this scalar from an imported file, or `None` for a list, a table or null. Does not
-    /// mark the value as read, so it can still be reported as not imported.
+    /// Returns the text of a scalar without consuming it.
     pub(super) fn peek_text(&self) -> Option<&str> {
         match &self.content {
             SourceContent::Scalar(text) => Some(text),
@@ -83,23 +77,19 @@ impl SourceValue {
         }
     }
 
-    /// Returns the text under `key` in this table from an imported file, or `None` if the key is missing or
-    /// its value is not a scalar. Does not mark the value as read, so it can still be reported as not
-    /// imported.
+    /// Returns the text of the scalar under `key` without consuming it.
     pub(super) fn peek_str(&self, key: &str) -> Option<&str> {
         self.get(key)?.peek_text()
     }
 
-    /// Marks this table in an imported file as one that the importer knows. "Not imported" warnings then name
-    /// its unread keys instead of the whole table, even if none of its keys is read.
+    /// Makes warnings name this table's unread keys instead of the whole table, even if none of its keys is
+    /// read.
     pub(super) fn recognize_table(&self) {
         if matches!(self.content, SourceContent::Table(_)) {
             self.is_read.set(true);
         }
     }
 
-    /// Returns whether the importer has used this scalar, or has recognized this table as one that it knows.
-    /// Values that stay unread are reported as not imported.
     pub(super) fn is_read(&self) -> bool {
         self.is_read.get()
     }
@@ -154,20 +144,15 @@ impl SourceValue {
         self.elements().iter().filter_map(SourceValue::as_str).collect()
     }
 
-    /// Returns the value under `key` if this imported value is a table (map) that has the key, or else
-    /// `None`.
     pub(super) fn get(&self, key: &str) -> Option<&SourceValue> {
         self.entries().iter().find(|entry| entry.key == key).map(|entry| &entry.value)
     }
 
-    /// Returns the text under `key` in this imported table, or `None` if the key is missing or its value is
-    /// not a scalar.
     pub(super) fn get_str(&self, key: &str) -> Option<&str> {
         self.get(key)?.as_str()
     }
 
-    /// Parses the value under `key` in this imported table as a number. Returns `None` if it is missing or
-    /// not a valid `T`.
+    /// Returns `None` if the key is missing or not a valid `T`.
     pub(super) fn get_number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.get(key)?.parse_number()
     }
@@ -203,8 +188,7 @@ impl SourceValue {
         }
     }
 
-    /// Converts JSON into the importer's format-independent value tree, using `span` as the source location
-    /// of every part. Omits keys whose value is `null`.
+    /// Uses `span` for every part. Omits keys whose value is `null`.
     pub(super) fn from_json(json: &Json, span: &SourceSpan) -> SourceValue {
         let entry = |(key, value): (&String, &Json)| SourceEntry {
             key: key.clone(),
@@ -225,8 +209,7 @@ impl SourceValue {
         SourceValue::new(span.clone(), content)
     }
 
-    /// Removes the keys with a null value from this imported value, at any depth. Cloud SDKs write `null`
-    /// where the provider's CLI omits the key.
+    /// Recurses to any depth. Cloud SDKs write `null` where the provider's CLI omits the key.
     pub(super) fn remove_null_entries(&mut self) {
         match &mut self.content {
             SourceContent::List(elements) => elements.iter_mut().for_each(SourceValue::remove_null_entries),
@@ -251,13 +234,11 @@ impl SourceValue {
         is_on
     }
 
-    /// Creates a warning at this value's span.
     pub(super) fn warning(&self, message: impl Into<String>, hint: impl Into<String>) -> Diagnostic {
         Diagnostic::warning(self.span.clone(), message).with_hint(hint)
     }
 
-    /// Describes this value from an imported file for a diagnostic: a scalar as its text in backticks, and
-    /// anything else as `a list`, `a table` or `an empty value`.
+    /// Returns a scalar's text in backticks, or else `a list`, `a table` or `an empty value`.
     pub(super) fn describe(&self) -> String {
         match &self.content {
             SourceContent::Null => "an empty value".into(),

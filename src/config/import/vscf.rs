@@ -10,8 +10,7 @@ use steerdns_core::dns::wire::name::parse_escape;
 /// The characters, other than whitespace, that end an unquoted scalar.
 const DELIMITERS: &[u8] = b"][}{;#,\"=";
 
-/// Parses a file in gdnsd's configuration syntax (vscf), and everything it includes. The top level is a hash
-/// without braces, or an array.
+/// Also parses the included files. The top level is a hash without braces, or an array.
 pub(super) fn parse_vscf(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
@@ -19,8 +18,7 @@ pub(super) fn parse_vscf(
     parse_file(source, loader, 0)
 }
 
-/// Parses one gdnsd configuration file into a tree of values. `depth` counts the enclosing hashes, arrays and
-/// includes.
+/// `depth` counts the enclosing hashes, arrays and includes.
 fn parse_file(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
@@ -48,12 +46,10 @@ struct VscfParser<'a> {
 }
 
 impl VscfParser<'_> {
-    /// Returns the next byte without consuming it, or `None` at the end of the file.
     fn peek(&self) -> Option<u8> {
         self.source.text.as_bytes().get(self.pos).copied()
     }
 
-    /// Returns the span of the next `len` bytes, for an error.
     fn span_at_cursor(&self, len: usize) -> SourceSpan {
         let end = (self.pos + len).min(self.source.text.len());
         SourceSpan { source: self.source.clone(), range: self.pos.min(end)..end }
@@ -73,9 +69,7 @@ impl VscfParser<'_> {
         }
     }
 
-    /// Parses the `key => value` entries of a hash (table) in a gdnsd configuration file, up to its `}`.
-    /// `open_brace` is the span of its `{`, or `None` for a whole file, which has no braces. `depth` is the
-    /// nesting level.
+    /// Parses a hash up to its `}`. `open_brace` is `None` for a whole file, which has no braces.
     fn parse_entries(
         &mut self,
         open_brace: Option<SourceSpan>,
@@ -112,8 +106,6 @@ impl VscfParser<'_> {
         }
     }
 
-    /// Parses one `key => value` or `key = value` entry of a hash (table) in a gdnsd configuration file.
-    /// `depth` is the hash's nesting level.
     fn parse_entry(&mut self, depth: usize) -> Result<SourceEntry, Diagnostic> {
         let key = self.parse_scalar()?;
         self.skip_whitespace();
@@ -130,7 +122,6 @@ impl VscfParser<'_> {
         Ok(SourceEntry { key: key.0, key_span: key.1, value })
     }
 
-    /// Skips whitespace and then one comma, if there is one.
     fn skip_comma(&mut self) {
         self.skip_whitespace();
         if self.peek() == Some(b',') {
@@ -138,8 +129,8 @@ impl VscfParser<'_> {
         }
     }
 
-    /// Parses one value in a gdnsd configuration file: a hash (table), an array, a scalar, or an `$include`
-    /// of exactly one file. Fails if `depth` exceeds the nesting limit.
+    /// Parses a hash, an array, a scalar, or an `$include` of exactly one file. Fails if `depth` exceeds the
+    /// nesting limit.
     fn parse_value(&mut self, depth: usize) -> Result<SourceValue, Diagnostic> {
         self.skip_whitespace();
         let start = self.span_at_cursor(1);
@@ -189,8 +180,6 @@ impl VscfParser<'_> {
         Ok(SourceValue::new(start, content))
     }
 
-    /// Parses a quoted or unquoted string in a gdnsd configuration file, decoding escapes, and returns it
-    /// with its source location.
     fn parse_scalar(&mut self) -> Result<(String, SourceSpan), Diagnostic> {
         let start = self.pos;
         let bytes = self.source.text.as_bytes();
@@ -229,9 +218,7 @@ impl VscfParser<'_> {
         Ok((String::from_utf8_lossy(&text).into_owned(), span))
     }
 
-    /// Parses an `$include{…}` directive in a gdnsd configuration file, and returns the parsed contents of
-    /// each file that it matches. Returns `None` if the input does not continue with an include. `depth` is
-    /// the current nesting level.
+    /// Returns the contents of each file that `$include{…}` matches, or `None` if no include follows.
     fn parse_include(&mut self, depth: usize) -> Result<Option<Vec<SourceValue>>, Diagnostic> {
         const DIRECTIVE: &str = "$include{";
         let start = self.span_at_cursor(DIRECTIVE.len());

@@ -22,8 +22,8 @@ pub(super) fn parse_first_document(source: &Arc<SourceFile>) -> Result<SourceVal
     parse_document(source, None, 0, &ValueBudget::new(MAX_VALUES))
 }
 
-/// Parses a JSON or YAML file into a tree of values, and fails if a second JSON value follows the first.
-/// Tools can write several in a row, and all but the first would be lost.
+/// Fails if a second JSON value follows the first. Tools can write several in a row, and all but the first
+/// would be lost.
 pub(super) fn parse_single_document(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
     parse_single_document_with_limit(source, MAX_VALUES)
 }
@@ -58,9 +58,8 @@ pub(super) fn parse_with_includes(
     parse_document(source, Some(loader), 0, &ValueBudget::new(MAX_VALUES))
 }
 
-/// Parses the first YAML document in `source`. `loader` enables `!include`, and `depth` counts the includes
-/// that led to this file. If there is a `loader`, any further documents are registered with its ledger, which
-/// reports them as not imported.
+/// Parses the first document. `loader` enables `!include`, and its ledger reports any further documents.
+/// `depth` counts the enclosing includes.
 fn parse_document(
     source: &Arc<SourceFile>,
     loader: Option<&ImportFileLoader<'_>>,
@@ -126,7 +125,7 @@ struct YamlParser<'s> {
 }
 
 impl<'s> YamlParser<'s> {
-    /// Parses the next YAML document in `events`. Returns `None` at the end of the file.
+    /// Returns `None` at the end of the file.
     fn parse_next_document(
         &mut self,
         events: &mut YamlEvents<'s>,
@@ -141,8 +140,7 @@ impl<'s> YamlParser<'s> {
         Ok(None)
     }
 
-    /// Parses the YAML value that starts with `event`, consuming the rest of it from `events` and expanding
-    /// aliases and includes. Fails if the nesting `depth` or the number of values exceeds its limit.
+    /// Expands aliases and includes. Fails if `depth` or the number of values exceeds its limit.
     fn parse_value(
         &mut self,
         event: Event<'s>,
@@ -204,7 +202,6 @@ impl<'s> YamlParser<'s> {
         Ok(value)
     }
 
-    /// Parses the file that an `!include` at `span` names.
     fn parse_include(&self, path: &str, span: &SourceSpan) -> Result<SourceValue, Diagnostic> {
         let source = self.spans.source;
         let loaded = self.loader.ok_or_else(String::new);
@@ -279,8 +276,6 @@ struct YamlSpanMapper<'s> {
 }
 
 impl<'s> YamlSpanMapper<'s> {
-    /// Creates a converter from the YAML parser's character positions in `source` to byte offsets. It records
-    /// the offset of each character unless `source` is all ASCII.
     fn new(source: &'s Arc<SourceFile>) -> YamlSpanMapper<'s> {
         let text = &source.text;
         let char_offsets = if text.is_ascii() {
@@ -301,7 +296,6 @@ impl<'s> YamlSpanMapper<'s> {
         }
     }
 
-    /// Converts a YAML parser span, which counts characters, to a source span, which counts bytes.
     fn convert_span(&self, parser_span: Span) -> SourceSpan {
         let start = self.byte_offset(parser_span.start.index());
         SourceSpan {
@@ -310,18 +304,15 @@ impl<'s> YamlSpanMapper<'s> {
         }
     }
 
-    /// Returns an empty span at the start of the file.
     fn start_span(&self) -> SourceSpan {
         SourceSpan { source: self.source.clone(), range: 0..0 }
     }
 
-    /// Returns an empty span at the end of the file.
     fn end_span(&self) -> SourceSpan {
         let end = self.source.text.len();
         SourceSpan { source: self.source.clone(), range: end..end }
     }
 
-    /// Converts a YAML syntax error to a diagnostic at the same position.
     fn convert_error(&self, error: &ScanError) -> Diagnostic {
         let offset = self.byte_offset(error.marker().index());
         let message = format!("invalid YAML or JSON: {}", format_value(error.info()));

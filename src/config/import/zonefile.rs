@@ -114,9 +114,8 @@ pub(super) fn infer_origin(
     )
 }
 
-/// Comments out `entry`, a server-specific record such as gdnsd's DYNA, in the imported zone file, and calls
-/// `add` to put the `service` that replaces it among the zone's services. Without a service, the lines are
-/// marked as skipped.
+/// Comments out `entry`, such as a DYNA record, and calls `add` with the `service` that replaces it. Without
+/// a service, the lines are marked as skipped.
 pub(super) fn replace_entry_with_service(
     zone: &mut ImportedZone,
     entry: &VendorRecord,
@@ -132,9 +131,8 @@ pub(super) fn replace_entry_with_service(
     }
 }
 
-/// Removes the A, AAAA and CNAME records of `owner` from an imported `zone`, because a steered name replaces
-/// them, and returns their values as nodes (servers to send clients to). `reason` is noted where their zone
-/// file lines are commented out, and says whether the steered name uses these addresses or they are skipped.
+/// Removes the A, AAAA and CNAME records of `owner`, and returns their values as nodes. Their lines are
+/// commented out for `reason`.
 pub(super) fn take_address_records(
     zone: &mut ImportedZone,
     owner: &Name,
@@ -160,8 +158,8 @@ pub(super) fn take_address_records(
     nodes
 }
 
-/// Removes the record at `index` from an imported zone, and marks its lines in the original zone file to be
-/// commented out for `reason`. Returns its span in that file, or `None` if the file is not preserved.
+/// Also marks the record's lines to be commented out. Returns its span, or `None` if the original file is not
+/// preserved.
 pub(super) fn remove_record(
     zone: &mut ImportedZone,
     index: usize,
@@ -179,8 +177,7 @@ pub(super) fn remove_record(
     Some(record_span)
 }
 
-/// Removes the DNSSEC and ZONEMD records at the apex of an imported zone, which the previous nameserver added
-/// when it signed the zone. Warns once for each type.
+/// Removes the [`SIGNING_TYPES`] at the apex, and warns once for each type.
 pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut Vec<Diagnostic>) {
     let mut removed = BTreeMap::new();
     for index in (0..zone.records.len()).rev() {
@@ -235,7 +232,6 @@ pub(super) fn format_txt_strings(text: &str) -> String {
     if parts.is_empty() { quote_character_string(&[]) } else { parts.join(" ") }
 }
 
-/// Returns the address of an A or AAAA record.
 pub(super) fn record_address(record: &Record) -> Option<IpAddr> {
     match record.rtype {
         rtype::A => <[u8; 4]>::try_from(&*record.rdata).ok().map(IpAddr::from),
@@ -244,15 +240,13 @@ pub(super) fn record_address(record: &Record) -> Option<IpAddr> {
     }
 }
 
-/// Returns the target of a CNAME record.
 pub(super) fn cname_target(record: &Record) -> Option<Name> {
     let (_, raw) = render::format_record(record);
     Name::parse(&raw, None).ok().filter(|_| record.rtype == rtype::CNAME)
 }
 
-/// Parses imported `owner ttl type data` lines into the records of the zone `origin`, skipping invalid ones
-/// with a warning. Each line is paired with its span in the imported file. Returns `None`, with a warning, if
-/// there is no SOA.
+/// Parses `owner ttl type data` lines, skipping invalid ones with a warning. Returns `None`, with a warning,
+/// if there is no SOA.
 pub(super) fn parse_record_lines(
     origin: &Name,
     lines: &[(String, SourceSpan)],
@@ -282,9 +276,8 @@ pub(super) fn parse_record_lines(
     .map(|(records, _)| records)
 }
 
-/// Returns the valid records of an imported zone `file` with their spans, or `None` if there is no SOA.
-/// Records with an error in `zone_diagnostics`, the parser's output, are skipped, and those errors are added
-/// to `diagnostics` as warnings. `map_span` translates each diagnostic's span to the original input file.
+/// Skips records with an error in `zone_diagnostics`, and reports those errors as warnings. `map_span`
+/// translates a span to the original input file. Returns `None` if there is no SOA.
 fn filter_valid_records(
     file: ZoneFile,
     zone_diagnostics: Vec<Diagnostic>,
@@ -361,8 +354,7 @@ fn render_original(zone: &ImportedZone) -> Option<String> {
     })
 }
 
-/// Renders an imported `zone` as a master file with `banner` as its first comment. Fails with the first parse
-/// error if the generated text is not a valid zone.
+/// Fails with the first parse error if the generated text is not a valid zone.
 pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<String, Diagnostic> {
     if let Some(text) = render_original(zone) {
         return Ok(format!("; {banner}\n{text}"));
@@ -382,8 +374,7 @@ pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<Stri
     }
 }
 
-/// Generates the text of a master file from the records of an imported `zone`, with `banner` as a leading
-/// comment and the apex records first.
+/// Writes `banner` as a leading comment, and the apex records first.
 fn render_records(zone: &ImportedZone, banner: &str) -> String {
     let ImportedZone { origin, records, .. } = zone;
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();

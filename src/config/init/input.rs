@@ -45,10 +45,8 @@ const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 /// The check for a service that does not specify one.
 pub const DEFAULT_CHECK: &str = "http:80";
 
-/// Parses a zone or host name into lowercase ASCII without the trailing dot.
-///
-/// # Errors
-/// The name has an invalid label, has only one label, or ends in a number.
+/// Returns lowercase ASCII without the trailing dot. Rejects a name that has only one label or ends in a
+/// number.
 pub fn parse_host_name(text: &str) -> Result<String, String> {
     let text = text.trim();
     let invalid_name = |reason: String| {
@@ -73,12 +71,9 @@ pub fn parse_host_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Converts a cluster name given to `steerdns init` to its key in clusters.toml, and also returns the cities
-/// that the name may refer to. A city name that is not a valid label (`São Paulo`, `上海`) gets its airport
-/// code as the key, and a longer name gets its words (`mumbai-2` for `Mumbai 2`).
-///
-/// # Errors
-/// The name is not a label and mentions no city.
+/// Returns the cluster's key and the cities that `name` may refer to. A city name that is not a valid label
+/// (`São Paulo`, `上海`) gets its airport code as the key, and a longer name gets its words (`mumbai-2` for
+/// `Mumbai 2`).
 pub fn parse_cluster_name(name: &str) -> Result<(String, PlaceMatch), String> {
     let name = name.trim();
     let place = places::find_place(name);
@@ -101,8 +96,6 @@ pub fn parse_cluster_name(name: &str) -> Result<(String, PlaceMatch), String> {
     if invalid_key_reason(&key).is_some() { Err(invalid_name()) } else { Ok((key, place)) }
 }
 
-/// Returns the `steerdns init` error message for a cluster whose `name` does not identify a city, and that no
-/// `--place` option locates. `key` is the cluster's key, and `place` has the cities that the name may mean.
 pub fn missing_location_message(name: &str, key: &str, place: &PlaceMatch) -> String {
     if let PlaceMatch::Ambiguous(candidates) = place {
         return format!(
@@ -133,9 +126,6 @@ pub fn assumed_region_note(text: &str, key: &str) -> Option<String> {
 }
 
 /// Parses a city, an airport code, a cloud region, or `latitude,longitude`.
-///
-/// # Errors
-/// The text is none of these.
 pub fn parse_location(text: &str) -> Result<InitLocation, String> {
     let location = match parse_coordinates(text) {
         Some((lat, lon)) => {
@@ -147,11 +137,7 @@ pub fn parse_location(text: &str) -> Result<InitLocation, String> {
     location.map_err(|(message, hint)| format!("{message} ({hint})"))
 }
 
-/// Parses the list of nodes (servers) given to `steerdns init`, separated by commas or spaces. Each is
-/// `ADDRESS[+ADDRESS][@PROBE]`, where `PROBE` is a separate address for health checks.
-///
-/// # Errors
-/// The list is empty, or a node is invalid.
+/// Parses a non-empty list of nodes, separated by commas or spaces.
 pub fn parse_nodes(text: &str) -> Result<Vec<InitNode>, String> {
     let nodes = split_list(text).map(parse_node).collect::<Result<Vec<_>, _>>()?;
     if nodes.is_empty() {
@@ -160,8 +146,7 @@ pub fn parse_nodes(text: &str) -> Result<Vec<InitNode>, String> {
     Ok(nodes)
 }
 
-/// Parses a node given to `steerdns init` as `ADDRESS[+ADDRESS][@PROBE]`: its addresses for DNS answers, and
-/// optionally another address for health checks. Only the probe address may be a loopback address.
+/// Parses `ADDRESS[+ADDRESS][@PROBE]`. Only the probe address may be a loopback address.
 fn parse_node(text: &str) -> Result<InitNode, String> {
     let (served, probe) = text.split_once('@').map_or((text, None), |(served, probe)| (served, Some(probe)));
     let addresses = parse_addresses(served)?;
@@ -182,11 +167,8 @@ fn parse_node(text: &str) -> Result<InitNode, String> {
     }
 }
 
-/// Parses nameservers separated by commas or spaces, each as `ADDRESS[+ADDRESS]` or a host name in another
-/// zone.
-///
-/// # Errors
-/// An entry is invalid, or is a name in `zone`, which would have no address record.
+/// Parses a list of `ADDRESS[+ADDRESS]` or host names. Rejects a name in `zone`, which would have no address
+/// record.
 pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, String> {
     let parse_entry = |text: &str| match (parse_addresses(text), parse_host_name(text)) {
         (Ok(addresses), _) => Ok(InitNameserver::InZone(addresses)),
@@ -200,17 +182,12 @@ pub fn parse_nameservers(text: &str, zone: &str) -> Result<Vec<InitNameserver>, 
     split_list(text).map(parse_entry).collect()
 }
 
-/// Returns the kind of health check, such as `http`, that a well-known port implies.
 pub(super) fn kind_for_port(port: u16) -> Option<&'static str> {
     WELL_KNOWN_PORTS.into_iter().find(|(known, _)| *known == port).map(|(_, kind)| kind)
 }
 
-/// Parses a list of services given to `steerdns init`, separated by commas, semicolons or spaces. Each has the
-/// form that [`parse_service`] describes. A separator in a path is part of the path, unless a service with a
-/// health check follows it.
-///
-/// # Errors
-/// A service is invalid, or text after a path could be either another service or part of the path.
+/// Splits at commas, semicolons or spaces. A separator in a path is part of the path, unless a service with a
+/// check follows it. Fails if that is ambiguous.
 pub fn parse_services(text: &str) -> Result<Vec<InitService>, String> {
     let is_separator = |c: char| is_list_separator(c) || c == ';';
     let mut entries: Vec<String> = Vec::new();
@@ -239,16 +216,12 @@ pub fn parse_services(text: &str) -> Result<Vec<InitService>, String> {
         .collect()
 }
 
-/// Returns whether `word` is a kind of health check that `steerdns init` supports, such as `http`.
 fn is_check_kind(word: &str) -> bool {
     KINDS.iter().any(|(kind, ..)| kind.eq_ignore_ascii_case(word))
 }
 
-/// Returns whether `item` is another service such as `ingest=rtmp`, as opposed to more of the URL path at the
-/// end of `service`, which precedes it in a list.
-///
-/// # Errors
-/// Both readings are plausible.
+/// Returns whether `item` is another service such as `ingest=rtmp`, rather than more of the path at the end
+/// of `service`. Fails if both readings are plausible.
 fn starts_next_service(service: &str, item: &str) -> Result<bool, String> {
     let is_name = |(name, _): &(&str, &str)| *name == "@" || invalid_key_reason(name).is_none();
     let Some((_, check)) = item.split_once('=').filter(is_name) else { return Ok(false) };
@@ -272,11 +245,7 @@ fn starts_next_service(service: &str, item: &str) -> Result<bool, String> {
     }
 }
 
-/// Parses a steered DNS name and its health check as given to `steerdns init`: `NAME[=KIND[:PORT][/PATH]]` or
-/// `NAME=PORT[/PATH]`.
-///
-/// # Errors
-/// The name is not a valid label, or the check's kind, port or path is missing or invalid.
+/// Parses `NAME[=KIND[:PORT][/PATH]]` or `NAME=PORT[/PATH]`.
 pub fn parse_service(text: &str) -> Result<InitService, String> {
     let (name, check) = text.trim().split_once('=').unwrap_or((text.trim(), DEFAULT_CHECK));
     if let Some(problem) = invalid_key_reason(name).filter(|_| name != "@") {
@@ -360,7 +329,6 @@ fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_list_separator).filter(|item| !item.is_empty())
 }
 
-/// Returns whether `c` separates the items of a list: whitespace or a comma, including Chinese commas.
 fn is_list_separator(c: char) -> bool {
     c.is_whitespace() || ",，、".contains(c)
 }

@@ -32,14 +32,12 @@ pub struct InitConfig {
     pub admin: SocketAddr,
     /// The state directory.
     pub state: &'static str,
-    /// The language of comments.
     pub language: CommentLanguage,
 }
 
 /// The language of the comments in generated files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommentLanguage {
-    /// English.
     English,
     /// Simplified Chinese.
     Chinese,
@@ -50,7 +48,6 @@ pub enum CommentLanguage {
 pub struct InitCluster {
     /// The key: one label.
     pub key: String,
-    /// The location of the cluster.
     pub location: InitLocation,
     /// The nodes, at least one.
     pub nodes: Vec<InitNode>,
@@ -81,7 +78,6 @@ pub struct InitService {
     pub name: String,
     /// The kind of the check.
     pub kind: &'static str,
-    /// The port of the check.
     pub port: u16,
     /// The path that the check requests. Without one, the check accepts any response and any certificate.
     pub path: Option<String>,

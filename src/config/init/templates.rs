@@ -20,8 +20,7 @@ const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4A
 const STREAM_DETECT_WITHIN: Duration = Duration::from_secs(9);
 
 impl InitConfig {
-    /// Renders the configuration and zone files that `steerdns init` creates. Returns each path, relative to
-    /// the directory of steerdns.toml, with its contents.
+    /// Returns each path, relative to the directory of steerdns.toml, with its contents.
     pub fn render_files(&self) -> Vec<(PathBuf, String)> {
         vec![
             ("steerdns.toml".into(), self.render_server_config()),
@@ -36,8 +35,6 @@ impl InitConfig {
         self.render_nameserver_records("")
     }
 
-    /// Returns the explanatory comments that `steerdns init` writes into the files it generates, in the
-    /// selected language (English or Chinese).
     fn comments(&self) -> &'static TemplateComments {
         match self.language {
             CommentLanguage::English => &ENGLISH,
@@ -45,7 +42,6 @@ impl InitConfig {
         }
     }
 
-    /// Renders the contents of steerdns.toml.
     fn render_server_config(&self) -> String {
         let comments = self.comments();
         let lines = [
@@ -63,7 +59,6 @@ impl InitConfig {
         lines.join("\n")
     }
 
-    /// Renders the contents of zones/clusters.toml: the services' health checks and the clusters.
     fn render_clusters_config(&self) -> String {
         let comments = self.comments();
         let mut text = format!("# {}\n", comments.clusters);
@@ -76,8 +71,6 @@ impl InitConfig {
         text
     }
 
-    /// Renders the TOML of the `[check.…]` table that `steerdns init` writes to define the health check for
-    /// `service`.
     fn render_check(&self, service: &InitService) -> String {
         let comments = self.comments();
         let (kind, port) = self.check_protocol(service);
@@ -114,15 +107,12 @@ impl InitConfig {
         lines.join("\n") + "\n"
     }
 
-    /// Returns the kind (such as `http`) and the port of the health check that `steerdns init` writes for
-    /// `service`.
     pub fn check_protocol(&self, service: &InitService) -> (&'static str, u16) {
         let inferred = self.infer_probe_protocol().filter(|_| service.has_default_check);
         inferred.unwrap_or((service.kind, service.port))
     }
 
-    /// Infers a health check kind (such as `http`) and port from the probe addresses of the nodes given to
-    /// `steerdns init`. Returns `None` unless all nodes are probed at well-known ports of the same protocol.
+    /// Returns a check kind and port if all nodes are probed at well-known ports of the same protocol.
     fn infer_probe_protocol(&self) -> Option<(&'static str, u16)> {
         let nodes = self.clusters.iter().flat_map(|cluster| &cluster.nodes);
         let mut ports = nodes.map(|node| Some(node.probe.as_ref()?.parse::<SocketAddr>().ok()?.port()));
@@ -163,7 +153,6 @@ impl InitConfig {
         text
     }
 
-    /// Renders the contents of `zones/<origin>.toml`, with one table per service.
     fn render_services_config(&self) -> String {
         let comments = self.comments();
         let has_ipv6 = |cluster: &InitCluster| {
@@ -189,7 +178,6 @@ impl InitConfig {
         text
     }
 
-    /// Renders the contents of `zones/<origin>.zone`: the SOA record and the nameservers' records.
     fn render_zone_file(&self) -> String {
         let (comments, zone) = (self.comments(), &self.zone);
         let (primary, _) = &self.nameserver_hosts()[0];
@@ -219,9 +207,8 @@ impl InitConfig {
         text
     }
 
-    /// Returns the absolute host name and the addresses of each nameserver of the zone that `steerdns init`
-    /// creates. A nameserver outside the zone has no addresses. Uses example nameservers if none were given,
-    /// so the result is never empty.
+    /// Returns each nameserver's absolute name and its addresses, which are empty outside the zone. Uses
+    /// examples if none were given, so the result is never empty.
     fn nameserver_hosts(&self) -> Vec<(String, Vec<IpAddr>)> {
         let examples = EXAMPLE_NS_ADDRESSES.map(|address| InitNameserver::InZone(vec![address.into()]));
         let nameservers = if self.nameservers.is_empty() { &examples[..] } else { &self.nameservers };
@@ -232,35 +219,30 @@ impl InitConfig {
         (1..).zip(nameservers).map(host).collect()
     }
 
-    /// Returns the fully qualified DNS name of `service` in the zone that `steerdns init` creates, without
-    /// the trailing dot.
+    /// The name has no trailing dot.
     pub fn service_fqdn(&self, service: &InitService) -> String {
         if service.name == "@" { self.zone.clone() } else { format!("{}.{}", service.name, self.zone) }
     }
 }
 
 impl InitService {
-    /// Returns the name of the `[check.…]` table that `steerdns init` writes for this service's health check:
-    /// the service name, or `apex` for `@`.
+    /// Returns the service name, or `apex` for `@`.
     fn check_key(&self) -> &str {
         if self.name == "@" { "apex" } else { &self.name }
     }
 
-    /// Returns whether the service's health check fetches an HLS or FLV media stream. Such a check keeps the
-    /// default timing, because its probes are slower and cost the node more.
+    /// An HLS or FLV check keeps the default timing, because its probes are slower and cost the node more.
     fn has_stream_check(&self) -> bool {
         matches!(self.kind, "hls" | "flv")
     }
 }
 
-/// Appends an aligned comment to a TOML line.
 fn append_comment(line: impl AsRef<str>, comment: &str) -> String {
     let line = line.as_ref();
     let padding = COMMENT_COLUMN.saturating_sub(line.trim_start().chars().count()).max(2);
     format!("{line}{:padding$}# {comment}", "")
 }
 
-/// Formats a TOML line that sets `key` to `duration`.
 fn format_duration_key(key: &str, duration: Duration) -> String {
     format!("{key} = {}", format_toml_string(format_duration(duration)))
 }

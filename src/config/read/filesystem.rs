@@ -5,7 +5,6 @@ use std::path::Path;
 
 use steerdns_core::dns::wire::name::Name;
 
-/// The name of the cluster definition file in the zone directory.
 pub(super) const CLUSTERS_FILE: &str = "clusters.toml";
 
 /// Returns the directory that contains `file`, or `.` for a bare file name.
@@ -31,7 +30,6 @@ pub(crate) fn zone_file_stem(zone: &Name) -> String {
 /// The file system operations needed to read the configuration.
 #[derive(Clone, Copy)]
 pub struct FileSystem<'a> {
-    /// Returns the contents of a file.
     pub read_file: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
     /// Returns the file names in a directory, in any order. If other entries are listed too, their names end
     /// with `/`.

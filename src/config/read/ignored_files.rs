@@ -58,7 +58,6 @@ pub(super) fn find_orphaned_toml_files(
     names.iter().filter_map(diagnose).collect()
 }
 
-/// The hint for a zone file that appears to be a copy of another.
 const COPY_HINT: &str = "move the file out of the zone directory, or name it exactly after its zone";
 
 /// Reports that no client would query the zone of the file `<stem>.zone` if the name is not ASCII.
@@ -107,9 +106,8 @@ pub(super) fn lint_zone_file_name(
     Some(Diagnostic::note(directory.span.clone(), message).with_hint(guess.rename_hint()))
 }
 
-/// Returns a diagnostic for each of `names`, the entries of the zone `directory`, that looks like part of a
-/// zone's configuration but is not loaded, unless one of the loaded `zone_files` includes it. Files that are
-/// inspected only to produce a note are read from `lint_fs`.
+/// Reports each of `names` that looks like configuration but is not loaded or included by one of
+/// `zone_files`. Files that are inspected only for a note are read from `lint_fs`.
 pub(super) fn find_ignored_files(
     directory: &SpannedValue<PathBuf>,
     names: &BTreeSet<String>,
@@ -156,9 +154,8 @@ struct IgnoredFileScanner<'a> {
 }
 
 impl IgnoredFileScanner<'_> {
-    /// Returns a diagnostic that explains why the file `name` in the zone directory is not loaded, or `None`
-    /// if it does not look like configuration. Adds the names of the files that it refers to with `$INCLUDE`
-    /// to `included`.
+    /// Returns `None` if the file does not look like configuration. Adds the files that it refers to with
+    /// `$INCLUDE` to `included`.
     fn diagnose_file(&self, name: &str, included: &mut BTreeSet<String>) -> Option<Diagnostic> {
         let note = |message: &str, hint: String| {
             Diagnostic::note(
@@ -244,9 +241,8 @@ impl IgnoredFileScanner<'_> {
         })
     }
 
-    /// Returns whether a file in the zone directory that is ignored because of its `name` deserves a warning,
-    /// which fails `check --strict`, instead of a note. It does if it is named after a domain, is not a
-    /// backup copy, and has no `.zone` counterpart. These criteria match those of steerdns 0.1.
+    /// An ignored file gets a warning instead of a note if it is named after a domain, is not a backup copy,
+    /// and has no `.zone` counterpart. These criteria match those of steerdns 0.1.
     fn warrants_warning(&self, name: &str) -> bool {
         let stem =
             [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
@@ -258,10 +254,8 @@ impl IgnoredFileScanner<'_> {
         is_name && !may_be_copy && !self.names.contains(&format!("{stem}.zone"))
     }
 
-    /// Returns a note that explains why the entry `name` in the zone directory, which is not a regular file,
-    /// is ignored, or `None` if it does not look like configuration. A subdirectory is judged by the file
-    /// names in it, because operators often store old zones there. Files in `included` are loaded by
-    /// `$INCLUDE` and do not count.
+    /// Returns a note if the entry looks like configuration. A subdirectory is judged by the file names in
+    /// it, except those in `included`, because operators often store old zones there.
     fn diagnose_non_file(&self, name: &str, included: &BTreeSet<String>) -> Option<Diagnostic> {
         let note = |message: String| {
             Diagnostic::note(

@@ -47,7 +47,6 @@ pub(crate) const TOML_BYTES_MAX: usize = 16 << 20;
 pub type ParseZoneFn<'z> =
     dyn Fn(&Arc<SourceFile>, &Name, &mut Vec<Diagnostic>) -> (Vec<Record>, Vec<SourceSpan>) + 'z;
 
-/// A function that parses clusters.toml.
 pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, Edition, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
 
 /// The working copy to read from if `[git]` specifies a repository.
@@ -72,9 +71,8 @@ pub fn read_config(
     read_config_with_parsers(config_path, working_copy, fs, fs, &clusters::parse_clusters_config, parse_zone)
 }
 
-/// Reads and validates steerdns.toml at `config_path` and all files that it refers to. The result is `None`
-/// if any diagnostic is an error. Unlike [`read_config`], takes a custom parser for clusters.toml, and reads
-/// files that are inspected only to produce a note from `lint_fs`.
+/// Like [`read_config`], but takes a custom parser for clusters.toml, and reads files that are inspected only
+/// for a note from `lint_fs`.
 pub fn read_config_with_parsers(
     config_path: &Path,
     working_copy: WorkingCopy<'_>,
@@ -115,8 +113,7 @@ struct ConfigReader<'a> {
 }
 
 impl ConfigReader<'_> {
-    /// Parses steerdns.toml and every file that it refers to. Returns `None` if steerdns.toml, the checkout
-    /// of the configured Git repository or the zone directory is unavailable.
+    /// Returns `None` if steerdns.toml, the Git checkout or the zone directory is unavailable.
     fn parse_config(&mut self, config_path: &Path) -> Option<ParsedConfig> {
         let source = self.read_server_toml(config_path)?;
         let mut server = server::parse_server_config(&source, &mut self.diagnostics);
@@ -177,7 +174,6 @@ impl ConfigReader<'_> {
         Some(ParsedConfig { server, clusters, zones, includes })
     }
 
-    /// Reads all zones in `directory`, whose entries are `names`, and reports files that are ignored.
     fn read_zones(
         &mut self,
         directory: &SpannedValue<PathBuf>,
@@ -275,8 +271,8 @@ impl ConfigReader<'_> {
         zones.into_values().map(|(_, zone)| zone).collect()
     }
 
-    /// Reads the round-trip time tables, IP prefix lists, certificates and secrets that the TOML files refer
-    /// to, each only once. GeoIP databases and geofeeds are not read here, but by the loader.
+    /// Reads the RTT tables, prefix lists, certificates and secrets, each only once. The loader reads GeoIP
+    /// databases and geofeeds.
     fn read_referenced_files(
         &mut self,
         server: &ServerConfig,
@@ -374,8 +370,8 @@ impl ConfigReader<'_> {
         }
     }
 
-    /// Reads a TOML file as UTF-8 text. Reports an error and returns `None` if it is unreadable, too large or
-    /// not UTF-8. `reference_span` is where another file refers to it, if anywhere.
+    /// Reports a file that is unreadable, too large or not UTF-8. `reference_span` is where another file
+    /// refers to it.
     fn read_toml(&mut self, path: &Path, reference_span: Option<&SourceSpan>) -> Option<Arc<SourceFile>> {
         let bytes = self.read_bytes(path, reference_span)?;
         self.decode_toml(path, bytes)
@@ -409,7 +405,6 @@ impl ConfigReader<'_> {
         Some(source)
     }
 
-    /// Reads and decodes the text of a zone file.
     fn read_zone_source(&mut self, path: &Path) -> Option<Arc<SourceFile>> {
         let bytes = self.read_bytes(path, None)?;
         match encoding::decode_zone_file(&path.to_string_lossy(), bytes) {
@@ -460,14 +455,11 @@ impl ConfigReader<'_> {
         }
     }
 
-    /// Reports that `path` cannot be read. `reference_span` is where the configuration refers to it, if
-    /// anywhere.
     fn report_unreadable(&mut self, path: &Path, reference_span: Option<SourceSpan>, error: &io::Error) {
         self.diagnostics.push(Diagnostic { span: reference_span, ..self.unreadable_file_error(path, error) });
     }
 
-    /// Builds the error for a file that cannot be read. A path in the Git checkout is shown relative to the
-    /// repository root.
+    /// A path in the Git checkout is shown relative to the repository root.
     fn unreadable_file_error(&self, path: &Path, error: &io::Error) -> Diagnostic {
         // The working copy's path means nothing to an operator, so show the path within the commit.
         let relative = self.checkout_dir.as_ref().and_then(|commit| path.strip_prefix(commit).ok());
@@ -481,13 +473,11 @@ impl ConfigReader<'_> {
         Diagnostic::global_error(message)
     }
 
-    /// Reports an error that the file at `path` is not the expected input but a `kind` such as an archive, an
-    /// HTML page or a Git LFS pointer, and says how to get the expected file.
+    /// Reports that the file is really a `kind` such as an archive, an HTML page or a Git LFS pointer.
     fn report_wrong_kind(&mut self, path: &Path, kind: FileKind) {
         self.diagnostics.push(wrong_kind_error(path, kind.error_message()));
     }
 
-    /// Reports an error about a whole file, without a span.
     fn report_file_error(&mut self, message: String, hint: &str) {
         let hint = Some(hint.to_owned());
         self.diagnostics.push(Diagnostic { hint, ..Diagnostic::global_error(message) });
@@ -503,17 +493,15 @@ enum OptionalFile {
     Unreadable,
 }
 
-/// Returns the error for a zone or TOML file at `path` that is really another kind of file. `problem` follows
-/// the path in the message. The error is located at the start of the file, so that editors and CI can show it
-/// there, but quotes none of the contents, which may be binary or secret.
+/// `problem` follows the path in the message. The error is located at the start of the file, so that editors
+/// and CI can show it there, but quotes none of the contents, which may be binary or secret.
 fn wrong_kind_error(path: &Path, problem: &str) -> Diagnostic {
     let path = path.to_string_lossy();
     let source = Arc::new(SourceFile { path: path.as_ref().into(), text: String::new() });
     Diagnostic::error(SourceSpan { source, range: 0..0 }, format!("`{}` {problem}", format_value(&path)))
 }
 
-/// Returns the error for the file at `path`, whose contents `bytes` are unusable. It says what the file really
-/// is if that is recognizable. Otherwise it reports `problem`, which follows the path, with `hint`.
+/// Says what the file really is if that is recognizable. Otherwise reports `problem`, which follows the path.
 pub(crate) fn unusable_file_error(
     path: &SpannedValue<PathBuf>,
     bytes: &[u8],

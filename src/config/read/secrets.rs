@@ -15,7 +15,6 @@ const BEARER_TOKEN_BYTES_MAX: usize = 8192;
 /// The maximum number of cookie secrets. Rotation needs only three: the current, previous and next secret.
 const COOKIE_SECRETS_MAX: usize = 8;
 
-/// Decodes a base64 TSIG secret and validates its length. The error describes the problem.
 pub(crate) fn decode_tsig_secret(text: &str) -> Result<Vec<u8>, String> {
     let plain: String = text.split_whitespace().collect();
     let bytes = STANDARD.decode(plain).map_err(|_| "is not valid base64 (RFC 4648 §4)".to_owned())?;
@@ -38,7 +37,6 @@ pub(crate) struct TsigKeyFile {
     pub(crate) name: Option<Name>,
     /// The algorithm in lowercase, if the file specifies one.
     pub(crate) algorithm: Option<String>,
-    /// The decoded secret.
     pub(crate) secret: Vec<u8>,
 }
 
@@ -88,7 +86,7 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
     Ok(TsigKeyFile { secret: decode_tsig_secret(secret.unwrap_or(&text))?, ..selected })
 }
 
-/// Splits a TSIG key file, in named.conf or YAML syntax, into words and quoted strings, skipping comments.
+/// Accepts named.conf and YAML syntax, and skips comments.
 fn tokenize_key_file(mut text: &str) -> impl Iterator<Item = &str> {
     let is_separator = |c: char| c.is_whitespace() || "{};".contains(c);
     std::iter::from_fn(move || {
@@ -158,13 +156,11 @@ pub(crate) fn parse_admin_token(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Parses the `key_file` of a health check, which holds the secret that replaces `${KEY}` in its requests:
-/// one word of visible ASCII. There is no minimum length, because the media server determines it.
+/// Accepts one word of visible ASCII. There is no minimum length, because the media server determines it.
 pub(crate) fn parse_check_key(bytes: &[u8]) -> Result<String, String> {
     parse_ascii_word(bytes, KEY_BYTES_MAX)
 }
 
-/// Parses the `token_file` of an inventory.
 pub fn parse_bearer_token(bytes: &[u8]) -> Result<String, String> {
     parse_ascii_word(bytes, BEARER_TOKEN_BYTES_MAX)
 }
@@ -199,8 +195,6 @@ fn parse_single_line(bytes: &[u8]) -> Result<&str, String> {
     }
 }
 
-/// Decodes a DNS cookie secret. Returns `None` unless `digits` is exactly two hex digits per byte of the
-/// secret.
 fn decode_hex_secret(digits: &str) -> Option<[u8; COOKIE_SECRET_LEN]> {
     let digits = digits.as_bytes();
     let mut bytes = [0; COOKIE_SECRET_LEN];

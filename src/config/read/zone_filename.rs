@@ -38,8 +38,7 @@ pub(crate) struct ZoneGuess {
 }
 
 impl ZoneGuess {
-    /// Guesses which DNS zone a zone file holds, from the SOA owner or `$ORIGIN` in its `text`, or else from
-    /// its file `name`. Returns `None` if neither gives a plausible zone.
+    /// Guesses from the SOA owner or `$ORIGIN` in `text`, or else from the file `name`.
     pub(crate) fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
         if let Some(apex) = find_apex(text) {
             let apex = idn::to_queried_name(&apex).unwrap_or(apex);
@@ -50,8 +49,8 @@ impl ZoneGuess {
         ZoneGuess::from_file_name(name).filter(|guess| !is_reverse || guess.stem.ends_with(".arpa"))
     }
 
-    /// Guesses which zone a file holds from a name such as `db.example.com`. A file named after an IP network
-    /// gives that network's reverse zone.
+    /// Guesses from a name such as `db.example.com`. A file named after an IP network gives that network's
+    /// reverse zone.
     pub(super) fn from_file_name(name: &str) -> Option<ZoneGuess> {
         let name = name.trim().to_ascii_lowercase();
         let mut stem = name.rfind(".zone.").map_or(&*name, |end| &name[..end]).trim_end_matches('.');
@@ -74,16 +73,13 @@ impl ZoneGuess {
         (is_name && !stem.contains(char::is_control)).then_some(ZoneGuess { stem, network: None })
     }
 
-    /// Returns a diagnostic hint that suggests renaming a zone file to `<zone>.zone`, using the guessed zone
-    /// name.
     pub(super) fn rename_hint(&self) -> String {
         let guess = self.network.map(|network| format!(" if it is the reverse zone for {network}"));
         format!("rename the file to `{}.zone`{}", self.stem, guess.unwrap_or_default())
     }
 }
 
-/// Guesses a zone's apex from the `text` of its zone file: the owner of the SOA record, or the first
-/// `$ORIGIN` if the SOA is in an included file. Returns `None` if the text alone does not determine it.
+/// Returns the owner of the SOA record, or the first `$ORIGIN` if the SOA is in an included file.
 fn find_apex(text: &str) -> Option<Name> {
     let mut origin: Option<Name> = None;
     let mut first = None;
@@ -107,8 +103,7 @@ fn find_apex(text: &str) -> Option<Name> {
     first.filter(|apex| *apex != Name::root())
 }
 
-/// Guesses the IPv4 network that a reverse zone's file is named after, from a `name` such as `192.0.2`,
-/// `192-0-2`, `192.0.2.0`, `192.0.2.0_24`, or the reversed `2.0.192`.
+/// Parses a file name such as `192.0.2`, `192-0-2`, `192.0.2.0`, `192.0.2.0_24`, or the reversed `2.0.192`.
 fn parse_ipv4_network(name: &str) -> Option<Prefix> {
     let numbers = name.split(['.', '-', '_']).filter(|part| *part != "x").map(|part| part.parse().ok());
     let mut bytes: Vec<u8> = numbers.collect::<Option<_>>()?;
@@ -133,8 +128,8 @@ fn parse_ipv4_network(name: &str) -> Option<Prefix> {
     Some(Prefix::new_masked(IpAddr::from(*bytes.first_chunk::<4>()?), 8 * prefix_bytes as u8))
 }
 
-/// Guesses the IPv6 network that a reverse zone's file is named after, from a `name` such as `2001.db8.1`,
-/// `2001:db8:1::` or `2001-db8-1--48`, or in nibble form such as `8.b.d.0.1.0.0.2` or `2.0.0.1.0.d.b.8`.
+/// Parses a file name such as `2001.db8.1`, `2001:db8:1::` or `2001-db8-1--48`, or nibbles such as
+/// `8.b.d.0.1.0.0.2` or `2.0.0.1.0.d.b.8`.
 fn parse_ipv6_network(name: &str) -> Option<Prefix> {
     let name = name.replace([':', '-', '_'], ".");
     let (groups, bits) =

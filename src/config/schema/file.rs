@@ -11,28 +11,22 @@ pub(crate) const EXPECTATIONS_SUFFIX: &str = ".expect.toml";
 pub struct FileSchema {
     /// The relative path of the file; `<origin>` is a placeholder for a zone name.
     pub name: &'static str,
-    /// What the file is for.
     pub description: &'static str,
-    /// The schema of the root table.
     pub root: &'static TableSchema,
 }
 
-/// The schema of steerdns.toml.
 pub(crate) const SERVER: FileSchema =
     FileSchema { name: "steerdns.toml", description: "Server settings.", root: &server::ROOT };
-/// The schema of zones/clusters.toml.
 pub(crate) const CLUSTERS: FileSchema = FileSchema {
     name: "zones/clusters.toml",
     description: "Clusters, nodes, health checks and policies, shared by all zones.",
     root: &clusters::ROOT,
 };
-/// The schema of a zone's TOML file.
 pub(crate) const ZONE: FileSchema = FileSchema {
     name: "zones/<origin>.toml",
     description: "Steered services and other settings for a single zone.",
     root: &zone::ROOT,
 };
-/// The schema of a zone's expectations file.
 pub(crate) const EXPECTATIONS: FileSchema = FileSchema {
     name: "zones/<origin>.expect.toml",
     description: "Routing tests that run whenever the configuration is loaded. See [Expectations](reloads.md#expectations).",

@@ -9,10 +9,8 @@ use super::file::{FILES, FileSchema};
 use super::key::{KeyPresence, KeySchema, TableSchema, ValueType};
 use steerdns_core::base::edition::Edition;
 
-/// The regular expression for a duration.
 const DURATION_PATTERN: &str = "^([0-9]+([.][0-9]+)?(d|h|ms|m|s))+$";
 
-/// Returns the JSON Schema for one kind of configuration file, such as steerdns.toml.
 pub fn file_json_schema(file: &FileSchema) -> Value {
     let mut schema = table_json_schema(file.root);
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
@@ -21,13 +19,11 @@ pub fn file_json_schema(file: &FileSchema) -> Value {
     schema
 }
 
-/// Returns the JSON Schemas for all kinds of TOML configuration files, keyed by file name.
 pub fn all_json_schemas() -> Value {
     FILES.iter().map(|file| (file.name.to_owned(), file_json_schema(file))).collect::<Map<_, _>>().into()
 }
 
-/// Builds the JSON Schema of a TOML table, including required keys and keys that depend on `kind`. The schema
-/// rejects unknown keys.
+/// Includes required keys and keys that depend on `kind`, and rejects unknown keys.
 fn table_json_schema(table: &TableSchema) -> Value {
     let mut properties = Map::new();
     let mut dependencies = Map::new();
@@ -71,8 +67,7 @@ fn table_json_schema(table: &TableSchema) -> Value {
     schema
 }
 
-/// Returns the JSON Schema for one configuration key. `entries` holds all its definitions, of which there are
-/// several if its meaning depends on the `kind` setting of its TOML table.
+/// `entries` holds all definitions of the key, of which there are several if it depends on `kind`.
 fn property_json_schema(entries: &[&KeySchema]) -> Value {
     let mut schema = match entries {
         [only] => value_json_schema(&only.value_type),

@@ -14,19 +14,16 @@ pub struct TableSchema {
 }
 
 impl TableSchema {
-    /// Creates the schema of a TOML table that allows only `keys` and inherits none from another table.
     pub(super) const fn new(keys: &'static [KeySchema]) -> TableSchema {
         TableSchema { keys, extends: None }
     }
 
-    /// Returns all keys that this TOML table allows, including those inherited from the schema that it
-    /// extends.
+    /// Includes the keys of the schema that this one extends.
     pub fn all_keys(&self) -> impl Iterator<Item = &'static KeySchema> + use<> {
         self.keys.iter().chain(self.extends.map_or(&[][..], |extended| extended.keys))
     }
 
-    /// Returns the keys that this TOML table allows when its `kind` key has the given value, such as `http`
-    /// for a health check. Returns all keys if `kind` is `None`.
+    /// Returns all keys if `kind` is `None`.
     pub(crate) fn keys_for_kind(&self, kind: Option<&str>) -> impl Iterator<Item = &'static KeySchema> {
         self.all_keys().filter(move |key| kind.is_none() || key.is_allowed_for_kind(kind))
     }
@@ -35,7 +32,6 @@ impl TableSchema {
 /// The schema of one key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySchema {
-    /// The name of the key.
     pub name: &'static str,
     /// The type and range of the value.
     pub value_type: ValueType,
@@ -54,7 +50,6 @@ pub struct KeySchema {
 /// Whether a key is required, and what applies if it is absent.
 #[derive(Clone, Copy, Debug)]
 pub enum KeyPresence {
-    /// The key is required.
     Required,
     /// The key is required unless one of these keys is present.
     RequiredUnless(&'static [&'static str]),
@@ -67,7 +62,6 @@ pub enum KeyPresence {
 /// The type and allowed range of a configuration value.
 #[derive(Clone, Copy, Debug)]
 pub enum ValueType {
-    /// `true` or `false`.
     Boolean,
     /// A string: its description and an example.
     Text(&'static str, &'static str),
@@ -83,9 +77,7 @@ pub enum ValueType {
     Enum(&'static [&'static str]),
     /// Latitude and longitude.
     Coordinates,
-    /// A list.
     List(&'static ValueType),
-    /// A list with at least one element.
     NonEmptyList(&'static ValueType),
     /// A value of any of these types.
     AnyOf(&'static [ValueType]),
@@ -104,7 +96,6 @@ impl ValueType {
         }
     }
 
-    /// Returns whether a value of this type, or part of it, may be a secret.
     pub(crate) fn may_contain_secret(&self) -> bool {
         match self {
             ValueType::Secret(..) => true,
@@ -128,8 +119,7 @@ impl ValueType {
         }
     }
 
-    /// Returns an example of a valid configuration value of this type in TOML syntax, such as `true` for a
-    /// boolean.
+    /// Returns a valid value in TOML syntax.
     pub(crate) fn example(&self) -> String {
         match self {
             ValueType::Boolean => "true".into(),
@@ -158,8 +148,7 @@ impl ValueType {
         }
     }
 
-    /// Describes the values that a configuration key of this type accepts, such as `1 to 64`, for error
-    /// messages and documentation.
+    /// Describes the accepted values, such as `1 to 64`, for error messages and documentation.
     pub(crate) fn describe(&self) -> String {
         match self {
             ValueType::Boolean => "`true` or `false`".into(),
@@ -196,8 +185,6 @@ pub(super) fn format_toml_key(name: &str) -> String {
     if is_bare { name.to_owned() } else { format!("{name:?}") }
 }
 
-/// Returns the keywords of `variants`, which pairs each keyword that a configuration setting accepts with its
-/// enum value.
 pub(super) const fn enum_keywords<T: Copy, const N: usize>(
     variants: &[(&'static str, T); N],
 ) -> [&'static str; N] {
@@ -210,8 +197,7 @@ pub(super) const fn enum_keywords<T: Copy, const N: usize>(
     keywords
 }
 
-/// Defines the schema of an optional key in a TOML configuration file. `default` is its default value as
-/// text, or empty if it has none.
+/// `default` is the default value as text, or empty if there is none.
 pub(super) const fn optional_key(
     name: &'static str,
     value_type: ValueType,
@@ -222,7 +208,6 @@ pub(super) const fn optional_key(
     KeySchema { name, value_type, presence, edition_2_default: None, description, kinds: &[], example: None }
 }
 
-/// Defines the schema of a required key in a TOML configuration file.
 pub(super) const fn required_key(
     name: &'static str,
     value_type: ValueType,
@@ -231,8 +216,6 @@ pub(super) const fn required_key(
     KeySchema { presence: KeyPresence::Required, ..optional_key(name, value_type, "", description) }
 }
 
-/// Defines the schema of a key in a TOML configuration file that is required unless one of the keys `others`
-/// is present.
 pub(super) const fn required_key_unless(
     name: &'static str,
     others: &'static [&'static str],
@@ -246,13 +229,10 @@ pub(super) const fn required_key_unless(
 }
 
 impl KeySchema {
-    /// Allows this key only in TOML tables whose `kind` setting is one of `kinds`, such as `http` for a
-    /// health check.
     pub(super) const fn for_kinds(self, kinds: &'static [&'static str]) -> KeySchema {
         KeySchema { kinds, ..self }
     }
 
-    /// Gives this key another default in edition 2.
     pub(super) const fn in_edition_2(self, default: &'static str) -> KeySchema {
         KeySchema { edition_2_default: Some(default), ..self }
     }
@@ -266,19 +246,17 @@ impl KeySchema {
         self.edition_2_default.filter(|_| edition >= Edition::V2).or(original)
     }
 
-    /// Sets the example value (in TOML syntax) that is shown to users for this configuration key, replacing
-    /// the one derived from the key's type.
+    /// Replaces the example that is derived from the key's type. `example` is in TOML syntax.
     pub(super) const fn with_example(self, example: &'static str) -> KeySchema {
         KeySchema { example: Some(example), ..self }
     }
 
-    /// Returns whether this key may appear in a TOML table whose `kind` key has the given value. For `None`,
-    /// only keys that apply to every kind are allowed.
+    /// For `None`, only keys that apply to every kind are allowed.
     pub(crate) fn is_allowed_for_kind(&self, kind: Option<&str>) -> bool {
         self.kinds.is_empty() || kind.is_some_and(|kind| self.kinds.contains(&kind))
     }
 
-    /// Returns an example TOML line for this configuration key, in the form `key = value`.
+    /// Returns an example `key = value` line.
     pub(crate) fn example(&self) -> String {
         let value = self.example.map_or_else(|| self.value_type.example(), str::to_owned);
         format!("{} = {value}", self.name)
@@ -291,7 +269,6 @@ mod tests {
     use crate::schema::FILES;
     use crate::text::duration;
 
-    /// Returns whether `default` is a valid value of `value_type`.
     fn is_valid_default(value_type: &'static ValueType, default: &str) -> bool {
         value_type.alternatives().iter().any(|value_type| match value_type {
             ValueType::Boolean => default.parse::<bool>().is_ok(),

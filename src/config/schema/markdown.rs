@@ -40,18 +40,14 @@ struct ReferenceSection {
     table: &'static TableSchema,
 }
 
-/// Renders the reference documentation for all keys of all configuration files as Markdown.
 pub fn render_reference() -> String {
     INTRODUCTION.to_owned() + &render_files(&FILES)
 }
 
-/// Renders the Markdown reference documentation for the keys of one kind of configuration file.
 pub fn render_file_reference(file: &FileSchema) -> String {
     render_files(std::slice::from_ref(file)).trim_start().to_owned()
 }
 
-/// Renders the Markdown reference for the configuration `files`: a heading for each, and tables that describe
-/// its keys.
 fn render_files(files: &[FileSchema]) -> String {
     let files = files.iter().map(|file| {
         let mut sections = Vec::new();
@@ -76,8 +72,7 @@ fn render_files(files: &[FileSchema]) -> String {
     markdown
 }
 
-/// Returns the section of the configuration reference that documents the TOML table `table`, comparing
-/// schemas by pointer.
+/// Compares schemas by pointer.
 fn find_section<'s>(
     sections: &[&'s ReferenceSection],
     table: &'static TableSchema,
@@ -85,21 +80,18 @@ fn find_section<'s>(
     sections.iter().find(|section| std::ptr::eq(section.table, table)).copied()
 }
 
-/// Appends the formatted `args` and a newline to `markdown`.
 fn append_line(markdown: &mut String, args: std::fmt::Arguments<'_>) {
     writeln!(markdown, "{args}").expect("writing to a String cannot fail");
 }
 
-/// Appends to `sections` one section of the configuration reference for each TOML table nested under `table`,
-/// in key order. `path` is the dotted path of `table`.
+/// Appends a section for each table nested under `table`, in key order. `path` is the dotted path of `table`.
 fn collect_table_sections(table: &'static TableSchema, path: &str, sections: &mut Vec<ReferenceSection>) {
     for key in table.keys {
         collect_value_sections(&key.value_type, &join_key_path(path, key.name), false, sections);
     }
 }
 
-/// Appends to `sections` one section of the configuration reference for each TOML table within the value at
-/// the dotted `path`. Tables in a list get a `[[path]]` heading.
+/// Appends a section for each table within the value at `path`. Tables in a list get a `[[path]]` heading.
 fn collect_value_sections(
     value_type: &'static ValueType,
     path: &str,
@@ -131,8 +123,7 @@ fn join_key_path(path: &str, key: &str) -> String {
     if path.is_empty() { key } else { format!("{path}.{key}") }
 }
 
-/// Appends a Markdown table that documents the keys of the TOML table `table`. Keys that hold nested tables
-/// link to their entries in `sections`.
+/// Keys that hold nested tables link to their entries in `sections`.
 fn render_key_table(markdown: &mut String, table: &'static TableSchema, sections: &[&ReferenceSection]) {
     if let Some(extended) = table.extends.and_then(|extended| find_section(sections, extended)) {
         let (heading, anchor) = (&extended.heading, heading_anchor(&extended.heading));
@@ -160,8 +151,8 @@ fn render_key_table(markdown: &mut String, table: &'static TableSchema, sections
     }
 }
 
-/// Formats a Markdown prefix such as `*http, https:*` that lists the values of the table's `kind` that allow
-/// `key`, or those that do not if that list is shorter. Returns an empty string if the key is unrestricted.
+/// Formats a prefix such as `*http, https:*` with the kinds that allow `key`, or those that do not if that
+/// list is shorter. Empty if the key is unrestricted.
 fn format_kinds(table: &TableSchema, key: &KeySchema) -> String {
     let keywords = table.keys.iter().find_map(|key| match key.value_type {
         ValueType::Enum(keywords) if key.name == "kind" => Some(keywords),
@@ -176,8 +167,6 @@ fn format_kinds(table: &TableSchema, key: &KeySchema) -> String {
     }
 }
 
-/// Formats a key's cell in the "default" column of the configuration reference: its default value, or whether
-/// it is required.
 fn format_default(key: &KeySchema) -> String {
     match key.presence {
         KeyPresence::Required => "**required**".into(),
@@ -198,8 +187,7 @@ fn format_default(key: &KeySchema) -> String {
     }
 }
 
-/// Describes a key's allowed values in Markdown for the configuration reference. If they include a TOML
-/// table, links to the one of `sections` that documents it.
+/// If the type includes a table, links to its section.
 fn format_type_with_link(value_type: &'static ValueType, sections: &[&ReferenceSection]) -> String {
     match find_nested_table(value_type).and_then(|table| find_section(sections, table)) {
         Some(section) => {

@@ -12,7 +12,6 @@ pub(crate) fn is_secret_key(name: &str) -> Option<bool> {
     flags.into_iter().reduce(|a, b| a || b)
 }
 
-/// Returns whether the schema of any configuration file has a top-level key called `name`.
 pub(crate) fn is_root_key(name: &str) -> bool {
     FILES.iter().any(|file| file.root.all_keys().any(|key| key.name == name))
 }
@@ -25,8 +24,6 @@ pub(crate) fn is_secret_path(path: &[&str]) -> bool {
     files.peek().is_none() || files.any(|file| is_secret_path_in_table(file.root, path))
 }
 
-/// Returns whether the configuration value at the key `path` below a TOML table with the schema `table` may
-/// be a secret, which diagnostics must not quote.
 fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
     let Some((name, rest)) = path.split_first() else { return false };
     let mut keys = table.all_keys().filter(|key| key.name == *name).peekable();
@@ -41,8 +38,6 @@ fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
     }
 }
 
-/// Returns whether the configuration value at the key `path` below a TOML value of type `value_type` may be a
-/// secret, which diagnostics must not quote.
 fn is_secret_path_in_value(value_type: &'static ValueType, path: &[&str]) -> bool {
     match value_type {
         _ if value_type.may_contain_secret() => true,
@@ -58,7 +53,6 @@ fn is_secret_path_in_value(value_type: &'static ValueType, path: &[&str]) -> boo
     }
 }
 
-/// Returns whether a value of this type, or any table nested in it, may contain a secret.
 fn has_nested_secrets(value_type: &'static ValueType) -> bool {
     match value_type {
         ValueType::Table(table) => table.all_keys().any(|key| has_nested_secrets(&key.value_type)),
@@ -70,8 +64,7 @@ fn has_nested_secrets(value_type: &'static ValueType) -> bool {
     }
 }
 
-/// Searches the TOML schema `table` and its nested tables for configuration keys called `name`. For each one,
-/// appends to `flags` whether its value may contain a secret.
+/// For each key called `name` at any depth, appends to `flags` whether it may contain a secret.
 fn collect_secret_flags(table: &'static TableSchema, name: &str, flags: &mut Vec<bool>) {
     for key in table.all_keys() {
         if key.name == name {
@@ -81,8 +74,6 @@ fn collect_secret_flags(table: &'static TableSchema, name: &str, flags: &mut Vec
     }
 }
 
-/// Searches the TOML table schemas nested in `value_type` for configuration keys called `name`. For each one,
-/// appends to `flags` whether its value may contain a secret.
 fn collect_nested_secret_flags(value_type: &'static ValueType, name: &str, flags: &mut Vec<bool>) {
     match value_type {
         ValueType::Table(table) => collect_secret_flags(table, name, flags),

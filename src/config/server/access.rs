@@ -10,7 +10,6 @@ use steerdns_core::authority::plan::access::AdminRole;
 /// The parsed access settings of the admin listener. Token files have not been read.
 #[derive(Clone, Debug, Default)]
 pub struct RawAdminAccess {
-    /// The tokens.
     pub tokens: Vec<RawAdminToken>,
     /// The span of `read = "token"`; `None` if read-only requests need no token.
     pub read_auth_span: Option<SourceSpan>,
@@ -21,14 +20,10 @@ pub struct RawAdminAccess {
 pub struct RawAdminToken {
     /// The name of the token's owner in the audit log.
     pub name: Arc<str>,
-    /// What the token permits.
     pub role: AdminRole,
-    /// The file that holds the token.
     pub file: SpannedValue<PathBuf>,
 }
 
-/// Parses the admin API's access control from the `[admin]` table: whether reading requires a token (`read`),
-/// and the token files with their roles (`push_token_file` and `token`).
 pub(super) fn parse_admin_access(table: &mut TableReader<'_>) -> RawAdminAccess {
     let read = table.peek("read");
     let read_requires_token = table.take_enum("read", &[("anyone", false), ("token", true)]);
@@ -38,8 +33,6 @@ pub(super) fn parse_admin_access(table: &mut TableReader<'_>) -> RawAdminAccess 
     RawAdminAccess { tokens, read_auth_span: read.filter(|_| read_requires_token).map(|value| value.span) }
 }
 
-/// Parses a named admin token's `file` and `role`, without reading the file. Returns `None` if either is
-/// missing or invalid.
 fn parse_admin_token(value: &ConfigValue<'_>) -> Option<RawAdminToken> {
     let name = value.parse_key_as_label("token").value;
     let mut table = value.parse_named_table("token")?;

@@ -12,16 +12,14 @@ use steerdns_core::steering::client::unroutable_prefix_len;
 /// The settings of the admin listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminConfig {
-    /// The address of the listener.
     pub listen: SocketAddr,
     /// Lowercase host names that requests may use, in addition to IP addresses, `localhost` and the NSID.
     /// Other names are rejected to prevent DNS rebinding.
     pub allowed_hosts: Vec<String>,
 }
 
-/// Parses `[admin]`, the admin API's settings, and stores its token settings in `access`. Its `listen`
-/// address must differ from the DNS addresses in `dns_listen`. Returns `None` if that address is missing or
-/// invalid.
+/// Stores the token settings in `access`. `listen` must differ from the addresses in `dns_listen`. Returns
+/// `None` if it is missing or invalid.
 pub(super) fn parse_admin(
     mut table: TableReader<'_>,
     dns_listen: &[SpannedValue<SocketAddr>],

@@ -15,10 +15,8 @@ use steerdns_core::observability::eviction::request;
 
 /// Maximum number of hooks. Each one tracks all nodes that it selects.
 const HOOKS_MAX: usize = 64;
-/// The values of `kind`.
 const KINDS: [(&str, ReceiverKindTag); 2] =
     [("webhook", ReceiverKindTag::Webhook), ("exec", ReceiverKindTag::Exec)];
-/// What the `body` of a hook may contain.
 const HOOK_BODY: BodyTemplateSpec = BodyTemplateSpec {
     placeholders: &request::PLACEHOLDERS,
     raw_json: &request::RAW_JSON_PLACEHOLDERS,
@@ -42,15 +40,12 @@ pub struct RawEvictionHook {
 }
 
 impl RawEvictionHook {
-    /// Returns the paths of the files that hold the token or environment variables of this eviction hook (a
-    /// webhook or program that disconnects a node's clients).
+    /// Returns the hook's token and environment files.
     pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.delivery.secret_files()
     }
 
-    /// Builds the runtime form of this eviction hook (a webhook or program that disconnects a node's
-    /// clients), reading secrets and certificates with `read_file`. Reports an error and returns `None` if a
-    /// file is unusable.
+    /// Reports an error and returns `None` if a secret or certificate file is unusable.
     pub(crate) fn resolve(
         &self,
         read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
@@ -71,8 +66,6 @@ impl RawEvictionHook {
     }
 }
 
-/// Parses the `[evict.…]` tables in `root`, the top level of steerdns.toml. Each defines a webhook or program
-/// that disconnects the clients of a node.
 pub(super) fn parse_hooks(root: &mut TableReader<'_>) -> Vec<RawEvictionHook> {
     if let Some(hooks) = root.peek("evict") {
         let count = hooks.entry_count();
@@ -81,8 +74,6 @@ pub(super) fn parse_hooks(root: &mut TableReader<'_>) -> Vec<RawEvictionHook> {
     root.take_named_entries("evict", parse_hook)
 }
 
-/// Parses one `[evict.…]` table, which defines a webhook or program that disconnects the clients of a node.
-/// Returns `None` if its delivery settings are invalid.
 fn parse_hook(value: &ConfigValue<'_>) -> Option<RawEvictionHook> {
     let name = value.parse_key_as_label("hook").value;
     let mut table = value.parse_named_table("hook")?;
@@ -102,8 +93,7 @@ fn parse_hook(value: &ConfigValue<'_>) -> Option<RawEvictionHook> {
     Some(RawEvictionHook { name, causes, clusters, services, delay, max_per_minute, delivery })
 }
 
-/// Parses a configuration string as the fully qualified DNS name of a service, such as
-/// `play.live.example.com`, with or without the final dot. Reports an invalid name and returns `None`.
+/// Parses a fully qualified name, with or without the final dot.
 fn parse_service_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Name>> {
     let text = value.parse_non_empty_string()?;
     let Ok(name) = Name::parse(&format!("{}.", text.strip_suffix('.').unwrap_or(text)), None) else {

@@ -36,14 +36,11 @@ pub struct FleetConfig {
 pub struct RawVantage {
     /// The region's name, which `region` in steerdns.toml refers to.
     pub key: SpannedValue<Arc<str>>,
-    /// The location of the region's nameservers.
     pub location: GeoPoint,
     /// The span of `place`.
     pub location_span: SourceSpan,
 }
 
-/// Parses a `[vantage.…]` table of clusters.toml, which gives the location from which one region's
-/// nameservers run health checks. Returns `None` if it has no valid `place`.
 pub(crate) fn parse_vantage(value: &ConfigValue<'_>) -> Option<RawVantage> {
     let key = value.parse_key_as_label("vantage");
     let mut table = value.parse_named_table("vantage")?;
@@ -52,8 +49,7 @@ pub(crate) fn parse_vantage(value: &ConfigValue<'_>) -> Option<RawVantage> {
     location.map(|(location, location_span)| RawVantage { key, location, location_span })
 }
 
-/// Parses `[fleet]`, which connects this server to the other steerdns nameservers. Warns if it has neither
-/// `listen` nor `peers`.
+/// Warns if `[fleet]` has neither `listen` nor `peers`.
 pub(super) fn parse_fleet(mut table: TableReader<'_>) -> SpannedValue<FleetConfig> {
     let diagnostics = table.diagnostics();
     let span = table.span().clone();
@@ -84,8 +80,6 @@ pub(super) fn parse_fleet(mut table: TableReader<'_>) -> SpannedValue<FleetConfi
     SpannedValue { value: FleetConfig { name, ca_key_file, region, listen, peers }, span }
 }
 
-/// Parses the address of another steerdns nameserver in `[fleet]`: `host:port`, where the host is a name or
-/// an IP address.
 fn parse_peer(value: &ConfigValue<'_>) -> Option<Arc<str>> {
     let text = value.parse_non_empty_string()?;
     let is_name = |host: &str| {

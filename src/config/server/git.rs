@@ -13,12 +13,10 @@ pub const CURRENT_LINK: &str = "current";
 /// The default directory of the working copies, relative to the state directory.
 const DEFAULT_DIRECTORY: &str = "git";
 
-/// The `[git]` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GitConfig {
     /// The repository: a URL, `user@host:path`, or a local path.
     pub repository: Arc<str>,
-    /// The branch to track.
     pub branch: Arc<str>,
     /// How often new commits are fetched.
     pub interval: Duration,
@@ -27,12 +25,10 @@ pub struct GitConfig {
     /// The trusted signers, in the ALLOWED SIGNERS format of ssh-keygen; `None`: the GPG keyring of this
     /// user.
     pub allowed_signers: Option<PathBuf>,
-    /// The directory of the working copies.
     pub directory: PathBuf,
 }
 
-/// Parses `[git]`, which names the Git repository that the zones are loaded from. A relative repository path
-/// is resolved against `config_path`, the path of steerdns.toml.
+/// A relative repository path is resolved against `config_path`.
 pub(super) fn parse_git(
     mut table: TableReader<'_>,
     config_path: &str,

@@ -51,7 +51,6 @@ pub enum ClientHeader {
 }
 
 impl ClientHeader {
-    /// All variants, with their keywords in steerdns.toml.
     pub(crate) const ALL: [(&'static str, ClientHeader); 2] =
         [("forwarded", ClientHeader::Forwarded), ("x-forwarded-for", ClientHeader::XForwardedFor)];
 }
@@ -59,14 +58,11 @@ impl ClientHeader {
 /// The files of a TLS certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsIdentityFiles {
-    /// The certificate and its chain.
     pub certificate: PathBuf,
-    /// The private key.
     pub key: PathBuf,
 }
 
-/// Parses `[https]`, which configures the HTTPS, DNS over TLS and DNS over QUIC listeners. Returns `None` if
-/// it has no listen address.
+/// Returns `None` if there is no listen address.
 pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<HttpsConfig>> {
     let diagnostics = table.diagnostics();
     let span = table.span().clone();

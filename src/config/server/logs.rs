@@ -11,20 +11,16 @@ use crate::schema;
 use crate::text::values::parse_peer_address;
 use steerdns_core::base::edition::Edition;
 
-/// Logging settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LogConfig {
     /// The minimum severity that is logged.
     pub level: LogLevel,
-    /// The format of the log.
     pub format: LogFormat,
     /// Query logging; `None` disables it.
     pub queries: Option<QueryLogConfig>,
 }
 
 impl Default for LogConfig {
-    /// Returns the logging settings that apply if steerdns.toml has no `[log]` table, taken from the file's
-    /// schema.
     fn default() -> LogConfig {
         let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
         parse_document(&empty, &schema::SERVER, Edition::LATEST, &mut Vec::new(), |mut root| {
@@ -34,7 +30,6 @@ impl Default for LogConfig {
     }
 }
 
-/// The severity of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
     /// Failures that stop or degrade the service.
@@ -50,13 +45,11 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// Returns the level's keyword in steerdns.toml.
     pub fn as_str(self) -> &'static str {
         LEVELS.into_iter().find(|(_, level)| *level == self).map_or("info", |(keyword, _)| keyword)
     }
 }
 
-/// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// Text on a terminal, structured fields under journald, otherwise JSON.
@@ -80,26 +73,20 @@ pub struct QueryLogConfig {
     pub full_addresses: bool,
 }
 
-/// The `[dnstap]` settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DnstapConfig {
-    /// Where the dnstap collector listens.
     pub endpoint: DnstapEndpoint,
     /// The probability that a query is sent.
     pub sample: f64,
 }
 
-/// Where the dnstap collector listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnstapEndpoint {
-    /// On a Unix socket.
     Unix(PathBuf),
-    /// Over TCP.
     Tcp(SocketAddr),
 }
 
 impl fmt::Display for DnstapEndpoint {
-    /// Writes the Unix socket path or TCP address of the dnstap collector.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DnstapEndpoint::Unix(path) => write!(f, "{}", path.display()),
@@ -108,7 +95,6 @@ impl fmt::Display for DnstapEndpoint {
     }
 }
 
-/// The values of `log.level`.
 const LEVELS: [(&str, LogLevel); 5] = [
     ("error", LogLevel::Error),
     ("warn", LogLevel::Warn),
@@ -117,7 +103,6 @@ const LEVELS: [(&str, LogLevel); 5] = [
     ("trace", LogLevel::Trace),
 ];
 
-/// The values of `log.format`.
 const FORMATS: [(&str, LogFormat); 4] = [
     ("auto", LogFormat::Auto),
     ("text", LogFormat::Text),
@@ -141,7 +126,6 @@ pub(super) fn parse_log(root: &mut TableReader<'_>) -> LogConfig {
     log
 }
 
-/// Parses the query log settings: the sampling rate, the rate limit and whether addresses are truncated.
 fn parse_query_log(mut table: TableReader<'_>) -> QueryLogConfig {
     let queries = QueryLogConfig {
         sample: table.take_number("sample"),
@@ -152,8 +136,6 @@ fn parse_query_log(mut table: TableReader<'_>) -> QueryLogConfig {
     queries
 }
 
-/// Parses `[dnstap]`: the collector's Unix socket or TCP address, and the sampling rate. Reports an error and
-/// returns `None` if it has no valid `socket` or `address`.
 pub(super) fn parse_dnstap(mut table: TableReader<'_>) -> Option<DnstapConfig> {
     let diagnostics = table.diagnostics();
     let (socket, address) = (table.take("socket"), table.take("address"));

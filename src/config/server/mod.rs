@@ -61,9 +61,7 @@ pub struct ServerConfig {
     pub state: PathBuf,
     /// The answer to NSID, `id.server` and `hostname.bind`; 1 to 64 bytes. `None`: no answer.
     pub nsid: Option<Arc<str>>,
-    /// UDP settings.
     pub udp: UdpConfig,
-    /// TCP settings.
     pub tcp: TcpConfig,
     /// The networks of the load balancers that may send a PROXY protocol header on plain DNS.
     pub proxy_allow: Vec<Prefix>,
@@ -73,15 +71,11 @@ pub struct ServerConfig {
     pub edns_size: u16,
     /// The networks of resolvers whose ECS options are ignored.
     pub ecs_distrust: Vec<Prefix>,
-    /// GeoIP databases and geofeeds.
     pub geoip: GeoipConfig,
     /// Whether responses omit all optional records.
     pub minimal_responses: bool,
-    /// Response rate limiting.
     pub rrl: RrlSection,
-    /// DNS cookies.
     pub cookies: CookiesSection,
-    /// The TSIG keys.
     pub keys: Vec<RawTsigKey>,
     /// Transfer settings for zones without their own `[transfer]`.
     pub transfer: RawTransferConfig,
@@ -105,17 +99,12 @@ pub struct ServerConfig {
     pub working_copy: Option<PathBuf>,
     /// The secret files of the checks and inventories in clusters.toml; empty until that file is read.
     pub check_secrets: Vec<SpannedValue<PathBuf>>,
-    /// Reload settings.
     pub reload: ReloadConfig,
-    /// Logging settings.
     pub log: LogConfig,
-    /// The dnstap output, if any.
     pub dnstap: Option<DnstapConfig>,
     /// Fleet membership; `None` for a standalone server.
     pub fleet: Option<SpannedValue<FleetConfig>>,
-    /// Alert timing and receivers.
     pub alert: RawAlertConfig,
-    /// The eviction hooks.
     pub evict: Vec<RawEvictionHook>,
 }
 
@@ -125,7 +114,6 @@ impl ServerConfig {
         self.nsid.clone().unwrap_or_else(|| "steerdns".into())
     }
 
-    /// Returns the certificate and key files of `[https]`, if any.
     pub fn tls_identity(&self) -> Option<&TlsIdentityFiles> {
         self.https.as_ref()?.value.identity.as_ref()
     }
@@ -142,7 +130,7 @@ impl ServerConfig {
     }
 
     /// Resolves the relative paths of the zone directory, GeoIP databases and geofeeds against
-    /// `working_copy`, the checkout of the configured Git repository. Absolute paths are unchanged.
+    /// `working_copy`.
     pub(crate) fn set_working_copy(&mut self, working_copy: PathBuf) {
         let databases = self.geoip.databases.iter_mut().chain(&mut self.geoip.geofeeds);
         databases.chain([&mut self.zones]).for_each(|path| path.value = working_copy.join(&path.value));
@@ -183,7 +171,6 @@ impl ServerConfig {
 /// The system user and group that the server runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunAsUser {
-    /// The user's name.
     pub user: String,
     /// The group's name; `None` means the user's own group.
     pub group: Option<String>,
@@ -222,7 +209,6 @@ pub enum RemovalPolicy {
 }
 
 impl RemovalPolicy {
-    /// All variants, with their keywords in steerdns.toml.
     pub const ALL: [(&str, RemovalPolicy); 2] =
         [("tell", RemovalPolicy::Alert), ("hold", RemovalPolicy::Hold)];
 }
@@ -241,8 +227,7 @@ pub struct GeoipConfig {
 }
 
 impl GeoipConfig {
-    /// Returns which of the GeoIP tables compiled into steerdns is used to locate clients, or `None` if
-    /// configured databases replace it.
+    /// Returns `None` if configured databases replace the built-in table.
     pub fn active_builtin_table(&self) -> Option<BuiltinTable> {
         self.builtin.unwrap_or_default().effective_table(self.databases.len())
     }
@@ -375,8 +360,6 @@ fn validate_dedicated_state_dir(
     diagnostics.push(diagnostic.with_hint("use a dedicated directory, such as `state = \"state\"`"));
 }
 
-/// Parses the `user` setting, the Unix account that the server runs as, written as `user` or `user:group`.
-/// Reports an empty part and returns `None`.
 fn parse_user(value: &ConfigValue<'_>) -> Option<SpannedValue<RunAsUser>> {
     let text = value.parse_non_empty_string()?;
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
@@ -410,8 +393,7 @@ fn parse_tcp(mut table: TableReader<'_>) -> TcpConfig {
     tcp
 }
 
-/// Parses `[reload]`, which controls configuration reloads. Warns if `settle` (how long changed files must
-/// stay unchanged before an automatic reload) is set while `watch` is off.
+/// Warns if `settle` is set while `watch` is off.
 fn parse_reload(mut table: TableReader<'_>) -> ReloadConfig {
     let diagnostics = table.diagnostics();
     let (watch, settle) = (table.peek("watch"), table.peek("settle"));
@@ -433,21 +415,19 @@ fn parse_reload(mut table: TableReader<'_>) -> ReloadConfig {
     reload
 }
 
-/// Parses `[edns]` and returns its UDP payload size in bytes.
+/// Returns the UDP payload size in bytes.
 fn parse_edns_size(mut table: TableReader<'_>) -> u16 {
     let size = table.take_integer("size");
     table.finish();
     size
 }
 
-/// Parses `[ecs]`, and returns the networks of resolvers whose ECS options are ignored.
 fn parse_ecs_distrust(mut table: TableReader<'_>) -> Vec<Prefix> {
     let distrust = take_prefix_list(&mut table, "distrust");
     table.finish();
     distrust
 }
 
-/// Parses `[geoip]`. `resolve_path` resolves the paths of databases and geofeeds.
 fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBuf) -> GeoipConfig {
     let mut paths = |key: &'static str| {
         let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
@@ -464,16 +444,13 @@ fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBu
     GeoipConfig { builtin, databases, geofeeds, span }
 }
 
-/// Parses `[explain]`, and returns the networks that may query `_why.<service>`, a debugging name that
-/// explains why a client gets its answer.
 fn parse_explain_allow(mut table: TableReader<'_>) -> Vec<Prefix> {
     let allow = take_prefix_list(&mut table, "allow");
     table.finish();
     allow
 }
 
-/// Parses `[health]`. Returns the settings for detecting that this server has lost its own connectivity, and
-/// the resolvers that look up the host names of external clusters such as CDNs.
+/// Returns the isolation detection settings, and the resolvers for external targets.
 fn parse_health(mut table: TableReader<'_>) -> (IsolationConfig, Vec<SocketAddr>) {
     let diagnostics = table.diagnostics();
     let raw_distrust = table.peek("distrust");
@@ -501,8 +478,7 @@ fn parse_health(mut table: TableReader<'_>) -> (IsolationConfig, Vec<SocketAddr>
     )
 }
 
-/// Parses the nameserver identifier (RFC 5001). Reports an error and returns `None` if it is empty or too
-/// long.
+/// Parses the nameserver identifier (RFC 5001), which must not be empty or too long.
 fn parse_nsid(value: &ConfigValue<'_>) -> Option<Arc<str>> {
     let text = value.parse_non_empty_string()?;
     if text.len() > NSID_BYTES_MAX {

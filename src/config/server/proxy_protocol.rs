@@ -6,8 +6,8 @@ use crate::document::TableReader;
 use crate::text::networks::take_prefix_list;
 use steerdns_core::topology::geo::location::Prefix;
 
-/// Parses `[proxy_protocol]`, and returns the networks of the load balancers that may report their clients'
-/// addresses. Reports a network that includes every address, and a UDP `engine` that cannot read the header.
+/// Returns the allowed networks. Reports one that includes every address, and a UDP `engine` that cannot read
+/// the header.
 pub(super) fn parse_proxy_protocol(mut table: TableReader<'_>, engine: UdpEngine) -> Vec<Prefix> {
     let diagnostics = table.diagnostics();
     let raw_allow = table.peek("allow");

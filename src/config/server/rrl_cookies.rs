@@ -35,7 +35,6 @@ pub struct CookiesSection {
     pub secret_file: Option<SpannedValue<PathBuf>>,
 }
 
-/// Parses `[rrl]`, the response rate limiting settings.
 pub(crate) fn parse_rrl(mut table: TableReader<'_>) -> RrlSection {
     let rrl = RrlSection {
         rate: table.take_integer("rate"),
@@ -49,7 +48,7 @@ pub(crate) fn parse_rrl(mut table: TableReader<'_>) -> RrlSection {
     rrl
 }
 
-/// Parses `[cookies]`, the DNS cookie settings. Warns if `secret_file` is set while cookies are disabled.
+/// Warns if `secret_file` is set while cookies are disabled.
 pub(crate) fn parse_cookies(mut table: TableReader<'_>) -> CookiesSection {
     let diagnostics = table.diagnostics();
     let enabled = table.take_bool("enabled");

@@ -15,7 +15,6 @@ use steerdns_core::topology::geo::location::Prefix;
 /// The default port of a secondary.
 const DEFAULT_PORT: u16 = 53;
 
-/// A parsed TSIG key definition.
 #[derive(Clone, Debug)]
 pub struct RawTsigKey {
     /// The key's name, the same on both sides.
@@ -24,7 +23,6 @@ pub struct RawTsigKey {
     pub algorithm: TsigAlgorithm,
     /// The span of `algorithm`. If `None`, the secret file may specify the algorithm.
     pub algorithm_span: Option<SourceSpan>,
-    /// The key's secret.
     pub secret: RawTsigSecret,
 }
 
@@ -40,8 +38,7 @@ pub enum RawTsigSecret {
 }
 
 impl std::fmt::Debug for RawTsigSecret {
-    /// Writes `<redacted>` for an inline secret, or the path of a secret file, so that debug output never
-    /// reveals the secret.
+    /// Never reveals an inline secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             RawTsigSecret::Inline(_) => f.write_str("<redacted>"),
@@ -51,7 +48,6 @@ impl std::fmt::Debug for RawTsigSecret {
     }
 }
 
-/// The parsed `[transfer]` table.
 #[derive(Clone, Debug, Default)]
 pub struct RawTransferConfig {
     /// The span of `notify`.
@@ -76,14 +72,11 @@ pub struct RawTransferGrant {
 /// A secondary that receives NOTIFY.
 #[derive(Clone, Debug)]
 pub struct RawNotifyTarget {
-    /// The address of the secondary.
     pub address: SocketAddr,
     /// The key that NOTIFY is signed with.
     pub key: Option<SpannedValue<Name>>,
 }
 
-/// Parses one `[key."…"]` table, which defines a TSIG key: its name, its algorithm, and its secret or secret
-/// file. Returns `None` if the name is invalid or the value is not a table.
 pub(crate) fn parse_tsig_key(value: &ConfigValue<'_>) -> Option<RawTsigKey> {
     let name = parse_key_name_text(value.key, &value.key_span, value.diagnostics());
     let mut table = value.parse_named_table("key")?;
@@ -120,8 +113,7 @@ pub(crate) fn parse_tsig_key(value: &ConfigValue<'_>) -> Option<RawTsigKey> {
     Some(RawTsigKey { name: name?, algorithm, algorithm_span, secret })
 }
 
-/// Parses `[transfer]`: who may transfer zones (`allow`), which secondaries get NOTIFY messages (`notify`),
-/// and `strict_tls`. TSIG key names are not resolved yet.
+/// TSIG key names are not resolved yet.
 pub(crate) fn parse_transfer(mut table: TableReader<'_>) -> RawTransferConfig {
     let allow = table.take("allow").map(|value| value.parse_list()).unwrap_or_default();
     let allow = allow.iter().filter_map(parse_transfer_grant).collect();
@@ -134,8 +126,7 @@ pub(crate) fn parse_transfer(mut table: TableReader<'_>) -> RawTransferConfig {
     RawTransferConfig { notify_span, allow, notify, strict_tls }
 }
 
-/// Parses an element of `allow` in `[transfer]`, which says who may transfer zones: a network, or a table
-/// with a source network (`from`), a TSIG `key` or both.
+/// Parses a network, or a table with `from`, `key` or both.
 fn parse_transfer_grant(value: &ConfigValue<'_>) -> Option<RawTransferGrant> {
     if !value.is_table() {
         return parse_prefix(value).map(|from| RawTransferGrant { from: Some(from), key: None });
@@ -154,8 +145,7 @@ fn parse_transfer_grant(value: &ConfigValue<'_>) -> Option<RawTransferGrant> {
     (is_valid && (from.is_some() || key.is_some())).then_some(RawTransferGrant { from, key })
 }
 
-/// Parses an element of `notify` in `[transfer]`, a secondary to send NOTIFY messages to: an address, or a
-/// table with `address` and an optional TSIG `key`. Reports an invalid address and returns `None`.
+/// Parses an address, or a table with `address` and an optional `key`.
 fn parse_notify_target(value: &ConfigValue<'_>) -> Option<RawNotifyTarget> {
     if !value.is_table() {
         return parse_nameserver_address(value).map(|address| RawNotifyTarget { address, key: None });
@@ -183,7 +173,6 @@ pub(crate) fn parse_nameserver_address(value: &ConfigValue<'_>) -> Option<Socket
     address
 }
 
-/// Parses a string value as a TSIG key name: a domain name, with an optional trailing dot.
 pub(crate) fn parse_tsig_key_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Name>> {
     let text = value.parse_non_empty_string()?;
     parse_key_name_text(text, &value.span, value.diagnostics())

@@ -13,7 +13,6 @@ const INTERFACE_BYTES_MAX: usize = 15;
 pub struct UdpConfig {
     /// Worker threads per listen address; 0 means one per core.
     pub threads: u16,
-    /// The I/O engine for UDP sockets.
     pub engine: UdpEngine,
     /// XDP in front of the sockets; `None` if sockets handle all queries.
     pub xdp: Option<XdpConfig>,
@@ -33,8 +32,7 @@ pub enum UdpEngine {
 }
 
 impl UdpEngine {
-    /// Returns the name of the UDP socket implementation that this setting actually selects on this platform:
-    /// `mmsg` (Linux only), `hickory` or `portable`.
+    /// Returns the name of the engine that this setting actually selects on this platform.
     pub fn effective_name(self) -> &'static str {
         match self {
             UdpEngine::Auto | UdpEngine::Mmsg if cfg!(target_os = "linux") => "mmsg",
@@ -64,7 +62,6 @@ pub struct XdpOptions {
 
 /// Compares values and ignores source spans.
 impl PartialEq for XdpConfig {
-    /// Compares the interface name and the options, ignoring where they appear in the configuration file.
     fn eq(&self, other: &XdpConfig) -> bool {
         (&self.interface.value, self.options) == (&other.interface.value, other.options)
     }
@@ -108,7 +105,6 @@ pub(super) fn parse_udp(mut table: TableReader<'_>) -> UdpConfig {
     UdpConfig { threads, engine: engine.unwrap_or(UdpEngine::Auto), xdp }
 }
 
-/// Parses a valid Linux network interface name.
 fn parse_interface_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Arc<str>>> {
     let name = value.parse_non_empty_string()?;
     let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | ':');

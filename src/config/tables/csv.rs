@@ -91,13 +91,11 @@ pub(crate) fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
 }
 
 impl<'t> CsvLine<'t> {
-    /// Returns the byte range of the line in the file.
     pub(crate) fn span(&self) -> Range<usize> {
         self.start..self.start + self.text.len()
     }
 
-    /// Guesses the CSV field separator from this line: the first separator character outside quotes, or a
-    /// comma if there is none.
+    /// Returns the first separator character outside quotes, or a comma if there is none.
     pub(crate) fn detect_separator(&self) -> u8 {
         let mut is_quoted = false;
         let found = self.text.bytes().find(|byte| {
@@ -107,11 +105,8 @@ impl<'t> CsvLine<'t> {
         found.unwrap_or(b',')
     }
 
-    /// Splits the line into `fields`. A quoted field may contain separators and `#`, and escapes a quote by
-    /// doubling it.
-    ///
-    /// # Errors
-    /// The byte range from an unclosed quote to the end of the line.
+    /// A quoted field may contain separators and `#`, and escapes a quote by doubling it. The error is the
+    /// byte range from an unclosed quote to the end of the line.
     pub(crate) fn split_fields(
         &self,
         separator: u8,
@@ -120,10 +115,7 @@ impl<'t> CsvLine<'t> {
         self.split_fields_until(separator, Some(b'#'), fields)
     }
 
-    /// Splits the CSV line into `fields`, up to the first unquoted `comment` character, if there is one.
-    ///
-    /// # Errors
-    /// The byte range from an unclosed quote to the end of the line.
+    /// Like `split_fields`, but stops at the first unquoted `comment` character.
     pub(crate) fn split_fields_until(
         &self,
         separator: u8,
@@ -188,13 +180,11 @@ pub(crate) struct CsvDiagnostics<'s> {
 }
 
 impl<'s> CsvDiagnostics<'s> {
-    /// Creates an empty collector for the warnings and the count of skipped lines of the CSV file `source`.
     pub(crate) fn new(source: &'s Arc<SourceFile>) -> CsvDiagnostics<'s> {
         CsvDiagnostics { source, diagnostics: Vec::new(), warning_count: 0, skipped_lines: 0 }
     }
 
-    /// Adds a warning at the byte range `span` of the CSV file. `describe` returns its message and hint. Once
-    /// the file has too many warnings, further ones are only counted and `describe` is not called.
+    /// `describe` returns the message and hint. Warnings over the limit are only counted, without calling it.
     pub(crate) fn warn(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
         self.warning_count += 1;
         if self.warning_count <= WARNINGS_MAX {
@@ -204,8 +194,7 @@ impl<'s> CsvDiagnostics<'s> {
         }
     }
 
-    /// Attaches a second location, labeled `message`, to the last warning, unless that warning was dropped
-    /// because the file has too many.
+    /// Attaches a second location to the last warning, unless that warning was over the limit.
     pub(crate) fn add_related(&mut self, span: impl FnOnce() -> Range<usize>, message: &str) {
         if self.warning_count <= WARNINGS_MAX
             && let Some(last) = self.diagnostics.last_mut()
@@ -220,7 +209,6 @@ impl<'s> CsvDiagnostics<'s> {
         self.skipped_lines += 1;
     }
 
-    /// Returns how many lines of the CSV file have been skipped as invalid so far.
     pub(crate) fn skipped_lines(&self) -> usize {
         self.skipped_lines
     }
@@ -287,7 +275,6 @@ impl<'s> CsvDiagnostics<'s> {
         self.diagnostics
     }
 
-    /// Converts a byte range in the CSV file to a span that includes the source file.
     fn source_span(&self, span: Range<usize>) -> SourceSpan {
         SourceSpan { source: Arc::clone(self.source), range: span }
     }

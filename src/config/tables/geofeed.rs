@@ -29,8 +29,7 @@ const UNKNOWN_COUNTRY: &str = "ZZ";
 /// Maximum number of title and header lines before the first entry.
 const HEADER_LINES_MAX: usize = 2;
 
-/// Parses a geofeed (RFC 8805), a CSV file that maps IP prefixes to locations. Returns its valid entries, and
-/// diagnostics for the rest.
+/// Returns the valid entries, and diagnostics for the rest.
 pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
     let mut parser = GeofeedParser {
         source,
@@ -90,8 +89,6 @@ struct GeofeedParser<'a> {
 }
 
 impl GeofeedParser<'_> {
-    /// Counts an invalid geofeed line as skipped, and warns at the byte range `span`. `describe` returns the
-    /// warning's message and hint.
     fn skip_line(&mut self, span: &Range<usize>, describe: impl FnOnce() -> (String, Option<String>)) {
         self.diagnostics.warn(span, describe);
         self.diagnostics.count_skipped_line();
@@ -118,9 +115,8 @@ impl GeofeedParser<'_> {
         self.diagnostics.add_related(|| line.span(), "first defined here");
     }
 
-    /// Returns one note for all geofeed entries that may have no effect because their location covers at most
-    /// half of a /24 (/56 for IPv6), or `None` if there are none. All clients in such a subnet are steered by
-    /// the location of most of its addresses.
+    /// Returns one note for all entries whose location covers at most half of a /24 (/56 for IPv6). All
+    /// clients in such a subnet are steered by the location of most of its addresses.
     fn minority_entries_note(&self) -> Option<Diagnostic> {
         let is_partial_subnet = |entry: &GeofeedEntry| {
             entry.prefix.prefix_len() > enclosing_subnet(entry.prefix.address()).prefix_len()
@@ -155,8 +151,6 @@ impl GeofeedParser<'_> {
         )))
     }
 
-    /// Parses the CSV fields of one geofeed line (RFC 8805) into an IP prefix and its location. Returns
-    /// `None`, with a warning, if the line is invalid and skipped.
     fn parse_entry(&mut self, fields: &[CsvField<'_>]) -> Option<GeofeedEntry> {
         let [country, region, city, postal_code] =
             [1, 2, 3, 4].map(|index| fields.get(index).filter(|field| !field.text.is_empty()));
@@ -263,8 +257,7 @@ impl GeofeedParser<'_> {
     }
 }
 
-/// Parses the IP prefix `text` and clears its host bits, so that `192.0.2.7/24` gives `192.0.2.0/24`. Returns
-/// `None` if it is malformed.
+/// Parses a prefix and clears its host bits, so that `192.0.2.7/24` gives `192.0.2.0/24`.
 fn enclosing_network(text: &str) -> Option<Prefix> {
     let (address, prefix_len) = text.split_once('/')?;
     let (address, prefix_len): (IpAddr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);

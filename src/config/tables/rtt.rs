@@ -38,7 +38,6 @@ use steerdns_core::topology::cluster::ClusterId;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Country, GeoPoint, Prefix, Subdivision};
 
-/// The required columns.
 const REQUIRED_COLUMNS: [&str; 3] = ["from", "cluster", "ms"];
 /// An optional column: the number of networks that a row is based on.
 const NETWORKS_COLUMN: &str = "networks";
@@ -57,14 +56,12 @@ const DATE_SEARCH_LINES: usize = 10;
 /// A table of round-trip times.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ParsedRttTable {
-    /// The valid rows.
     pub rows: Vec<RttRow>,
     /// The date of the newest measurement, if the table states it.
     pub date: Option<Arc<RttTableDate>>,
 }
 
-/// Parses a CSV table of round-trip times from clients to clusters, with warnings for skipped lines. `name`
-/// identifies the table in alerts, and `clusters` maps cluster names to IDs.
+/// `name` identifies the table in alerts, and `clusters` maps cluster names to IDs.
 pub(crate) fn parse_rtt_table(
     source: &Arc<SourceFile>,
     name: &str,
@@ -81,8 +78,6 @@ pub(crate) fn parse_rtt_table(
     (ParsedRttTable { rows, date }, diagnostics)
 }
 
-/// Parses the `from,cluster,ms` header and the rows of a CSV table of round-trip times, skipping invalid rows
-/// with a warning. `clusters` maps cluster names to IDs.
 fn parse_rows(
     source: &Arc<SourceFile>,
     clusters: &BTreeMap<&str, ClusterId>,
@@ -151,8 +146,7 @@ fn parse_rows(
     (rows, diagnostics)
 }
 
-/// Formats `rows` of round-trip times from clients to clusters as a CSV table. `cluster_keys` holds the
-/// cluster names, indexed by cluster ID, and `measured_until` is the Unix time of the newest measurement.
+/// `cluster_keys` is indexed by cluster ID. `measured_until` is the Unix time of the newest measurement.
 pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str], measured_until: Option<Duration>) -> String {
     let measured_until = measured_until.and_then(|measured_until| {
         Timestamp::from_second(i64::try_from(measured_until.as_secs()).ok()?).ok()
@@ -181,9 +175,6 @@ enum RttOriginKey {
 }
 
 impl RttOriginKey {
-    /// Builds the hash key that detects duplicate rows in a round-trip time table. `from` says which clients
-    /// a row was measured from, such as a prefix, an ASN or coordinates. Coordinates are stored as bit
-    /// patterns for exact comparison.
     fn new(from: RttSource) -> RttOriginKey {
         match from {
             RttSource::Prefix(prefix) => RttOriginKey::Prefix(prefix),
@@ -210,8 +201,7 @@ struct ColumnLayout {
 }
 
 impl ColumnLayout {
-    /// Finds the separator and column positions of a CSV table of round-trip times from its header `line`,
-    /// trying each separator. Returns `None` if a required column (`from`, `cluster` or `ms`) is missing.
+    /// Tries each separator. Returns `None` if a required column is missing.
     fn parse(line: &CsvLine<'_>) -> Option<ColumnLayout> {
         let mut fields = Vec::new();
         SEPARATORS.into_iter().find_map(|separator| {
@@ -236,8 +226,6 @@ struct RttRowParser<'a> {
 }
 
 impl RttRowParser<'_> {
-    /// Counts an invalid `line` of a round-trip time CSV table as skipped, with a warning at `field`, or at
-    /// the whole line if that is `None`. `describe` returns the warning's message and hint.
     fn skip_line(
         &mut self,
         line: &CsvLine<'_>,
@@ -248,8 +236,7 @@ impl RttRowParser<'_> {
         self.diagnostics.count_skipped_line();
     }
 
-    /// Parses one line of a CSV table of round-trip times, using `fields` as a scratch buffer. Returns
-    /// `None`, with a warning, if the line is invalid and skipped.
+    /// `fields` is a scratch buffer. Returns `None`, with a warning, if the line is skipped.
     fn parse_row<'t>(&mut self, line: &CsvLine<'t>, fields: &mut Vec<CsvField<'t>>) -> Option<RttRow> {
         if line.split_fields(self.header.separator, fields).is_err() {
             self.skip_line(line, None, || ("unterminated quoted field".into(), None));
@@ -336,8 +323,7 @@ impl RttRowParser<'_> {
     }
 }
 
-/// Parses the `from` column of a round-trip time table, which says which clients were measured: a prefix, an
-/// ASN, a subdivision, a country, `lat;lon`, or `ASN;lat;lon`.
+/// Parses the `from` column: a prefix, an ASN, a subdivision, a country, `lat;lon`, or `ASN;lat;lon`.
 fn parse_origin(text: &str) -> Option<RttSource> {
     let asn = |text: &str| match text.split_at_checked(2) {
         Some((head, digits)) if head.eq_ignore_ascii_case("AS") && is_digits(digits) => digits.parse().ok(),
@@ -372,20 +358,17 @@ pub(super) fn parse_milliseconds(text: &str, separator: u8) -> Option<f64> {
     normalized.parse().ok().filter(|ms: &f64| ms.is_finite() && *ms >= 0.0)
 }
 
-/// Returns whether `text` consists of one or more ASCII digits.
 fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Parses geographic coordinates written as `latitude;longitude` in degrees. Returns `None` if they are
-/// malformed or out of range.
+/// Parses `latitude;longitude` in degrees.
 fn parse_point(text: &str) -> Option<GeoPoint> {
     let (lat, lon) = text.split_once(';')?;
     GeoPoint::new(lat.trim().parse().ok()?, lon.trim().parse().ok()?)
 }
 
-/// Returns a "did you mean" hint for the invalid prefix `address/prefix_len`, which suggests the same prefix
-/// with its host bits cleared. Returns `None` if either part cannot be parsed.
+/// Suggests `address/prefix_len` with its host bits cleared.
 fn enclosing_network_hint(address: &str, prefix_len: &str) -> Option<String> {
     let address = address.parse().ok()?;
     let prefix = Prefix::new_masked(address, prefix_len.parse().ok().filter(|_| is_digits(prefix_len))?);

@@ -8,19 +8,13 @@ pub enum ArchiveFormat {
     Gzip,
     /// Uncompressed tar.
     Tar,
-    /// zip.
     Zip,
-    /// bzip2.
     Bzip2,
-    /// xz.
     Xz,
     /// Zstandard (RFC 8878).
     Zstd,
-    /// LZ4.
     Lz4,
-    /// 7-Zip.
     SevenZip,
-    /// RAR.
     Rar,
 }
 

@@ -15,8 +15,6 @@ pub(crate) enum ConfusableChar {
 }
 
 impl ConfusableChar {
-    /// Classifies a character that is invisible or easily mistaken for an ASCII space, quote or other symbol.
-    /// Returns `None` for any other character.
     pub(crate) fn classify(character: char) -> Option<ConfusableChar> {
         Some(match character {
             '\t' | '\n' | '\r' | ' '..='~' => return None,
@@ -55,8 +53,7 @@ impl ConfusableChar {
         format!("{name} (U+{:04X})", u32::from(character))
     }
 
-    /// Returns a diagnostic hint that says what to type instead of this invisible or ASCII look-alike
-    /// character, such as a straight quote for a curly one.
+    /// Says what to type instead, such as a straight quote for a curly one.
     pub(crate) fn hint(self) -> String {
         match self {
             ConfusableChar::Space => "replace the character with a regular space".into(),
@@ -67,8 +64,7 @@ impl ConfusableChar {
     }
 }
 
-/// Returns the characters in `text` that are invisible or easily mistaken for ASCII, such as curly quotes,
-/// each with its byte offset and kind.
+/// Returns each confusable character with its byte offset and kind.
 pub(crate) fn find_confusables(text: &str) -> impl Iterator<Item = (usize, char, ConfusableChar)> {
     text.char_indices()
         .filter_map(|(offset, character)| Some((offset, character, ConfusableChar::classify(character)?)))

@@ -7,7 +7,6 @@ use super::archives::ArchiveFormat;
 /// What a file really is, judging by its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// An archive or a compressed file.
     Archive(ArchiveFormat),
     /// The placeholder that Git checks out if Git LFS is not installed.
     GitLfsPointer,
@@ -27,7 +26,6 @@ pub enum FileKind {
     BindJournal,
     /// A GeoIP database in MaxMind's format (`.mmdb`).
     GeoipDatabase,
-    /// An SQLite database.
     Sqlite,
     /// A certificate, key or PKCS #12 bundle in binary (DER) form.
     Der,
@@ -142,9 +140,8 @@ impl FileKind {
             .or_else(|| detect_text(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start()))
     }
 
-    /// Returns whether this kind of file, such as an HTML page or a Git LFS pointer that was supplied by
-    /// mistake, consists of lines of text. A parser that skips invalid lines may find valid ones in it, so it
-    /// should report the wrong kind of file only if it finds none.
+    /// A parser that skips invalid lines may find valid ones in a text file of the wrong kind, so it should
+    /// report the kind only if it finds none.
     pub fn is_text(self) -> bool {
         matches!(
             self,
@@ -235,9 +232,7 @@ pub fn has_mmdb_marker(bytes: &[u8]) -> bool {
     tail.windows(MMDB_MARKER.len()).any(|window| window == MMDB_MARKER)
 }
 
-/// Recognizes text that is often supplied by mistake instead of the expected file, such as an HTML page, a
-/// download error or a Git LFS pointer. `text` starts at the file's first visible character. Returns `None`
-/// for any other text.
+/// `text` starts at the file's first visible character.
 fn detect_text(text: &[u8]) -> Option<FileKind> {
     let has_prefix = |prefix: &str| {
         text.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))

@@ -73,7 +73,6 @@ pub(crate) fn parse_subdivision(value: &ConfigValue<'_>) -> Option<Subdivision> 
     Some(subdivision)
 }
 
-/// Returns the warning message for a subdivision code that does not exist in its country.
 pub(crate) fn unknown_subdivision_message(subdivision: Subdivision) -> String {
     format!("unknown subdivision code `{subdivision}` for country `{}`", subdivision.country())
 }
@@ -90,13 +89,11 @@ pub(crate) fn parse_asn(value: &ConfigValue<'_>) -> Option<u32> {
     value.parse_integer()
 }
 
-/// Returns whether `country` is in the built-in list of assigned country codes.
 fn is_assigned_country(country: Country) -> bool {
     COUNTRIES.split(' ').any(|code| code == country.code())
 }
 
-/// Builds the error for the unknown country code `text`. For a common mistake, the hint gives the correct
-/// code.
+/// For a common mistake, the hint gives the correct code.
 fn unassigned_country_error(value: &ConfigValue<'_>, text: &str) -> Diagnostic {
     let diagnostic =
         Diagnostic::error(value.span.clone(), format!("unknown country code `{}`", format_value(text)));

@@ -30,15 +30,11 @@ pub(crate) struct LineIndex<'t> {
 /// A 1-based line and column. Columns count characters, excluding a byte order mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LineColumn {
-    /// The line number.
     pub line: usize,
-    /// The column number.
     pub column: usize,
 }
 
 impl<'t> LineIndex<'t> {
-    /// Builds an index of where each line of `text` starts, for converting byte offsets to line and column
-    /// numbers.
     pub(crate) fn new(text: &'t str) -> LineIndex<'t> {
         let newlines = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(newlines.map(|(offset, _)| offset + 1)).collect();

@@ -11,8 +11,7 @@ use steerdns_core::base::text::format_and_more;
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
 
-/// Parses a file that lists one IP prefix per line, with `#` starting a comment. Invalid lines are reported
-/// and skipped.
+/// Invalid lines are reported and skipped.
 pub(crate) fn parse_prefix_file(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -48,7 +47,6 @@ pub(crate) fn parse_prefix_file(
     prefixes
 }
 
-/// Parses a TOML string as an IP prefix.
 pub(crate) fn parse_prefix(value: &ConfigValue<'_>) -> Option<Prefix> {
     let text = value.parse_string()?;
     let prefix = Prefix::parse(text);
@@ -58,7 +56,6 @@ pub(crate) fn parse_prefix(value: &ConfigValue<'_>) -> Option<Prefix> {
     prefix
 }
 
-/// Removes `key` from the TOML `table` and parses its value as a list of IP prefixes, reporting invalid ones.
 /// Returns the schema's default if the key is absent.
 pub(crate) fn take_prefix_list(table: &mut TableReader<'_>, key: &'static str) -> Vec<Prefix> {
     match table.take(key) {
@@ -69,8 +66,8 @@ pub(crate) fn take_prefix_list(table: &mut TableReader<'_>, key: &'static str) -
     }
 }
 
-/// Adds a single warning for all `prefixes` that are longer than an EDNS Client Subnet (/24 for IPv4, /56 for
-/// IPv6), because they may have no effect on ECS queries.
+/// Adds a single warning for all `prefixes` that are longer than a client subnet, because they may have no
+/// effect on ECS queries.
 pub(crate) fn warn_long_prefixes(prefixes: &[SpannedValue<Prefix>], diagnostics: &mut Vec<Diagnostic>) {
     let mut long = prefixes.iter().filter(|prefix| is_longer_than_client_subnet(prefix.value));
     diagnostics.extend(long.next().map(|first| long_prefix_warning(first, long.count())));
@@ -83,8 +80,6 @@ pub(crate) fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
     prefix.prefix_len() > enclosing_subnet(prefix.address()).prefix_len()
 }
 
-/// Builds the warning that the prefix `first` and `more` others may have no effect on ECS queries, because
-/// they are [longer than a client subnet](is_longer_than_client_subnet) (/24 for IPv4, /56 for IPv6).
 pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
     let (prefix, more) = (first.value, format_and_more(more));
     let bits = enclosing_subnet(prefix.address()).prefix_len();

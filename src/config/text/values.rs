@@ -42,16 +42,13 @@ pub(crate) fn parse_peer_address(value: &ConfigValue<'_>, hint: &str) -> Option<
     socket
 }
 
-/// Consumes the `resolvers` key of `table`, and returns the addresses of those DNS resolvers. Returns an empty
-/// list if the key is not set.
 pub(crate) fn take_resolvers(table: &mut TableReader<'_>) -> Vec<SocketAddr> {
     let resolvers = table.take("resolvers").map(|value| value.parse_list()).unwrap_or_default();
     let hint = "for example, `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
     resolvers.iter().filter_map(|element| parse_peer_address(element, hint)).collect()
 }
 
-/// Parses `text` as a domain name relative to the zone `origin`. Reports an error at `span` and returns
-/// `None` if the name is invalid or outside the zone; the latter error gets `hint` as its suggested fix.
+/// Parses a name relative to `origin`. The error for a name outside the zone gets `hint`.
 pub(crate) fn parse_name_in_zone(
     text: &str,
     span: &SourceSpan,
@@ -89,8 +86,7 @@ pub(crate) fn parse_name_in_zone(
     Some(owner)
 }
 
-/// Removes the `ttl` key from the TOML `table` and returns it in seconds, reporting a value that is not a
-/// whole number of seconds. If the key is absent, returns the default, with `span` as its source location.
+/// Takes `ttl`, which must be a whole number of seconds. The default gets `span` as its location.
 pub(crate) fn take_ttl(table: &mut TableReader<'_>, span: &SourceSpan) -> SpannedValue<u32> {
     let raw = table.peek("ttl");
     let mut ttl = table.take_duration("ttl");

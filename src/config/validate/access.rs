@@ -9,8 +9,7 @@ use crate::text::wording::format_value;
 use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
 use steerdns_core::dns::wire::digest::HashedToken;
 
-/// Parses the admin tokens from the contents of their files. Missing or invalid tokens are reported and
-/// skipped.
+/// Missing or invalid tokens are reported and skipped.
 pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) -> AdminAccess {
     let raw = &config.server.access;
     let mut tokens: Vec<(AdminToken, &RawAdminToken)> = Vec::new();

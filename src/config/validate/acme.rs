@@ -15,8 +15,7 @@ use steerdns_core::dns::wire::tsig::TsigKey;
 use steerdns_core::dns::zone::acme_challenge::ChallengeName;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Validates and returns, for each zone in the order of `config.zones`, the names at which ACME clients may
-/// publish DNS-01 challenges. `keys` holds the TSIG keys that those clients may be configured to use.
+/// Returns the challenge names of each zone, in the order of `config.zones`.
 pub(super) fn resolve_challenges(
     config: &ParsedConfig,
     keys: &[Arc<TsigKey>],
@@ -32,9 +31,8 @@ pub(super) fn resolve_challenges(
         .collect()
 }
 
-/// Validates and returns the names in `zone` (at `zone_index` in `config`) at which ACME clients may publish
-/// DNS-01 challenges. Reports duplicates, names that belong to a child zone and conflicting records.
-/// `origins` maps each zone's origin to its index.
+/// Reports duplicates, names that belong to a child zone and conflicting records. `origins` maps each zone's
+/// origin to its index.
 fn resolve_zone_challenges(
     config: &ParsedConfig,
     zone_index: usize,
@@ -88,9 +86,8 @@ fn collect_existing_names(zone: &RawZone) -> HashSet<&[u8]> {
     names.filter(|name| name.len() >= zone.origin.as_wire().len()).collect()
 }
 
-/// Returns an error if the ACME challenge `raw` is for a name that only a wildcard answers, given the zone's
-/// `existing` names. The challenge record would make that name an empty non-terminal, which the wildcard no
-/// longer matches (RFC 4592 §2.2.2).
+/// Rejects a challenge for a name that only a wildcard answers. The record would make that name an empty
+/// non-terminal, which the wildcard no longer matches (RFC 4592 §2.2.2).
 fn check_wildcard_shadowing(raw: &RawChallenge, existing: &HashSet<&[u8]>) -> Option<Diagnostic> {
     let domain = raw.owner.value.parent()?;
     let ancestors = std::iter::successors(Some(domain.clone()), Name::parent);

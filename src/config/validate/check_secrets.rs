@@ -13,8 +13,7 @@ use crate::text::wording::format_value;
 use steerdns_core::base::tls_client::{ClientIdentity, ClientIdentityError};
 use steerdns_core::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
 
-/// Returns the secrets that a health check uses in its probes: its request key, SRT passphrase and TLS client
-/// identity. A secret whose file is unreadable or invalid is reported and omitted.
+/// A secret whose file is unreadable or invalid is reported and omitted.
 pub(super) fn resolve_check_secrets(
     raw: &RawCheck,
     config: &ParsedConfig,
@@ -51,8 +50,8 @@ pub(super) fn resolve_check_secrets(
     resolved
 }
 
-/// Parses the TLS client certificate and private key of a health check, and reports them if they are invalid
-/// or do not match. Unreadable files have already been reported.
+/// Reports a certificate and key that are invalid or do not match. Unreadable files have already been
+/// reported.
 fn parse_client_identity(
     ClientIdentityFiles { certificate, key }: &ClientIdentityFiles,
     config: &ParsedConfig,

@@ -15,9 +15,7 @@ use steerdns_core::topology::cluster::CheckId;
 /// The maximum number of probes in one check. Every verdict iterates over all of them.
 const PROBES_MAX: usize = 64;
 
-/// Builds all health checks of clusters.toml, attaching their root certificates and secrets and converting
-/// the names of sub-checks to IDs. Reports composite checks (those made of other checks) that form a cycle or
-/// have too many probes.
+/// Reports composite checks that form a cycle or have too many probes.
 pub(super) fn resolve_checks(
     config: &ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -65,8 +63,6 @@ pub(super) fn resolve_checks(
     checks.into_iter().map(Arc::new).collect()
 }
 
-/// Builds a health check from its parsed definition `raw`, attaching its secrets and root certificates. If it
-/// is composed of other checks, converts their names to IDs and reports unknown ones.
 fn resolve_check(
     raw: &RawCheck,
     config: &ParsedConfig,
@@ -85,10 +81,8 @@ fn resolve_check(
     check
 }
 
-/// Counts the probes that the health check at `index` consists of: one, or for a composite check the sum over
-/// its sub-checks, including repeats. The result is at most one more than [`PROBES_MAX`].
-///
-/// `cache` memoizes the counts, so that the cost stays linear when checks share sub-checks.
+/// Counts repeated sub-checks too, up to one more than [`PROBES_MAX`]. `cache` keeps the cost linear when
+/// checks share sub-checks.
 fn count_probes(checks: &[HealthCheck], index: usize, cache: &mut [Option<usize>]) -> usize {
     if let Some(count) = cache[index] {
         return count;
@@ -102,8 +96,7 @@ fn count_probes(checks: &[HealthCheck], index: usize, cache: &mut [Option<usize>
     *cache[index].insert(usize::min(sum, PROBES_MAX + 1))
 }
 
-/// Detects a composite health check that includes itself, directly or indirectly. Returns the path of indices
-/// into `checks` that leads from `start` back to itself through sub-checks, or `None` if there is none.
+/// Returns the path of indices that leads from `start` back to itself through sub-checks.
 fn find_cycle(checks: &[HealthCheck], start: usize) -> Option<Vec<usize>> {
     // For each check, the parent through which the search reached it. `None` for `start`.
     let mut parents: Vec<Option<usize>> = vec![None; checks.len()];

@@ -19,9 +19,8 @@ use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 /// The maximum number of clusters listed in a message.
 const LISTED_CLUSTERS_MAX: usize = 4;
 
-/// Reports services that some clients could not use, or whose failures would go unnoticed: the steering
-/// policy has no clusters, a cluster has no health check, or the fallback cluster or the clusters that a rule
-/// restricts clients to (`only`) lack addresses in an IP family that the service answers.
+/// Reports a policy without clusters, a cluster without a health check, and a fallback cluster or `only` list
+/// that lacks a family that the service answers.
 pub(super) fn check_coverage(
     config: &ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -87,9 +86,7 @@ pub(super) fn check_coverage(
     }
 }
 
-/// Returns whether an error has already been reported for a name in `list`, the clusters that a steering rule
-/// restricts its clients to (`only`). That is the case if the name is unknown or `policy` does not list that
-/// cluster. Used to avoid follow-up errors.
+/// Returns whether a name in the `only` list is unknown or not in `policy`, which has already been reported.
 fn is_already_reported(
     list: &SpannedValue<Vec<SpannedValue<Arc<str>>>>,
     policy: &RawPolicy,
@@ -107,8 +104,7 @@ fn is_already_reported(
     })
 }
 
-/// Reports why the steered name `service` has no cluster to send clients to: clusters.toml defines none, or
-/// none has nodes. Call it when the service's steering policy has no clusters.
+/// Reports why the service's policy has no clusters: clusters.toml defines none, or none has nodes.
 fn report_no_clusters(
     service: &ResolvedService<'_>,
     config: &ParsedConfig,
@@ -129,9 +125,8 @@ fn report_no_clusters(
     }
 }
 
-/// Returns the IP families (IPv4, IPv6) in which the steered name `service` answers address queries, based on
-/// the addresses of the clusters in `policy`. Reports a service that does not set `ipv6` if only some of
-/// those clusters have IPv6 addresses.
+/// Returns the families that `service` answers. Reports a service that does not set `ipv6` if only some of
+/// its clusters have IPv6.
 fn resolve_address_families(
     service: &ResolvedService<'_>,
     policy: &Policy,
@@ -168,9 +163,7 @@ fn resolve_address_families(
     families
 }
 
-/// Reports an error if the cluster that `service` falls back to when all its own clusters are down has no
-/// address in one of `families`, the IP families that the service answers. A CDN reached by host name is
-/// exempt.
+/// Reports a fallback cluster without an address in one of `families`. An external target is exempt.
 fn check_fallback_families(
     service: &ResolvedService<'_>,
     families: &[IpFamily],
@@ -196,8 +189,8 @@ fn check_fallback_families(
     }
 }
 
-/// Reports an error if the steered DNS name `service` sets no health check, and a cluster in its `policy` or
-/// its fallback cluster sets none either. Failures of that cluster would go unnoticed.
+/// Reports a cluster, including the fallback, that has no check if `service` sets none either. Its failures
+/// would go unnoticed.
 fn require_health_checks(
     service: &ResolvedService<'_>,
     policy: &Policy,
@@ -225,8 +218,6 @@ fn require_health_checks(
     diagnostics.push(diagnostic.with_hint("add `check = \"…\"` to the service or to the cluster"));
 }
 
-/// Builds the warning for a steering rule that restricts its clients to a list of clusters (`only`), none of
-/// which is in `policy`, so that those clients get no answer. `list_span` is the location of that list.
 fn no_allowed_cluster_warning(list_span: &SourceSpan, policy: &Policy) -> Diagnostic {
     let message = format!(
         "none of these clusters is in policy `{}`, so clients that match this rule get no answer",
@@ -237,8 +228,6 @@ fn no_allowed_cluster_warning(list_span: &SourceSpan, policy: &Policy) -> Diagno
     )
 }
 
-/// Builds the error for a policy rule whose `only` list has no cluster with an address of `family`, although
-/// `service` answers queries for that family.
 fn missing_family_error(
     list_span: &SourceSpan,
     family: IpFamily,
@@ -263,8 +252,6 @@ fn missing_family_error(
     ))
 }
 
-/// Formats the names of the clusters `ids` in backticks for a diagnostic, truncating a long list with
-/// `(and N more)`. `inventory` holds all configured clusters.
 fn format_cluster_list(ids: &[&ClusterId], inventory: &Inventory) -> String {
     let keys: Vec<&str> =
         ids.iter().take(LISTED_CLUSTERS_MAX).map(|id| &*inventory.cluster(**id).key).collect();

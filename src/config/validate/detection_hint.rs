@@ -28,9 +28,8 @@ pub(super) fn format_whole_seconds(duration: Duration) -> String {
     format_duration(Duration::from_secs(duration.as_secs() + u64::from(duration.subsec_nanos() > 0)))
 }
 
-/// Returns a hint that suggests lowering one setting of the health `check` (`timeout`, `interval`, or the
-/// failure count `fall`) so that it detects a failure within `limit`. Returns `None` if no single change is
-/// enough while still tolerating distant and lossy network paths.
+/// Suggests lowering one of `timeout`, `interval` and `fall`. Returns `None` if no single change meets
+/// `limit` while still tolerating distant and lossy paths.
 fn suggest_one_key(check: &HealthCheck, limit: Duration) -> Option<String> {
     let timeout = longest_fitting(SHORT_TTL_TIMEOUT, check.timeout, |timeout| {
         meets_limit(&HealthCheck { timeout, ..check.clone() }, limit)
@@ -53,10 +52,9 @@ fn suggest_one_key(check: &HealthCheck, limit: Duration) -> Option<String> {
     })
 }
 
-/// Returns a hint that suggests new values for several settings of the health `check` so that it detects a
-/// failure within `limit`: a short interval, with the longest timeout that still meets `limit`. For a TTL of
-/// 5 s, these are the settings that edition 2 derives. Returns `None` if no values work, or if the
-/// probes are too costly to run that often.
+/// Suggests a short interval, with the longest timeout that meets `limit`. For a TTL of 5 s, these are the
+/// settings that edition 2 derives. Returns `None` if no values work, or if the probes are too costly to run
+/// that often.
 fn suggest_several_keys(check: &HealthCheck, limit: Duration) -> Option<String> {
     if !has_quick_probes(&check.kind) {
         return None;
@@ -99,15 +97,13 @@ pub(super) fn has_quick_probes(kind: &CheckKind) -> bool {
     }
 }
 
-/// Returns whether the health `check` detects a failed node within `limit` in the worst case, not counting
-/// the time for the result to reach other nameservers.
+/// Uses the worst case on one nameserver, without the gossip delay.
 pub(super) fn meets_limit(check: &HealthCheck, limit: Duration) -> bool {
     DetectionBound::worst_case(check).total() <= limit
 }
 
-/// Finds the longest duration from `min` to `max` that the predicate `fits` accepts: `max` itself, or else a
-/// multiple of [`STEP`], by binary search. Returns `None` if there is none. `fits` must also accept every
-/// duration below one that it accepts.
+/// Returns `max`, or else the longest multiple of [`STEP`] from `min` up that `fits`, by binary search.
+/// `fits` must also accept every duration below one that it accepts.
 fn longest_fitting(min: Duration, max: Duration, fits: impl Fn(Duration) -> bool) -> Option<Duration> {
     let longest = if fits(max) {
         max
@@ -143,7 +139,6 @@ mod tests {
         HealthCheck { interval, timeout, fall, ..HealthCheck::new("ingest", CheckKind::Tcp, 1935) }
     }
 
-    /// Returns the value that `hint` suggests for `key`, if any.
     fn suggested_value<'h>(hint: &'h str, key: &str) -> Option<&'h str> {
         let prefix = if hint.starts_with(&format!("lower `{key}`")) {
             "at most ".into()

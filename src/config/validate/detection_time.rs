@@ -49,8 +49,7 @@ pub(super) fn gossip_delay(config: &ParsedConfig) -> Duration {
     if config.server.fleet.is_some() { MAX_VOTE_PROPAGATION } else { Duration::ZERO }
 }
 
-/// Returns a warning if the TTL of a service (steered DNS name) is long, because caches may send clients to a
-/// failed node for that long.
+/// Warns about a long TTL, because caches may send clients to a failed node for that long.
 fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
     let ttl_secs = &service.raw.ttl_secs;
     let ttl = Duration::from_secs(ttl_secs.value.into());
@@ -130,8 +129,7 @@ fn check_detection_bound(
     })
 }
 
-/// Formats the worst-case time that `check` takes to detect a failed node as a sum of its components, in
-/// chronological order. `gossip_delay` is the time for the result to reach the other nameservers.
+/// Formats the worst-case detection time as a sum of its components, in chronological order.
 fn format_breakdown(worst_case: &DetectionBound, check: &HealthCheck, gossip_delay: Duration) -> String {
     let gossip = if gossip_delay.is_zero() {
         String::new()

@@ -18,8 +18,7 @@ use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
 /// The key of the first placeholder node of a cluster that has an inventory.
 const PLACEHOLDER_NODE_KEY: &str = "inventory";
 
-/// Completes each of the `clusters` that fetches its node list from an external inventory: adds the bearer
-/// token and root certificates for fetching it, and placeholder nodes that the server replaces at runtime.
+/// Adds the bearer token, the root certificates, and placeholder nodes that the server replaces at runtime.
 pub(super) fn complete_inventories(
     config: &ParsedConfig,
     clusters: &mut Inventory,
@@ -33,10 +32,8 @@ pub(super) fn complete_inventories(
     }
 }
 
-/// Reports services (steered names) that can send clients to a cluster whose nodes come from an external
-/// inventory, but whose records would not follow changes to that node list: SRV records, which need node
-/// hostnames, and the fixed addresses that secondaries get by default. `service_spans` has the source
-/// location of each service in `input`.
+/// Reports records that would not follow changes to an inventory: SRV records, which need node hostnames, and
+/// the fixed addresses that secondaries get by default.
 pub(super) fn check_inventory_services(
     input: &PlanInput,
     service_spans: &[SourceSpan],
@@ -72,9 +69,7 @@ pub(super) fn check_inventory_services(
     }
 }
 
-/// Completes `raw`, a cluster's settings for fetching its node list from an external inventory, with the
-/// bearer token and the root certificates from the files that it names. Unreadable files have already been
-/// reported.
+/// Adds the bearer token and the root certificates. Unreadable files have already been reported.
 fn resolve_discovery(
     raw: &RawDiscovery,
     config: &ParsedConfig,
@@ -100,9 +95,8 @@ fn resolve_discovery(
     discovery
 }
 
-/// Adds made-up nodes to `cluster`, whose real nodes are fetched at runtime according to `discovery`, until
-/// it has `min_nodes` nodes in each address family that the fetched list may contain. Client-to-cluster maps,
-/// configured routing assertions and lints then treat the cluster as up, whatever the list contains.
+/// Adds nodes until the cluster has `min_nodes` in each family that the inventory may contain. Maps,
+/// expectations and lints then treat it as up, whatever the inventory lists.
 fn add_placeholder_nodes(cluster: &mut Cluster, discovery: &NodeDiscovery) {
     for family in IpFamily::ALL {
         let is_in_family = |ip: IpAddr| IpFamily::from_address(ip) == family;

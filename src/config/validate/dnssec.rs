@@ -11,8 +11,6 @@ use steerdns_core::dns::dnssec::signer::RENEW_BEFORE_EXPIRY_SECS;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Validates each DNSSEC-signed zone. Reports key records in its zone file, because steerdns generates those
-/// itself, and child zones on this server that it does not delegate.
 pub(super) fn check_signed_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let mut children_by_parent: HashMap<&Name, Vec<&Name>> = HashMap::new();
     let origins: HashSet<&Name> = config.zones.iter().map(|zone| &zone.origin).collect();
@@ -87,8 +85,8 @@ pub(super) fn cap_soa_expire(config: &mut ParsedConfig, diagnostics: &mut Vec<Di
     }
 }
 
-/// Validates a DNSSEC-signed `zone`. Reports DNSKEY, CDS and CDNSKEY records at its apex, which steerdns
-/// generates itself, and any of `children`, its child zones on this server, that it does not delegate.
+/// Reports DNSKEY, CDS and CDNSKEY records at the apex, which steerdns generates itself, and any of
+/// `children`, the child zones on this server, that `zone` does not delegate.
 fn check_signed_zone(zone: &RawZone, children: &[&Name], diagnostics: &mut Vec<Diagnostic>) {
     let Some(dnssec) = &zone.steering.dnssec else { return };
     let is_key_type = |rtype| matches!(rtype, rtype::DNSKEY | rtype::CDS | rtype::CDNSKEY);

@@ -51,10 +51,8 @@ pub(super) fn require_nodes(config: &mut ParsedConfig, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Returns the list of all clusters (`inventory`) with a mark, the `writer` field, on each one that may
-/// register its addresses in a zone by DNS UPDATE. Validation needs the mark to resolve cluster and node
-/// names in the configuration, because it runs before [`add_dynamic_clusters`] sets up the clusters that hold
-/// those addresses.
+/// Sets `writer` on each cluster that may register addresses by DNS UPDATE. Validation needs the mark to
+/// resolve cluster and node names, because it runs before [`add_dynamic_clusters`].
 pub(super) fn mark_writer_clusters<'i>(
     config: &ParsedConfig,
     inventory: &'i Inventory,
@@ -73,9 +71,8 @@ pub(super) fn mark_writer_clusters<'i>(
     marked
 }
 
-/// Validates each zone's `[dynamic]` section (its DNS UPDATE settings) and looks up the TSIG keys and
-/// clusters that it names. Returns one entry per zone, `None` for a zone without that section. The clusters
-/// that these zones' services steer clients to are added later, by [`add_dynamic_clusters`].
+/// Returns one entry per zone, `None` for a zone without `[dynamic]`. [`add_dynamic_clusters`] adds the
+/// clusters later.
 pub(super) fn resolve_dynamic_zones(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -152,9 +149,8 @@ fn check_only_soa_and_ns(zone: &RawZone, raw: &RawDynamicConfig, diagnostics: &m
     }
 }
 
-/// Reports a TSIG key that a zone's DNS UPDATE settings (`raw`) list twice, or that a secondary also uses for
-/// transfers. Each party needs its own key, because a transfer signed with an update key contains only the
-/// records that were added with that key.
+/// Reports a key that is listed twice, or that a secondary also uses. Each party needs its own, because a
+/// transfer signed with an update key contains only the records that were added with that key.
 fn check_distinct_keys(
     raw: &RawDynamicConfig,
     secondaries: &SecondariesConfig,
@@ -215,10 +211,8 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
     }
 }
 
-/// Lets the services of zones that accept DNS UPDATE steer clients to addresses that are registered at
-/// runtime. For each cluster that may register addresses, sets up a cluster in `parts` with one dummy node
-/// that stands in for them, and changes the services' steering policies to use it. Reports an error and
-/// returns `None` if there are too many clusters.
+/// Sets up a cluster with a placeholder node for each cluster that may register addresses, and changes the
+/// services' policies to use it. Reports an error and returns `None` if there are too many clusters.
 pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<Diagnostic>) -> Option<()> {
     let PlanInput { zones, inventory, policies, checks, .. } = parts;
     // The load of dynamic names is unknown, so use the capacity of all other clusters combined, as for a CDN.
@@ -258,8 +252,7 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
     Some(())
 }
 
-/// Creates a dummy node (server) that stands in for the addresses that a cluster will later publish by DNS
-/// UPDATE in the zone `dynamic`. It has one address in each IP family that the zone can serve.
+/// The node has one address in each family that the zone can serve.
 fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
     let networks = dynamic.networks.iter().map(|network| network.address());
     let all: Vec<IpAddr> = networks.chain(dynamic.load_balancers.iter().map(placeholder_address)).collect();
@@ -279,12 +272,9 @@ fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool
     })
 }
 
-/// Sets up a cluster (group of servers) in `inventory` to hold the addresses that the configured cluster `id`
-/// will register by DNS UPDATE, and returns its ID. Since those addresses are not known yet, its only node is
-/// the dummy `placeholder`. `capacity` is the load that it is assumed to handle.
-///
-/// Reuses cluster `id` if it has no configured nodes, or else adds a copy, named after the zone or name
-/// pattern `name`. Reports an error and returns `None` if there are too many clusters.
+/// Returns the cluster that will hold the addresses that cluster `id` registers: `id` itself if it has no
+/// configured nodes, or else a copy named after the zone or name pattern `name`. Reports an error and returns
+/// `None` if there are too many clusters.
 fn add_writer_cluster(
     inventory: &mut Inventory,
     id: ClusterId,
@@ -313,8 +303,8 @@ fn add_writer_cluster(
     Some(ClusterId(inventory.clusters.len() as u16 - 1))
 }
 
-/// Makes `service` use a copy of its steering policy in which each cluster ID that is a key in `ids` is
-/// replaced by its value, and appends that copy to `policies`. Does nothing if the copy would be identical.
+/// Gives `service` a copy of its policy with the cluster `ids` replaced. Does nothing if the copy would be
+/// identical.
 fn remap_service_policy(
     service: &mut Service,
     policies: &mut Vec<Policy>,
@@ -334,9 +324,8 @@ fn remap_service_policy(
     }
 }
 
-/// Returns an unused cluster name for a copy of `cluster` that will hold the addresses it registers by DNS
-/// UPDATE. Joins `cluster` with the first label of the zone or name pattern `name`, such as `sin-k8s` for
-/// cluster `sin` and k8s.example.com, and appends a number if that is taken.
+/// Returns an unused key such as `sin-k8s` for cluster `sin` and k8s.example.com, with a number appended if
+/// that is taken.
 fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str> {
     let label = name.labels().find(|label| *label != b"*").unwrap_or_default();
     let label = label.iter().filter(|byte| byte.is_ascii_alphanumeric());
@@ -348,8 +337,7 @@ fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str
     keys.into_iter().find(is_free).unwrap_or_default().into()
 }
 
-/// Returns a copy of the steering `policy` in which each cluster ID that is a key in `ids` is replaced by its
-/// value. Other IDs are unchanged.
+/// IDs that are not in `ids` are unchanged.
 fn remap_cluster_ids(policy: &Policy, ids: &HashMap<ClusterId, ClusterId>) -> Policy {
     let mut policy = policy.clone();
     let rule_ids = policy.rules.iter_mut().flat_map(|rule| {

@@ -6,9 +6,8 @@ use crate::document::ParseStatus;
 use crate::text::wording::{closest_match, format_value};
 use steerdns_core::dns::wire::name::Name;
 
-/// Warns about nonexistent clusters and services in the filters of eviction hooks (webhooks or programs that
-/// disconnect a node's clients). This is not an error, so that removing a cluster or service does not require
-/// updating steerdns.toml on every server first.
+/// Unknown clusters and services are only warnings, so that removing one does not require updating
+/// steerdns.toml on every server first.
 pub(super) fn check_hook_filters(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let is_incomplete = config.clusters.parse_status != ParseStatus::Complete
         || (0..config.zones.len()).any(|zone| config.has_syntax_errors(zone));

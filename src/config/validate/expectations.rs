@@ -9,8 +9,7 @@ use crate::expect::{RawExpectation, node_in_gets_error};
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::Inventory;
 
-/// Validates the cluster and node names in the zones' expectations (assertions about which cluster a client
-/// gets). Reports names that match no node, and node names in `gets`, which accepts only clusters.
+/// Reports names that match no node, and node names in `gets`, which accepts only clusters.
 pub(super) fn check_expectations(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -41,9 +40,7 @@ pub(super) fn check_expectations(
     diagnostics.append(&mut node_errors);
 }
 
-/// Expands the node names in a routing assertion to `cluster/node` form, so that `sin-1` becomes `sin/sin-1`.
-/// The assertion `raw` comes from the configuration, and states which cluster a client must get while the
-/// nodes in its `down` list are down.
+/// Expands the node names in `down`, so that `sin-1` becomes `sin/sin-1`.
 pub(super) fn qualify_down_targets(mut raw: RawExpectation, inventory: &Inventory) -> RawExpectation {
     for down in &mut raw.expectation.down {
         // A name that matches nothing has already been reported.

@@ -54,9 +54,8 @@ pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec
     }
 }
 
-/// Validates `pathways = "nodes"` in `[https]`, which makes the Content Steering manifests for video players
-/// list individual nodes instead of clusters. Reports an error if no zone gives its nodes their own DNS names
-/// (`expose`), or else adds a note for each zone that names only its clusters.
+/// For `pathways = "nodes"`, reports an error if no zone exposes node names, or else adds a note for each
+/// zone that names only its clusters.
 pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let https = config.server.https.as_ref();
     let Some(https) = https.filter(|https| https.value.pathways == PathwayMode::Nodes) else { return };
@@ -76,9 +75,8 @@ pub(super) fn check_node_pathways(config: &ParsedConfig, diagnostics: &mut Vec<D
     }
 }
 
-/// Returns whether the steered name `service` may send clients to `cluster`: its own cluster list, or else
-/// that of its steering policy, names the cluster or its region, or there is no such list. A named policy is
-/// looked up in `zone` and then in `file` (clusters.toml).
+/// True if the service's cluster list, or else its policy's, names the cluster or its region, or if there is
+/// no list. A named policy is looked up in `zone` and then in `file`.
 fn can_select_cluster(
     service: &RawService,
     cluster: &RawCluster,
@@ -99,9 +97,8 @@ fn can_select_cluster(
     listed.is_none_or(|listed| listed.value.iter().any(matches_cluster))
 }
 
-/// Returns a warning if a cluster has no health check of its own, so that the per-cluster DNS name that
-/// `expose` generates would resolve to failed nodes too. Warns only if a service in `zone` checks that
-/// cluster over HTTP, which suggests that media players use it.
+/// Warns if a cluster has no check of its own, so that its exposed name would resolve to failed nodes too.
+/// Warns only if a service in `zone` checks it over HTTP, which suggests that media players use it.
 fn find_unchecked_cluster(
     expose: &RawExposeConfig,
     zone: &ZoneConfig,
@@ -151,8 +148,6 @@ enum ExposedRecord {
 }
 
 impl ExposedNames {
-    /// Generates the services and static records for the DNS names that the `expose` setting adds to `zone`:
-    /// `<cluster>.<zone>` and, if requested, `<node>.<cluster>.<zone>`.
     fn generate(
         expose: &RawExposeConfig,
         zone: &RawZone,
@@ -234,9 +229,7 @@ impl ExposedNames {
     }
 }
 
-/// Builds the steering settings for `owner`, the generated DNS name of a single cluster (`<cluster>.<zone>`).
-/// All clients get the cluster's nodes that pass the health `check`, or the cluster's own check if that is
-/// `None`. `expose`, the zone setting that requests such names, supplies the TTL.
+/// Builds the service for `<cluster>.<zone>`. If `check` is `None`, the cluster's own check applies.
 fn build_cluster_service(
     expose: &RawExposeConfig,
     owner: Name,
@@ -270,8 +263,8 @@ fn build_cluster_service(
     }
 }
 
-/// Reports and returns the names of generated per-cluster and per-node static records that conflict with the
-/// zone's own records or services. The generated services are validated later, along with all other services.
+/// Reports and returns the generated static names that conflict with the zone's own. The generated services
+/// are validated later, with all others.
 fn find_conflicting_names(
     exposed: &ExposedNames,
     zone: &RawZone,
@@ -318,7 +311,6 @@ fn find_conflicting_names(
     taken
 }
 
-/// Builds an A, AAAA or CNAME record, depending on `data`.
 fn build_record(owner: Name, ttl_secs: u32, data: ExposedRecord) -> Record {
     let (rtype, rdata) = match data {
         ExposedRecord::Address(IpAddr::V4(v4)) => (rtype::A, v4.octets().into()),

@@ -18,9 +18,6 @@ use steerdns_core::steering::service::{
 use steerdns_core::steering::svcb_srv::BindingRecords;
 use steerdns_core::topology::cluster::{ClusterId, Inventory, IpFamily};
 
-/// Validates the services that answer with a CNAME because they may select an external target (a cluster
-/// reached by host name, such as a CDN). Also reports records that conflict with that CNAME or must not point
-/// to it.
 pub(super) fn check_external_targets(
     config: &ParsedConfig,
     inventory: &Inventory,
@@ -89,9 +86,8 @@ pub(super) fn check_external_targets(
     }
 }
 
-/// Reports the SRV, HTTPS and SVCB records that `service` requests but cannot serve because it may send
-/// clients to the CDN named `external_key`: only the CDN's operator can generate them. HTTPS and SVCB records
-/// at the service's own name are allowed, because its CNAME leads to the CDN's records.
+/// Reports SRV, HTTPS and SVCB records that only the operator of the external target can generate. HTTPS and
+/// SVCB records at the service's own name are allowed, because its CNAME leads to the target's records.
 fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics: &mut Vec<Diagnostic>) {
     for binding in &service.raw.bindings {
         let is_at_service_name = binding.owner.value == service.raw.owner.value;
@@ -109,8 +105,7 @@ fn check_bindings(service: &ResolvedService<'_>, external_key: &str, diagnostics
     }
 }
 
-/// Reports the first cluster without IPv4 addresses in the policy of a service that may select the CDN named
-/// `external_key`. Such a service answers all query types with one CNAME, whose target is chosen by IPv4
+/// Reports the first cluster without IPv4. The service answers all query types with one CNAME, chosen by IPv4
 /// addresses, so it would never select that cluster.
 fn require_ipv4_clusters(
     service: &ResolvedService<'_>,

@@ -12,7 +12,6 @@ use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::health::check::{CheckKind, HealthCheck, leaf_checks};
 use steerdns_core::topology::cluster::{CheckId, Inventory};
 
-/// The default ports of `http://` and `https://` URLs.
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 

@@ -21,8 +21,6 @@ pub(super) struct KeyIndex<'w> {
 }
 
 impl<'w> KeyIndex<'w> {
-    /// Builds the index that maps the names of the clusters and health checks in clusters.toml (`file`) to
-    /// their IDs.
     pub(super) fn new(file: &'w ClustersConfig) -> KeyIndex<'w> {
         // The parser has already reported more clusters or checks than an ID can represent.
         let id = |index: usize| u16::try_from(index).unwrap_or(u16::MAX);
@@ -35,8 +33,7 @@ impl<'w> KeyIndex<'w> {
         }
     }
 
-    /// Returns the ID of the cluster named `key` in clusters.toml. Reports an unknown name and returns
-    /// `None`.
+    /// Reports an unknown name.
     pub(super) fn resolve_cluster(
         &self,
         key: &SpannedValue<Arc<str>>,
@@ -55,8 +52,8 @@ impl<'w> KeyIndex<'w> {
         self.clusters.contains_key(key)
     }
 
-    /// Returns the ID of the cluster named `key` in clusters.toml, or else the IDs of all clusters whose
-    /// `region` is `key`, in file order. Reports an unknown name and returns an empty list.
+    /// Returns the cluster `key`, or else all clusters of that region in file order. Reports an unknown name
+    /// and returns an empty list.
     pub(super) fn resolve_cluster_or_region(
         &self,
         key: &SpannedValue<Arc<str>>,
@@ -73,14 +70,11 @@ impl<'w> KeyIndex<'w> {
         if region.is_empty() { self.resolve_cluster(key, diagnostics).into_iter().collect() } else { region }
     }
 
-    /// Returns whether the cluster is an external provider such as a CDN, which has a host name instead of
-    /// its own nodes.
     pub(super) fn is_external(&self, id: ClusterId) -> bool {
         self.file.clusters[usize::from(id.0)].target.is_some()
     }
 
-    /// Returns the ID of the health check named `key` in clusters.toml. Reports an unknown name and returns
-    /// `None`.
+    /// Reports an unknown name.
     pub(super) fn resolve_check(
         &self,
         key: &SpannedValue<Arc<str>>,
@@ -94,16 +88,15 @@ impl<'w> KeyIndex<'w> {
         id
     }
 
-    /// Returns the IDs of all clusters, in their order in clusters.toml.
+    /// Returns the IDs in file order.
     pub(super) fn all_cluster_ids(&self) -> Vec<ClusterId> {
         let mut ids: Vec<ClusterId> = self.clusters.values().copied().collect();
         ids.sort_unstable();
         ids
     }
 
-    /// Reports an error such as "unknown cluster" for the undefined name `key`, where `noun` is the kind of
-    /// item. The hint suggests names from `known`. Does nothing if clusters.toml has syntax errors, which may
-    /// hide the definition.
+    /// Suggests names from `known`. Does nothing if clusters.toml has syntax errors, which may hide the
+    /// definition.
     pub(super) fn report_unknown<'k>(
         &self,
         key: &SpannedValue<Arc<str>>,

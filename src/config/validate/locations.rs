@@ -21,8 +21,7 @@ const CITY_CENTER_RADIUS_KM: f64 = 10.0;
 /// small islands.
 const OFFSHORE_KM: f64 = 400.0;
 
-/// Reports coordinates that look mistyped or are at sea. Covers all vantage points (the locations that
-/// nameservers run health checks from) and the `compared` clusters, which a policy ranks by distance.
+/// Covers all vantage points and the `compared` clusters, which a policy ranks by distance.
 pub(super) fn check_locations(
     file: &ClustersConfig,
     compared: &HashSet<ClusterId>,
@@ -57,9 +56,7 @@ pub(super) fn check_locations(
     }
 }
 
-/// Returns a note if `location` looks like a city's mistyped coordinates, or is at sea according to `land`.
-/// `noun` and `key` are the kind and name of what is located there, for the message: a cluster, or a vantage
-/// point (a location that health checks run from).
+/// Returns a note if `location` looks like a city's mistyped coordinates, or is at sea.
 fn lint_location(
     noun: &str,
     key: &str,

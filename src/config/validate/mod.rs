@@ -89,7 +89,6 @@ pub(crate) use parsed_config::{ParsedConfig, RawZone, ReferencedFiles};
 /// The validated configuration, in which IDs have replaced all references by name.
 #[derive(Clone, Debug)]
 pub struct ValidatedConfig {
-    /// The settings of steerdns.toml.
     pub server: ServerConfig,
     /// The input for compiling the plan. The loader adds the geofeed networks, and the node orders of an
     /// earlier load.
@@ -240,8 +239,8 @@ pub(crate) fn validate_config(
     })
 }
 
-/// Reports this nameserver's `region` in `[fleet]` if it is not one of the regions that health checks run
-/// from (the `[vantage.…]` tables in clusters.toml), or if it is missing although such regions are defined.
+/// Reports a `[fleet] region` that is not a `[vantage.…]`, or that is missing although vantage points are
+/// defined.
 fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     let Some(fleet) = &config.server.fleet else { return };
     let vantages: Vec<&str> = config.clusters.vantages.iter().map(|vantage| &*vantage.key.value).collect();
@@ -274,8 +273,6 @@ fn check_fleet_region(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) 
     diagnostics.push(Diagnostic::error(fleet.span.clone(), message).with_hint(hint));
 }
 
-/// Collects the server-wide settings that answering queries needs, such as the NSID, EDNS size, rate limits,
-/// TSIG keys and cookie secrets.
 fn build_server_settings(
     server: &ServerConfig,
     keys: Vec<Arc<TsigKey>>,
@@ -306,8 +303,7 @@ fn build_server_settings(
     }
 }
 
-/// Returns the `[balance]` settings for balancing load across clusters. Returns `None` if balancing is off,
-/// or if a cluster with its own nodes (unlike a CDN) sets no `capacity`.
+/// Returns `None` if balancing is off, or if a cluster with its own nodes sets no `capacity`.
 fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) -> Option<BalanceConfig> {
     let with_nodes = file
         .clusters
@@ -366,8 +362,6 @@ fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Dia
     }
 }
 
-/// Builds the list of all clusters and their nodes from the parsed clusters.toml, resolving each cluster's
-/// health check name to an ID.
 fn build_inventory(
     file: &ClustersConfig,
     key_index: &ids::KeyIndex<'_>,

@@ -20,7 +20,6 @@ use steerdns_core::topology::geo::location::Prefix;
 /// All configuration files, each parsed and validated on its own.
 #[derive(Debug)]
 pub(crate) struct ParsedConfig {
-    /// The settings of steerdns.toml.
     pub server: ServerConfig,
     /// The contents of clusters.toml, or the defaults if it does not exist.
     pub clusters: ClustersConfig,
@@ -42,7 +41,6 @@ impl ParsedConfig {
 /// A parsed zone: its zone file records and its steering configuration.
 #[derive(Debug)]
 pub(crate) struct RawZone {
-    /// The name of the zone.
     pub origin: Name,
     /// The zone file's records, plus the static records that `expose` adds.
     pub records: Vec<Record>,
@@ -50,7 +48,6 @@ pub(crate) struct RawZone {
     pub record_spans: Vec<SourceSpan>,
     /// The zone's TOML file, or the defaults if it does not exist.
     pub steering: ZoneConfig,
-    /// The expectations defined for the zone.
     pub expectations: Vec<RawExpectation>,
     /// The cluster and node names that `expose` added to `records`.
     pub exposed_names: HashSet<Name>,

@@ -36,7 +36,6 @@ pub(super) struct PolicyTable<'w> {
 
 /// A policy with its cluster names resolved to IDs.
 pub(super) struct ResolvedPolicy<'w> {
-    /// The policy as parsed.
     pub(super) raw: &'w RawPolicy,
     /// Whether the policy belongs to a single service, as an inline policy or a subset of a named one.
     pub(super) is_inline: bool,
@@ -45,8 +44,6 @@ pub(super) struct ResolvedPolicy<'w> {
 }
 
 impl<'w> PolicyTable<'w> {
-    /// Builds the table of all named and inline policies in clusters.toml and the zones' TOML files,
-    /// resolving the cluster names in them to IDs.
     pub(super) fn resolve(
         config: &'w ParsedConfig,
         key_index: &KeyIndex<'_>,
@@ -110,9 +107,8 @@ impl<'w> PolicyTable<'w> {
         policies
     }
 
-    /// Adds a copy of the steering policy that `service` names, restricted to the clusters in the service's
-    /// own `clusters` list. Does nothing unless the service sets both `policy` and `clusters`. `zone` is the
-    /// index of the service's zone, where the policy name is looked up first.
+    /// If `service` sets both `policy` and `clusters`, adds a copy of the policy that is restricted to those
+    /// clusters.
     fn add_subset_policy(
         &mut self,
         service: &'w RawService,
@@ -158,9 +154,8 @@ impl<'w> PolicyTable<'w> {
         self.all.push(ResolvedPolicy { raw, is_inline: true, policy });
     }
 
-    /// Returns the index in this table of the steering policy that the steered name `service` uses. A policy
-    /// name is looked up in the zone with index `zone` and then in clusters.toml. Returns `None` if the
-    /// policy is invalid or unknown, and reports an unknown name.
+    /// A policy name is looked up in `zone` and then in clusters.toml. Returns `None` if the policy is
+    /// invalid or unknown, and reports an unknown name.
     pub(super) fn find_for_service(
         &self,
         service: &RawService,
@@ -185,8 +180,8 @@ impl<'w> PolicyTable<'w> {
         index
     }
 
-    /// Merges identical steering policies among those whose indices in this table are in `used`, and assigns
-    /// an ID to each distinct one. Reports an error and returns `None` if there are too many.
+    /// Assigns an ID to each distinct policy in `used`. Reports an error and returns `None` if there are too
+    /// many.
     pub(super) fn deduplicate(
         &self,
         used: &BTreeSet<usize>,
@@ -228,8 +223,7 @@ pub(super) struct UniquePolicies {
     pub(super) rule_spans: Vec<Vec<SourceSpan>>,
 }
 
-/// Returns a copy of the steering policy `base` with all clusters other than `clusters` removed from its
-/// cluster list, rules, traffic splits and round-trip times.
+/// Removes all other clusters from the cluster list, rules, shares and round-trip times.
 fn restrict_policy(base: &Policy, clusters: &[ClusterId]) -> Policy {
     Policy {
         // Keep the policy's order, which breaks ties between equally distant clusters.
@@ -241,8 +235,6 @@ fn restrict_policy(base: &Policy, clusters: &[ClusterId]) -> Policy {
     }
 }
 
-/// Returns a copy of a steering `rule` whose `prefer` or `only` list keeps only the entries that are in
-/// `clusters`.
 fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
     let (RuleOrder::Prefer(order) | RuleOrder::Only(order)) = &rule.order;
     let is_retained = |index: &usize| clusters.contains(&order[*index]);
@@ -258,7 +250,6 @@ fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
     PolicyRule { order, distance_groups: nearest, ..rule.clone() }
 }
 
-/// Returns whether two steering policies have identical settings apart from their names (`key`).
 fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
     let Policy {
         key: _,
@@ -289,8 +280,6 @@ fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
         && *measured == other.rtt_date
 }
 
-/// Converts a parsed steering policy to a `Policy` named `key`. Resolves the cluster names in its cluster
-/// list, rules and traffic splits to IDs, and attaches the rows of its round-trip time table.
 fn resolve_policy(
     raw: &RawPolicy,
     key: Arc<str>,
@@ -357,10 +346,8 @@ fn resolve_policy(
     }
 }
 
-/// Returns the clusters that a steering policy without a `clusters` list chooses from: all that have their
-/// own nodes, plus each CDN (a cluster reached by host name) that its rules or traffic splits name. Other
-/// CDNs are left out, so that adding one to clusters.toml does not turn every service with such a policy into
-/// a CNAME.
+/// Returns all clusters with their own nodes, plus the external targets that rules or shares name. Others are
+/// left out, so that adding a CDN does not turn every such service into a CNAME.
 fn default_clusters(raw: &RawPolicy, key_index: &KeyIndex<'_>) -> Vec<ClusterId> {
     let rule_keys = raw.rules.iter().flat_map(|rule| rule.order.clusters());
     let shares = raw.share.iter().chain(raw.rules.iter().filter_map(|rule| rule.share.as_ref()));
@@ -378,9 +365,8 @@ fn default_clusters(raw: &RawPolicy, key_index: &KeyIndex<'_>) -> Vec<ClusterId>
         .collect()
 }
 
-/// Expands the cluster and region names in a policy rule to cluster IDs in order of preference, without
-/// duplicates. Also returns the index ranges, from nested lists and regions, within which clusters are sorted
-/// by distance to the client instead.
+/// Returns cluster IDs in order of preference, without duplicates, and the index ranges (from nested lists
+/// and regions) that are sorted by distance instead.
 fn resolve_rule_order(
     rule: &RawRule,
     policy_clusters: &[ClusterId],
@@ -409,9 +395,8 @@ fn resolve_rule_order(
     (order, nearest)
 }
 
-/// Returns the criteria by which a steering rule matches clients, adding the IP prefixes from its prefix
-/// file. If the policy uses ECS (`ecs`), warns about prefixes that are longer than a client subnet (/24 or
-/// /56).
+/// Adds the prefixes from the rule's prefix file. With `ecs`, warns about prefixes that are longer than a
+/// client subnet.
 fn resolve_client_match(
     rule: &RawRule,
     ecs: bool,
@@ -429,8 +414,7 @@ fn resolve_client_match(
     from
 }
 
-/// Reports each cluster that a steering `rule` names but that is not among `clusters`, those listed by its
-/// policy `raw`.
+/// Reports each cluster that `rule` names but that is not among its policy's `clusters`.
 fn check_rule_clusters(
     raw: &RawPolicy,
     rule: &RawRule,

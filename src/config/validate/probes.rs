@@ -12,8 +12,7 @@ use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, HealthCheck, leaf_checks};
 use steerdns_core::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, NodeAddress};
 
-/// Validates the nodes' `probe` settings, which redirect health checks to another address or port. Reports
-/// unknown or composite checks in them, and adds a note if checks for different ports all go to one probe
+/// Reports unknown or composite checks, and adds a note if checks for different ports all go to one probe
 /// port.
 pub(super) fn check_probe_overrides(
     config: &ParsedConfig,
@@ -56,8 +55,8 @@ pub(super) fn check_probe_overrides(
     }
 }
 
-/// Returns a note about the first node of `cluster` whose `probe` setting redirects health `checks` for
-/// different ports to a single port, because the failure of one service port could then go unnoticed.
+/// Returns a note about the first node that redirects checks for different ports to one, because the failure
+/// of one service port could then go unnoticed.
 fn find_shared_probe_port(
     config: &ParsedConfig,
     id: ClusterId,

@@ -5,8 +5,8 @@ use crate::diagnostic::Diagnostic;
 use crate::document::ParseStatus;
 use crate::text::wording::{closest_match, format_value};
 
-/// Warns about regions in alert receivers' filters that have no cluster. This is not an error, so that
-/// removing the last cluster of a region does not require updating steerdns.toml on every server first.
+/// Regions without a cluster are only warnings, so that removing a region's last cluster does not require
+/// updating steerdns.toml on every server first.
 pub(super) fn check_receiver_regions(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     if config.clusters.parse_status != ParseStatus::Complete {
         return;

@@ -6,9 +6,8 @@ use crate::document::ParseStatus;
 use steerdns_core::authority::plan::zones::SecondariesConfig;
 use steerdns_core::dns::zone::record::rtype;
 
-/// Adds a note for each dynamic zone whose updates cannot reach its other nameservers: it has several NS
-/// records, but there is neither a `[fleet]` of peer servers nor a secondary. `secondaries` has one entry per
-/// zone.
+/// Adds a note for each dynamic zone with several NS records but neither a fleet nor a secondary.
+/// `secondaries` has one entry per zone.
 pub(super) fn check_dynamic_replication(
     config: &ParsedConfig,
     secondaries: &[SecondariesConfig],

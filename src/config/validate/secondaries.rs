@@ -51,10 +51,8 @@ pub(super) fn resolve_tsig_keys(
     config.server.keys.iter().map(key).collect()
 }
 
-/// Parses `bytes`, the contents of the `secret_file` of the TSIG key `raw`, into the key's algorithm and
-/// secret. Reports an invalid file and returns `None`. Adds a note if the file's key name or algorithm
-/// differs from steerdns.toml, because the other server usually reads the same file and would reject every
-/// signature.
+/// Adds a note if the file's key name or algorithm differs from steerdns.toml, because the other server
+/// usually reads the same file and would reject every signature.
 fn parse_secret_file(
     raw: &RawTsigKey,
     path: &SpannedValue<PathBuf>,
@@ -168,8 +166,7 @@ pub(super) fn resolve_zone_secondaries(
     secondaries
 }
 
-/// Validates the `[transfer]` section of steerdns.toml, the default zone transfer settings. Reports TSIG key
-/// names that are not in `keys`, and a `notify` list without an `allow` list.
+/// Reports TSIG key names that are not in `keys`, and a `notify` list without an `allow` list.
 pub(super) fn check_server_transfer(
     config: &ParsedConfig,
     keys: &[Arc<TsigKey>],
@@ -178,8 +175,6 @@ pub(super) fn check_server_transfer(
     resolve_transfer(&config.server.transfer, keys, diagnostics);
 }
 
-/// Converts a parsed `[transfer]` section into the settings for who may transfer a zone and who gets NOTIFY
-/// messages. Looks up its TSIG key names in `keys`, and reports unknown ones.
 fn resolve_transfer(
     raw: &RawTransferConfig,
     keys: &[Arc<TsigKey>],
@@ -208,7 +203,7 @@ fn resolve_transfer(
     secondaries
 }
 
-/// Returns the TSIG key with this name. Reports an unknown name.
+/// Reports an unknown name.
 pub(super) fn find_tsig_key(
     name: &SpannedValue<Name>,
     keys: &[Arc<TsigKey>],

@@ -23,7 +23,6 @@ use steerdns_core::topology::cluster::{CheckId, ClusterId, Inventory};
 
 /// A service with its policy, check and fallback resolved.
 pub(super) struct ResolvedService<'w> {
-    /// The service as parsed.
     pub(super) raw: &'w RawService,
     /// The index of the service's zone.
     pub(super) zone_index: usize,
@@ -37,9 +36,8 @@ pub(super) struct ResolvedService<'w> {
 }
 
 impl ResolvedService<'_> {
-    /// Converts this validated service (steered name) into the `Service` used for answering queries.
-    /// `policy_ids` maps the index of each parsed steering policy to its final ID after identical policies
-    /// were merged. Returns `None` if the service names an unknown policy or fallback cluster.
+    /// `policy_ids` maps each parsed policy's index to its ID after deduplication. Returns `None` if the
+    /// service names an unknown policy or fallback cluster.
     pub(super) fn into_service(
         self,
         policy_ids: &std::collections::HashMap<usize, PolicyId>,
@@ -61,12 +59,8 @@ impl ResolvedService<'_> {
         })
     }
 
-    /// Returns the HTTPS, SVCB and SRV records to generate for this steered name, as (owner, type, record
-    /// parameters, backup count).
-    ///
-    /// The backup count is how many further clusters an answer lists after the one that is best for the
-    /// client. It comes from the `next` setting, and defaults to one if the zone gives each cluster its own
-    /// DNS name (`expose`) and to zero otherwise.
+    /// Returns the HTTPS, SVCB and SRV records to generate, as (owner, type, parameters, backup count). The
+    /// backup count is `next`, which defaults to one if the zone exposes cluster names and to zero otherwise.
     pub(super) fn bindings(&self, config: &ParsedConfig) -> Vec<(Name, u16, BindingRecords, u8)> {
         let exposed = config.zones[self.zone_index].steering.expose.is_some();
         let resolved = self.raw.bindings.iter().map(|binding| {
@@ -76,8 +70,6 @@ impl ResolvedService<'_> {
         resolved.collect()
     }
 
-    /// Returns the cluster that this service (steered name) sends clients to when all of its own clusters are
-    /// down, or `None` if its `all_down` setting does not name one.
     pub(super) fn fallback(&self) -> Option<ClusterId> {
         self.all_down?.fallback_cluster()
     }
@@ -107,9 +99,7 @@ impl ResolvedService<'_> {
     }
 }
 
-/// Validates every service (steered DNS name) of every zone, and looks up the steering policy, health check
-/// and fallback cluster that it names. Reports services that are defined twice, belong in a child zone or
-/// conflict with zone file records.
+/// Reports services that are defined twice, belong in a child zone or conflict with zone file records.
 pub(super) fn resolve_services<'w>(
     config: &'w ParsedConfig,
     key_index: &KeyIndex<'_>,
@@ -180,8 +170,7 @@ pub(super) fn resolve_services<'w>(
     services
 }
 
-/// Reports the HTTPS, SVCB and SRV records requested by `service` that conflict with other records, or whose
-/// targets would be per-cluster or per-node DNS names that the zone's `expose` setting does not generate.
+/// Reports bindings that conflict with other records, or whose targets `expose` does not generate.
 /// `seen_bindings` tracks the owners and types that the zone's services already use.
 fn check_bindings<'w>(
     service: &'w RawService,
@@ -231,8 +220,8 @@ fn check_bindings<'w>(
     }
 }
 
-/// Returns the origin of the child zone on this server that contains `owner`, or `None` if `owner` belongs to
-/// the zone at index `zone` itself or to no zone. `origins` maps each zone's origin to its index in `config`.
+/// Returns the child zone on this server that contains `owner`. `origins` maps each zone's origin to its
+/// index in `config`.
 pub(super) fn find_child_zone<'w>(
     owner: &Name,
     zone: usize,
@@ -311,7 +300,6 @@ impl<'z> RecordConflictIndex<'z> {
     }
 }
 
-/// Formats the DNS name of a service in backticks, for use in a diagnostic.
 pub(super) fn format_service_name(service: &RawService) -> String {
     format!("`{}`", format_value(&service.owner.value.to_string()))
 }

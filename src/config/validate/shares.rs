@@ -10,9 +10,7 @@ use crate::text::wording::format_value;
 use steerdns_core::steering::shares::{ShareGroup, TrafficShare};
 use steerdns_core::topology::cluster::ClusterId;
 
-/// Resolves the names in a `share` setting, which splits the clients of a policy or rule among groups of
-/// clusters, to cluster IDs. Reports unknown names, and clusters that are not among the policy's `clusters`
-/// or are in two groups.
+/// Reports unknown names, and clusters that are not among the policy's `clusters` or are in two groups.
 pub(super) fn resolve_share(
     raw: &RawShare,
     clusters: &[ClusterId],
@@ -51,9 +49,7 @@ pub(super) fn resolve_share(
     TrafficShare { groups }
 }
 
-/// Returns the clusters that `name` stands for in a policy's traffic split (its `share` setting): one
-/// cluster, or all clusters of a region. The keyword `own` stands for those of the policy's `clusters` that
-/// have their own nodes, unlike a CDN.
+/// `name` is a cluster, a region, or `own` for those of `clusters` that have their own nodes.
 fn resolve_group_clusters(
     name: &SpannedValue<Arc<str>>,
     clusters: &[ClusterId],
@@ -66,9 +62,8 @@ fn resolve_group_clusters(
     key_index.resolve_cluster_or_region(name, diagnostics)
 }
 
-/// Returns a copy of `share`, which splits clients among groups of clusters, with all clusters other than
-/// `clusters` removed from each group. Clients assigned to a group that becomes empty are steered among the
-/// remaining clusters as if there were no split.
+/// Keeps only `clusters` in each group. Clients of a group that becomes empty are steered as if there were no
+/// split.
 pub(super) fn restrict_share(share: &TrafficShare, clusters: &[ClusterId]) -> TrafficShare {
     let group = |group: &ShareGroup| ShareGroup {
         clusters: group.clusters.iter().copied().filter(|id| clusters.contains(id)).collect(),

@@ -14,8 +14,7 @@ use crate::text::wording::format_value;
 use steerdns_core::steering::rules::RuleOrder;
 use steerdns_core::topology::cluster::ClusterId;
 
-/// Warns about policies, health checks and clusters that nothing uses, and reports duplicate node addresses
-/// and suspicious coordinates.
+/// Also reports duplicate node addresses and suspicious coordinates.
 pub(super) fn check_unused(
     config: &ParsedConfig,
     policies: &PolicyTable<'_>,
@@ -39,7 +38,6 @@ pub(super) fn check_unused(
     );
 }
 
-/// Warns about each named steering policy (`[policy.…]`) that no service (steered DNS name) uses.
 fn warn_unused_policies(
     policies: &PolicyTable<'_>,
     services: &[ResolvedService<'_>],
@@ -59,8 +57,6 @@ fn warn_unused_policies(
     }
 }
 
-/// Warns about each health check in clusters.toml that no cluster, service or composite health check refers
-/// to.
 fn warn_unused_checks(
     config: &ParsedConfig,
     services: &[ResolvedService<'_>],
@@ -78,8 +74,7 @@ fn warn_unused_checks(
     }
 }
 
-/// Warns about each configured cluster that can never receive clients: no steering policy can select it, and
-/// no service uses it as the fallback for when all its other clusters are down.
+/// Warns about each cluster that no policy can select and no service uses as its fallback.
 fn warn_unreachable_clusters(
     config: &ParsedConfig,
     policies: &PolicyTable<'_>,
@@ -99,8 +94,7 @@ fn warn_unreachable_clusters(
     }
 }
 
-/// Returns the clusters that a steering policy can send at least one client to. These are all its clusters,
-/// unless its rules restrict every client to specific ones (`only`).
+/// Returns all of the policy's clusters, unless its `only` rules restrict every client.
 fn reachable_clusters(policy: &ResolvedPolicy<'_>) -> Vec<ClusterId> {
     let mut reached = Vec::new();
     for (raw, rule) in policy.raw.rules.iter().zip(&policy.policy.rules) {

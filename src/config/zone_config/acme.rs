@@ -13,7 +13,6 @@ use steerdns_core::dns::wire::name::Name;
 /// The label of DNS-01 challenge records (RFC 8555 §8.4).
 const CHALLENGE_LABEL: &str = "_acme-challenge";
 
-/// A parsed `[challenge.…]` entry.
 #[derive(Clone, Debug)]
 pub struct RawChallenge {
     /// The owner of the challenge records: `_acme-challenge` followed by the validated name.
@@ -24,8 +23,6 @@ pub struct RawChallenge {
     pub lifetime: Duration,
 }
 
-/// Parses one `[challenge.…]` entry, which names a domain and the TSIG keys that may publish its ACME DNS-01
-/// challenges.
 pub(crate) fn parse_challenge(value: &ConfigValue<'_>, origin: &Name) -> Option<RawChallenge> {
     let mut table = value.parse_named_table("challenge")?;
     let keys = table.take("keys").map(|value| value.parse_list()).unwrap_or_default();

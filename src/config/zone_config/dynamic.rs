@@ -24,10 +24,8 @@ const DYNAMIC_NAME_DEMAND: f64 = 1e-6;
 /// An entry of `[dynamic.from]`: a cluster's key, and the names of its TSIG keys.
 pub(crate) type ClusterTsigKeys = (SpannedValue<Arc<str>>, Vec<SpannedValue<Name>>);
 
-/// The parsed `[dynamic]` table.
 #[derive(Clone, Debug)]
 pub struct RawDynamicConfig {
-    /// The span of the table.
     pub span: SourceSpan,
     /// The TSIG keys that may update ordinary records.
     pub keys: Vec<SpannedValue<Name>>,
@@ -46,8 +44,8 @@ pub struct RawDynamicConfig {
 /// A list of cluster keys, with spans.
 type ClusterList = SpannedValue<Vec<SpannedValue<Arc<str>>>>;
 
-/// Parses a zone's `[dynamic]` table, which lets TSIG keys and clusters add records by DNS UPDATE. Also
-/// returns the services that steer the names that clusters add: the default first, then one per name pattern.
+/// Also returns the services that steer the names that clusters add: the default first, then one per name
+/// pattern.
 pub(crate) fn parse_dynamic(
     value: &ConfigValue<'_>,
     origin: &Name,
@@ -129,8 +127,8 @@ pub(crate) fn parse_dynamic(
     Some((dynamic, services))
 }
 
-/// Parses an element of a dynamic zone's `load_balancers`: a domain such as `elb.amazonaws.com`. A cluster's
-/// CNAME to a name below it is health-checked and steered.
+/// Parses a domain such as `elb.amazonaws.com`. A cluster's CNAME to a name below it is health-checked and
+/// steered.
 fn parse_load_balancer_domain(value: &ConfigValue<'_>) -> Option<Name> {
     let text = value.parse_non_empty_string()?;
     let name = Name::parse(text, Some(&Name::root()))
@@ -159,8 +157,7 @@ struct RawNamePattern {
     distance: DistanceModel,
 }
 
-/// Parses one `[dynamic.name.…]` entry, which overrides steering settings such as the check, policy and TTL
-/// for the dynamically added names that match its key, such as `app` or `*.apps`.
+/// Parses the steering overrides for dynamic names that match the entry's key, such as `app` or `*.apps`.
 fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNamePattern> {
     let diagnostics = value.diagnostics();
     let owner = parse_name_in_zone(
@@ -201,10 +198,7 @@ fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNameP
 }
 
 impl RawNamePattern {
-    /// Builds the steering settings for the DNS names that are added by DNS UPDATE and match this pattern,
-    /// such as `*.apps`. Unset settings are inherited from `default`, the zone's settings for all such names.
-    /// `writers` lists the clusters that may update the zone; any other cluster that the pattern lists is
-    /// reported.
+    /// Unset settings are inherited from `default`. Reports any cluster that is not among `writers`.
     fn into_service(
         self,
         default: &RawService,
@@ -242,9 +236,8 @@ impl RawNamePattern {
     }
 }
 
-/// Returns the steering policy and optional cluster filter that make the DNS name `owner` send clients only
-/// to `clusters`. If the configuration names a policy (`named`), returns it with `clusters` as the filter.
-/// Otherwise, returns a new policy that orders `clusters` by distance to the client, and no filter.
+/// Returns the `named` policy with `clusters` as its filter, or else a new policy that orders `clusters` by
+/// distance, and no filter.
 fn policy_for_clusters(
     named: Option<ServicePolicy>,
     clusters: ClusterList,
@@ -265,8 +258,8 @@ fn parse_tsig_key_names(value: &ConfigValue<'_>) -> Vec<SpannedValue<Name>> {
     elements.iter().filter_map(parse_tsig_key_name).collect()
 }
 
-/// Parses `[dynamic.service]`, the default steering for names added by DNS UPDATE, into a service named
-/// `*.<zone>`. It chooses among `clusters`, those that may update the zone. Returns `None` if there are none.
+/// Parses `[dynamic.service]` into a service named `*.<zone>` that chooses among `clusters`. Returns `None`
+/// if there are none.
 fn parse_default_service(
     mut table: TableReader<'_>,
     origin: &Name,

@@ -6,7 +6,6 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue};
 use crate::text::values::take_ttl;
 
-/// The parsed `expose` setting.
 #[derive(Clone, Debug)]
 pub struct RawExposeConfig {
     /// The span of `expose`, used for diagnostics about the generated names.
@@ -33,12 +32,10 @@ pub enum ClusterAnswerMode {
 
 /// The values of `expose` and its `names` key, and whether each includes nodes.
 const NAMES: [(&str, bool); 2] = [("clusters", false), ("nodes", true)];
-/// The values of `clusters`.
 const CLUSTER_ANSWER_MODES: [(&str, ClusterAnswerMode); 2] =
     [("steered", ClusterAnswerMode::Steered), ("plain", ClusterAnswerMode::Plain)];
 
-/// Parses a zone's `expose` setting, which gives each cluster, and optionally each node, its own DNS name. A
-/// string is shorthand for a table with only `names`.
+/// A string is shorthand for a table with only `names`.
 pub(crate) fn parse_expose(value: &ConfigValue<'_>) -> Option<RawExposeConfig> {
     let span = value.span.clone();
     let is_shorthand = !value.is_table();

@@ -64,15 +64,12 @@ pub enum ExportMode {
     Health,
 }
 
-/// The values of `export`.
 const EXPORT_MODES: [(&str, ExportMode); 2] = [("plan", ExportMode::Plan), ("health", ExportMode::Health)];
 
 /// A parsed service with unresolved references.
 #[derive(Clone, Debug)]
 pub struct RawService {
-    /// The owner name of the service.
     pub owner: SpannedValue<Name>,
-    /// The policy of the service.
     pub policy: ServicePolicy,
     /// The subset of a named policy's clusters that the service uses; `None`: all.
     pub clusters: Option<SpannedValue<Vec<SpannedValue<Arc<str>>>>>,
@@ -105,7 +102,6 @@ pub struct RawService {
 /// The policy of a service.
 #[derive(Clone, Debug)]
 pub enum ServicePolicy {
-    /// The policy of this name.
     Named(SpannedValue<Arc<str>>),
     /// A policy defined inline in the service's table.
     Inline(Box<RawPolicy>),
@@ -118,14 +114,11 @@ pub enum ServicePolicy {
 pub enum RawAllDown {
     /// All nodes of the nearest cluster.
     ServeAll,
-    /// SERVFAIL.
     ServFail,
     /// The nodes of the cluster of this name.
     Fallback(SpannedValue<Arc<str>>),
 }
 
-/// Parses `source`, the TOML file that accompanies the zone file of `origin` and defines its steered names,
-/// steering policies and other settings.
 pub fn parse_zone_config(
     source: &Arc<SourceFile>,
     origin: &Name,
@@ -152,8 +145,7 @@ const STATIC_ONLY_KEYS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Parses the top level of `zones/<origin>.toml`, which holds a zone's steered names, policies and other
-/// settings. If the zone accepts DNS UPDATE, rejects keys that apply only to static zones.
+/// In a dynamic zone, rejects keys that apply only to static zones.
 fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> ZoneConfig {
     let diagnostics = table.diagnostics();
     let (dynamic, dynamic_services) =
@@ -189,7 +181,7 @@ fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> ZoneConfig {
     }
 }
 
-/// Parses a zone's `[dnssec]` table into its signing settings. Returns `None` unless `sign` is true.
+/// Returns `None` unless `sign` is true.
 fn parse_dnssec(value: &ConfigValue<'_>) -> Option<SpannedValue<SigningPolicy>> {
     let mut table = value.parse_table("`[dnssec]`")?;
     let sign = table.take_bool("sign");
@@ -211,8 +203,7 @@ fn parse_dnssec(value: &ConfigValue<'_>) -> Option<SpannedValue<SigningPolicy>> 
     })
 }
 
-/// Parses a `[service.…]` table, which defines a steered DNS name: its TTL, health check and policy for
-/// choosing clusters. The table's key is that name, relative to the zone `origin`.
+/// The table's key is the service's name, relative to `origin`.
 fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     let owner = parse_name_in_zone(
         value.key,
@@ -271,9 +262,8 @@ fn take_answer_size(table: &mut TableReader<'_>) -> AnswerSize {
     AnswerSize { max_addresses: table.take_integer("answers"), follows_weights }
 }
 
-/// Removes the `spread_answers` key from a service's `table` and returns its value, the number of clusters in
-/// each answer. Adds a note if it is above 1, because resolvers shuffle records and so send some clients to a
-/// more distant cluster.
+/// Adds a note if the value is above 1, because resolvers shuffle records and so send some clients to a more
+/// distant cluster.
 fn take_spread_answers(table: &mut TableReader<'_>) -> u8 {
     let span = table.peek("spread_answers").map(|value| value.key_span);
     let count: u8 = table.take_integer("spread_answers");
@@ -291,11 +281,9 @@ fn take_spread_answers(table: &mut TableReader<'_>) -> u8 {
     count
 }
 
-/// The values of `ipv6`.
 const IPV6_MODES: [(&str, Ipv6Mode); 2] = [("far", Ipv6Mode::Far), ("off", Ipv6Mode::Off)];
 
-/// Reports each unknown table nested in `table`, the contents of the `[service.…]` entry `value`. These
-/// usually come from an unquoted dotted name, as in `[service.play.eu]`.
+/// Unknown nested tables usually come from an unquoted dotted name, as in `[service.play.eu]`.
 fn reject_nested_tables(value: &ConfigValue<'_>, table: &mut TableReader<'_>) {
     for (inner, span) in table.take_remaining_tables() {
         let (outer, inner_key) = (format_value(value.key), format_value(inner));
@@ -309,8 +297,7 @@ fn reject_nested_tables(value: &ConfigValue<'_>, table: &mut TableReader<'_>) {
     }
 }
 
-/// Parses a service's `all_down` setting, which says how to answer when all its clusters are down:
-/// `"serve-all"`, `"servfail"` or `{ fallback = "cluster" }`. Reports any other value and returns `None`.
+/// Parses `"serve-all"`, `"servfail"` or `{ fallback = "cluster" }`.
 fn parse_all_down(value: &ConfigValue<'_>) -> Option<RawAllDown> {
     if value.is_table() {
         let mut table = value.parse_table("`all_down`")?;
@@ -336,9 +323,7 @@ fn parse_all_down(value: &ConfigValue<'_>) -> Option<RawAllDown> {
     None
 }
 
-/// Parses the steering policy in a service's `table`: either a `policy` key that names one, or inline policy
-/// keys. With neither, all clusters are ordered by distance to the client. `value` is the service's entry,
-/// and `owner` is its DNS name, if valid.
+/// Parses a `policy` key or inline policy keys. With neither, all clusters are ordered by distance.
 fn parse_service_policy(
     value: &ConfigValue<'_>,
     owner: Option<&Name>,

@@ -26,8 +26,6 @@ pub struct RawServiceBinding {
 }
 
 impl RawServiceBinding {
-    /// Returns the type of the DNS record that this setting asks steerdns to generate: `HTTPS`, `SVCB` or
-    /// `SRV`.
     pub(crate) fn rtype_name(&self) -> &'static str {
         match self.rtype {
             rtype::HTTPS => "HTTPS",
@@ -37,8 +35,7 @@ impl RawServiceBinding {
     }
 }
 
-/// Takes the `https`, `svcb` and `srv` settings from a service's TOML table, and returns the HTTPS, SVCB and
-/// SRV records that they request. Returns none if the service has no valid name (`owner`).
+/// Returns no bindings if the service has no valid `owner`.
 pub(crate) fn parse_service_bindings(
     table: &mut TableReader<'_>,
     owner: Option<&Name>,
@@ -56,8 +53,7 @@ pub(crate) fn parse_service_bindings(
     bindings
 }
 
-/// Parses a service's `https` or `svcb` setting, which requests a record of type `rtype` for `owner`: a
-/// boolean, or a table of parameters. Returns `None` if it is `false` or invalid.
+/// Parses a boolean, or a table of parameters. Returns `None` if it is `false` or invalid.
 fn parse_svcb_binding(rtype: u16, value: &ConfigValue<'_>, owner: &Name) -> Option<RawServiceBinding> {
     let service_owner = || SpannedValue { value: owner.clone(), span: value.key_span.clone() };
     if !value.is_table() {
@@ -94,8 +90,7 @@ fn parse_svcb_binding(rtype: u16, value: &ConfigValue<'_>, owner: &Name) -> Opti
     Some(RawServiceBinding { owner: record_owner?, rtype, form, extra_clusters })
 }
 
-/// Parses a service's `srv` setting, which requests SRV records below `owner`: one name such as `_rtmp._tcp`,
-/// a list of names, or a table with `names` and options.
+/// Parses one name such as `_rtmp._tcp`, a list of names, or a table with `names` and options.
 fn parse_srv_bindings(value: &ConfigValue<'_>, owner: &Name) -> Vec<RawServiceBinding> {
     let mut port = None;
     let mut extra_clusters = None;
@@ -119,8 +114,7 @@ fn parse_srv_bindings(value: &ConfigValue<'_>, owner: &Name) -> Vec<RawServiceBi
     bindings.collect()
 }
 
-/// Removes and parses the `next` key of `table`: how many backup clusters an HTTPS, SVCB or SRV answer lists
-/// after the one that is best for the client. Returns `None` if the key is absent or invalid.
+/// Takes `next`. Returns `None` if the key is absent or invalid.
 fn parse_extra_clusters(table: &mut TableReader<'_>) -> Option<SpannedValue<u8>> {
     let value = table.take("next")?;
     Some(value.with_span(value.parse_integer()?))

@@ -98,9 +98,6 @@ struct TargetLinter<'a> {
 }
 
 impl<'a> TargetLinter<'a> {
-    /// Creates a linter for the names that the records of `zone` point to, by indexing the zone's names,
-    /// including empty non-terminals. `is_steered` returns whether a name is answered by GeoDNS steering and
-    /// so needs no record.
     fn new(zone: &'a ZoneFile, is_steered: &'a dyn Fn(&Name) -> bool) -> TargetLinter<'a> {
         let by_owner = OwnerIndex::new(&zone.records);
         let (mut owners, mut ancestors) = (vec![OwnerInfo::default(); zone.records.len()], HashSet::new());
@@ -130,8 +127,8 @@ impl<'a> TargetLinter<'a> {
         self.ancestors.contains(name) || self.by_owner.find(name).is_some()
     }
 
-    /// Returns a warning if a CNAME `record` points to a nonexistent name, or an NS or MX record points to an
-    /// alias or a name without addresses. `span` is the record's location.
+    /// Warns about a CNAME to a nonexistent name, or an NS or MX that points to an alias or a name without
+    /// addresses.
     fn check_target(&self, record: &Record, span: &SourceSpan) -> Option<Diagnostic> {
         let (owner, (role, target)) = (&record.owner, record_target(record)?);
         let warning = |message: String| Diagnostic::warning(span.clone(), message);
@@ -167,9 +164,8 @@ impl<'a> TargetLinter<'a> {
         })
     }
 
-    /// Returns a message and hint if `name`, a domain name in the RDATA of `record`, looks mistyped, such as
-    /// by a missing trailing dot. `role` names its RDATA field in the message. A wildcard may match the name
-    /// and hide the typo.
+    /// Returns a message and hint if `name`, the RDATA field `role`, looks mistyped, such as by a missing
+    /// trailing dot. A wildcard may match the name and hide the typo.
     fn find_name_typo(&self, record: &Record, role: &str, name: &Name) -> Option<(String, String)> {
         let zone = &self.zone.origin;
         if self.has_name(name.as_wire()) {
@@ -203,9 +199,7 @@ impl<'a> TargetLinter<'a> {
         Some((format!("{subject} does not exist"), hint))
     }
 
-    /// Looks up `name` in the zone being linted as an address query would, and returns whether it exists with
-    /// or without an address, is an alias, is delegated or is missing. Names outside the zone and steered
-    /// names are assumed to be valid.
+    /// Looks up `name` as an address query would.
     fn lookup(&self, name: &Name) -> TargetLookup {
         let origin_len = self.zone.origin.as_wire().len();
         if !name.is_within(&self.zone.origin) {
@@ -279,8 +273,6 @@ impl<'a> TargetLinter<'a> {
 }
 
 impl OwnerInfo {
-    /// Returns what an address lookup finds at this owner name in the zone file: its CNAME record if it has
-    /// one, or else whether it has an A or AAAA record.
     fn to_lookup_result(&self) -> TargetLookup {
         match self.cname {
             Some(cname) => TargetLookup::Alias(cname as usize),

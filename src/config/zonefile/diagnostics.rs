@@ -39,14 +39,12 @@ pub(super) struct DiagnosticCollector<'a> {
 }
 
 impl<'a> DiagnosticCollector<'a> {
-    /// Creates a collector that appends a zone file's errors, warnings and notes to `diagnostics`, up to a
-    /// limit for each severity. Existing entries do not count toward the limits.
+    /// Existing entries of `diagnostics` do not count toward the limits.
     pub(super) fn new(diagnostics: &'a mut Vec<Diagnostic>) -> DiagnosticCollector<'a> {
         DiagnosticCollector { diagnostics, counts: [0; SEVERITIES.len()], causes: Vec::new() }
     }
 
-    /// Adds a diagnostic to the output. Once the zone file has reached the limit for that severity, only
-    /// counts it.
+    /// Over the limit for its severity, the diagnostic is only counted.
     pub(super) fn report(&mut self, diagnostic: Diagnostic) {
         let count = &mut self.counts[diagnostic.severity as usize];
         *count += 1;
@@ -55,8 +53,7 @@ impl<'a> DiagnosticCollector<'a> {
         }
     }
 
-    /// Reports the first diagnostic with this `cause`, a problem that many lines of a zone file share, and
-    /// only counts later ones.
+    /// Reports the first diagnostic with this `cause`, and only counts later ones.
     pub(super) fn report_once(&mut self, cause: SharedCause, diagnostic: Diagnostic) {
         match self.causes.iter_mut().find(|(known, ..)| *known == cause) {
             Some((.., repeats)) => *repeats += 1,
@@ -69,13 +66,11 @@ impl<'a> DiagnosticCollector<'a> {
         }
     }
 
-    /// Returns whether any error has been reported.
     pub(super) fn has_errors(&self) -> bool {
         self.counts[Severity::Error as usize] > 0
     }
 
-    /// Ends the collection for a zone file by reporting how many diagnostics were omitted, because they
-    /// repeated an earlier problem or exceeded the limit.
+    /// Reports how many diagnostics were omitted.
     pub(super) fn finish(self) {
         for (_, index, repeats) in self.causes.into_iter().filter(|(.., repeats)| *repeats > 0) {
             if let Some(diagnostic) = index.and_then(|index| self.diagnostics.get_mut(index)) {

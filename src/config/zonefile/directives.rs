@@ -12,8 +12,6 @@ use crate::zonefile::{lint_typos, record_header};
 use steerdns_core::dns::wire::name::{Name, encode_name};
 
 impl ZoneParser<'_> {
-    /// Parses and applies a zone file directive such as `$ORIGIN`, `$TTL` or `$INCLUDE`. The first of
-    /// `tokens` is its keyword.
     pub(super) fn parse_directive(
         &mut self,
         source_text: &SourceText<'_>,
@@ -58,8 +56,7 @@ impl ZoneParser<'_> {
         reject_extra_tokens(source_text, tokens, max_tokens)
     }
 
-    /// Parses `token`, the origin argument of an `$ORIGIN` or `$INCLUDE` directive, and adds a note if it
-    /// looks mistyped. A relative name gets the `previous` origin appended, as in BIND.
+    /// Adds a note if the origin looks mistyped. A relative name gets `previous` appended, as in BIND.
     fn parse_and_lint_origin(
         &mut self,
         source_text: &SourceText<'_>,
@@ -93,9 +90,8 @@ impl ZoneParser<'_> {
         Ok(origin)
     }
 
-    /// Parses the file that an `$INCLUDE` directive names in `path`, enforcing the limits on depth and file
-    /// count and rejecting cycles. `origin` is that file's initial origin, and `owner` is the name that an
-    /// indented first record inherits.
+    /// Enforces the limits on depth and file count, and rejects cycles. An indented first record inherits
+    /// `owner`.
     fn include_file(
         &mut self,
         source_text: &SourceText<'_>,
@@ -127,7 +123,6 @@ impl ZoneParser<'_> {
         Ok(())
     }
 
-    /// Expands a `$GENERATE` directive and parses each resulting record.
     fn expand_generate(
         &mut self,
         source_text: &SourceText<'_>,
@@ -166,8 +161,7 @@ impl ZoneParser<'_> {
     }
 }
 
-/// Parses `token`, the origin argument of an `$ORIGIN` or `$INCLUDE` directive. A relative name gets the
-/// `previous` origin appended.
+/// A relative name gets `previous` appended.
 fn parse_origin(
     source_text: &SourceText<'_>,
     token: ZoneToken,
@@ -199,8 +193,7 @@ fn require_argument(
     })
 }
 
-/// Returns an "unexpected argument" error if a zone file directive such as `$TTL` has more than `max_tokens`
-/// tokens, counting its keyword.
+/// `max_tokens` includes the directive's keyword.
 fn reject_extra_tokens(
     source_text: &SourceText<'_>,
     tokens: &[ZoneToken],

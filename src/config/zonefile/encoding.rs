@@ -7,14 +7,10 @@ use std::sync::Arc;
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::text::file_kind::FileKind;
 
-/// Decodes the contents of a zone file. Also returns a warning if its data contains a byte that is not valid
-/// UTF-8.
+/// A byte that is not valid UTF-8 becomes an escape such as `\252`, with a warning, or the Latin-1 character
+/// if it is in a comment.
 ///
-/// Such a byte becomes an escape such as `\252`, or the Latin-1 character if it is in a comment.
-///
-/// # Errors
-/// Fails for a file of another [kind](FileKind), with a message that follows the file's path, such as
-/// `is encoded as UTF-16; …`.
+/// Fails for a file of another [kind](FileKind), with a message that follows the file's path.
 pub fn decode_zone_file(
     path: &str,
     bytes: Vec<u8>,
@@ -40,8 +36,8 @@ pub fn decode_zone_file(
 /// The length of an escape such as `\252`.
 const ESCAPE_LEN: usize = 4;
 
-/// Converts a zone file that is not valid UTF-8 to text. Each invalid byte becomes a `\DDD` escape, or a
-/// Latin-1 character in a comment. Also returns the offset of the first escape that it inserts.
+/// Each invalid byte becomes a `\DDD` escape, or a Latin-1 character in a comment. Also returns the offset of
+/// the first escape.
 fn escape_invalid_utf8(bytes: &[u8]) -> (String, Option<usize>) {
     let (mut text, mut first, mut state) = (String::with_capacity(bytes.len()), None, LexicalState::Unquoted);
     for chunk in bytes.utf8_chunks() {
@@ -77,8 +73,6 @@ enum LexicalState {
 }
 
 impl LexicalState {
-    /// Returns the state after consuming `byte` of a zone file: in unquoted text, in a quoted string, in a
-    /// comment, or after a backslash.
     fn advance(self, byte: u8) -> LexicalState {
         match (self, byte) {
             (LexicalState::Escaped { quoted: true }, _) => LexicalState::Quoted,

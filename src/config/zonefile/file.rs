@@ -7,7 +7,6 @@ use steerdns_core::dns::zone::record::Record;
 /// The records of a zone file, without duplicates.
 #[derive(Debug)]
 pub struct ZoneFile {
-    /// The name of the zone.
     pub origin: Name,
     /// The records, in file order.
     pub records: Vec<Record>,

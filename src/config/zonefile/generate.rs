@@ -40,8 +40,7 @@ enum NumberBase {
 }
 
 impl GenerateDirective {
-    /// Parses a zone file's `$GENERATE` directive from its `tokens`, which point into `text`. The first token
-    /// is `$GENERATE` itself.
+    /// The first token is `$GENERATE` itself.
     pub(super) fn parse(text: &str, tokens: &[ZoneToken]) -> Result<GenerateDirective, ZoneSyntaxError> {
         let [directive, range, owner, header @ .., data] = tokens else {
             let range = tokens.last().map_or(0..0, ZoneToken::range);
@@ -73,12 +72,10 @@ impl GenerateDirective {
         })
     }
 
-    /// Returns the values in the `$GENERATE` range, from first to last by its step. Each yields one record.
     pub(super) fn indices(&self) -> impl Iterator<Item = u64> + use<> {
         (self.first..=self.last).step_by(self.step)
     }
 
-    /// Returns the zone file line that this `$GENERATE` directive produces when `$` stands for `index`.
     pub(super) fn expand(&self, index: u64) -> Result<String, String> {
         let mut text = String::new();
         expand_parts(&self.owner, index, &mut text)?;
@@ -105,8 +102,8 @@ fn parse_range(text: &str) -> Option<(u64, u64, usize)> {
     fits.then_some((first, last, usize::try_from(step).ok()?))
 }
 
-/// Splits the owner or RDATA template of a `$GENERATE` directive into literal text and the placeholders `$`
-/// and `${offset,width,base}`. `\$` and `$$` are literal dollar signs.
+/// Splits a template into literal text and the placeholders `$` and `${offset,width,base}`. `\$` and `$$` are
+/// literal dollar signs.
 fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
     let mut parts = Vec::new();
     let mut literal = String::new();
@@ -170,8 +167,7 @@ fn parse_modifiers(modifiers: &str) -> Option<TemplatePart> {
     fields.next().is_none().then_some(TemplatePart::Number { offset, width, base })
 }
 
-/// Appends the `parts` of a `$GENERATE` template to `text`, substituting `index` for each `$` placeholder.
-/// Fails if a placeholder's offset takes the index out of range.
+/// Fails if a placeholder's offset takes `index` out of range.
 fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result<(), String> {
     for part in parts {
         let (offset, width, base) = match part {
@@ -200,7 +196,6 @@ fn expand_parts(parts: &[TemplatePart], index: u64, text: &mut String) -> Result
     Ok(())
 }
 
-/// Formats a number as dot-separated hexadecimal digits (nibbles) for `$GENERATE`, in uppercase if `upper`.
 /// Pads as in BIND: `width` counts both digits and dots, so padding to an even width ends with a dot.
 fn format_nibbles(mut value: u64, mut width: usize, upper: bool) -> String {
     let mut text = String::new();

@@ -50,8 +50,6 @@ struct InvalidRecords<'f, 'i> {
 }
 
 impl InvalidRecords<'_, '_> {
-    /// Reports `diagnostic` for the zone's record at `index`, and marks that record for removal from the
-    /// zone.
     fn reject(&mut self, index: usize, diagnostic: Diagnostic) {
         self.indices.insert(index);
         self.collector.report(diagnostic);

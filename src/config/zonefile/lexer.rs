@@ -20,17 +20,14 @@ impl ZoneToken {
         self.start..self.end
     }
 
-    /// Returns the byte offset at which the token starts.
     pub(super) fn start(&self) -> usize {
         self.start
     }
 
-    /// Returns whether the token is a quoted string.
     pub(super) fn is_quoted(&self) -> bool {
         self.is_quoted
     }
 
-    /// Returns whether the token is an unquoted word.
     pub(super) fn is_unquoted(&self) -> bool {
         !self.is_quoted
     }
@@ -73,23 +70,18 @@ impl ZoneToken {
 /// A problem in a zone file entry, and the byte range that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ZoneSyntaxError {
-    /// The byte range of the offending text.
     pub(super) range: Range<usize>,
-    /// The message of the diagnostic.
     pub(super) message: String,
-    /// The hint of the diagnostic.
     pub(super) hint: Option<String>,
     /// The cause that this error shares with other lines, if it should be reported only once.
     pub(super) cause: Option<SharedCause>,
 }
 
 impl ZoneSyntaxError {
-    /// Creates an error without a hint, located at the byte range `range` of the zone file text.
     pub(super) fn new(range: Range<usize>, message: impl Into<String>) -> ZoneSyntaxError {
         ZoneSyntaxError { range, message: message.into(), hint: None, cause: None }
     }
 
-    /// Attaches a hint that tells the operator how to fix the error.
     pub(super) fn with_hint(self, hint: impl Into<String>) -> ZoneSyntaxError {
         ZoneSyntaxError { hint: Some(hint.into()), ..self }
     }
@@ -102,12 +94,10 @@ pub(super) struct ZoneLexer<'a> {
 }
 
 impl<'a> ZoneLexer<'a> {
-    /// Creates a lexer at the start of the zone file `text`.
     pub(super) fn new(text: &'a str) -> ZoneLexer<'a> {
         ZoneLexer { text, pos: 0 }
     }
 
-    /// Creates a lexer that skips the bytes before `pos`.
     pub(super) fn starting_at(text: &'a str, pos: usize) -> ZoneLexer<'a> {
         ZoneLexer { text, pos }
     }
@@ -190,14 +180,13 @@ impl<'a> ZoneLexer<'a> {
         matches!(self.text.as_bytes().get(self.pos), Some(b' ' | b'\t'))
     }
 
-    /// Returns the byte offset of the end of the current line.
     fn line_end(&self) -> usize {
         let rest = &self.text.as_bytes()[self.pos..];
         self.pos + rest.iter().position(|byte| matches!(byte, b'\n' | b'\r')).unwrap_or(rest.len())
     }
 
-    /// Recovers from a syntax error by advancing to the next line or, if the error was inside parentheses
-    /// (`parenthesized`), to the next line that starts with an owner or directive.
+    /// Advances to the next line or, if the error was inside parentheses, to the next line that starts with
+    /// an owner or directive.
     fn skip_invalid_entry(&mut self, parenthesized: bool) {
         loop {
             self.pos = (self.line_end() + 1).min(self.text.len());

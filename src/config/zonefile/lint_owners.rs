@@ -9,8 +9,6 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 
 impl ZoneParser<'_> {
-    /// Reports likely mistakes in `owner`, the name written as `token` at the start of a record of type
-    /// `rtype`, such as non-ASCII characters or a missing trailing dot.
     pub(super) fn lint_owner(
         &mut self,
         source_text: &SourceText<'_>,
@@ -72,8 +70,8 @@ impl ZoneParser<'_> {
     }
 }
 
-/// Returns whether `raw`, an owner name as written in a zone file, ends with the zone name `suffix` but has
-/// no trailing dot, so that the zone name is repeated in the parsed `owner`.
+/// Returns whether `raw` ends with the zone name `suffix` but has no trailing dot, so that `owner` repeats
+/// it.
 fn is_missing_trailing_dot(raw: &str, owner: &Name, suffix: &str) -> bool {
     let end = raw.len().checked_sub(suffix.len()).map(|offset| &raw.as_bytes()[offset..]);
     let is_absolute = || Name::parse(raw, Some(&Name::root())).as_ref() == Ok(owner);

@@ -11,7 +11,6 @@ use steerdns_core::dns::zone::record::{Record, rtype};
 /// Top-level domains that, unlike `de`, `dev` or `app`, are rarely used as a label within a zone.
 const WELL_KNOWN_TLDS: [&str; 7] = ["arpa", "biz", "com", "edu", "gov", "net", "org"];
 
-/// Returns whether a name ends with a well-known top-level domain.
 pub(crate) fn has_well_known_tld(name: &str) -> bool {
     name.rsplit_once('.')
         .is_some_and(|(_, last)| WELL_KNOWN_TLDS.iter().any(|tld| tld.eq_ignore_ascii_case(last)))
@@ -73,9 +72,7 @@ pub(super) fn lint_non_hostname_target(
     Some((message, format!("did you mean `{}`?", relative.escape_debug())))
 }
 
-/// Returns the name that the author probably meant if `target`, a name in RDATA, ended up inside `zone`
-/// because of a missing trailing dot: `mail.example.net.` for `mail.example.net.<zone>`. Returns `None` if
-/// its labels do not suggest that mistake.
+/// Returns `mail.example.net.` for `mail.example.net.<zone>`, if the labels suggest a missing trailing dot.
 pub(super) fn guess_intended_fqdn(target: &Name, zone: &Name) -> Option<String> {
     let relative_part = strip_zone_suffix(target, zone);
     let fqdn = label_prefixes(&relative_part).find(|raw| looks_fully_qualified(raw, zone));
@@ -85,9 +82,7 @@ pub(super) fn guess_intended_fqdn(target: &Name, zone: &Name) -> Option<String> 
     fqdn.map(|fqdn| format!("{}.", fqdn.escape_debug()))
 }
 
-/// Returns the name that `target` would be if it had been written with a trailing dot, so that `zone` was not
-/// appended: `mail.example.net.` for `mail.example.net.<zone>`. Returns `None` if that name has only one
-/// label.
+/// Returns `mail.example.net.` for `mail.example.net.<zone>`, or `None` if that name has only one label.
 pub(super) fn relative_part_as_fqdn(target: &Name, zone: &Name) -> Option<String> {
     let relative_part = strip_zone_suffix(target, zone);
     relative_part.contains('.').then(|| format!("{}.", relative_part.escape_debug()))

@@ -18,9 +18,8 @@ const WINDOWS_1252_ESCAPES: [(&str, char); 4] =
 const SPF_TERMS: [&str; 10] =
     ["include:", "ip4:", "ip6:", "exists:", "redirect=", "a ", "mx ", "-all", "~all", "?all"];
 
-/// Replaces a zone file parse `error` with a more specific one if a typo explains it, such as `#` used to
-/// start a comment. Otherwise returns `error` itself. `tokens` are the entry's tokens that were read before
-/// the error.
+/// Replaces `error` if a typo explains it, such as `#` used to start a comment. `tokens` are those read
+/// before the error.
 pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSyntaxError) -> ZoneSyntaxError {
     let is_include =
         tokens.first().is_some_and(|first| first.raw_text(text).eq_ignore_ascii_case("$INCLUDE"));
@@ -42,8 +41,8 @@ pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSynta
     typo.unwrap_or(error)
 }
 
-/// Returns a likely typo in `token`, an owner name in the zone file `text` that parsed successfully: another
-/// language's comment marker, a misplaced `@`, or a character that is invisible or only looks like ASCII.
+/// Finds another language's comment marker, a misplaced `@`, or a confusable character in an owner that
+/// parsed.
 pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     if let Some(marker) = foreign_comment_marker(raw).filter(|_| token.is_unquoted()) {
@@ -56,8 +55,8 @@ pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntax
     find_embedded_at_sign(text, token).or_else(|| find_confusable_in_token(text, token))
 }
 
-/// Returns an error if the domain name `token` in the zone file `text` contains an unescaped `@` along with
-/// other characters, as in GoDaddy exports: `_sip._tls.@`. Only a standalone `@` means the origin.
+/// Finds an unescaped `@` among other characters, as in GoDaddy exports: `_sip._tls.@`. Only a standalone `@`
+/// means the origin.
 fn find_embedded_at_sign(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     if raw == "@" || !raw.contains('@') || raw.contains("\\@") {
@@ -74,9 +73,7 @@ fn find_embedded_at_sign(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError
     Some(ZoneSyntaxError::new(token.range(), message).with_hint(hint))
 }
 
-/// Looks for a likely typo in the RDATA `fields` of an `rtype` record that parsed successfully, such as a
-/// curly quote or an unquoted `;` in TXT data. Returns an error that describes the first one. `text` is the
-/// zone file.
+/// Returns the first likely typo in RDATA that parsed, such as a curly quote or an unquoted `;` in TXT data.
 pub(super) fn find_rdata_typo(rtype: u16, text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     if fields.first()?.raw_text(text) == "\\#" {
         return None;
@@ -107,9 +104,8 @@ fn foreign_comment_marker(text: &str) -> Option<&'static str> {
     FOREIGN_COMMENT_MARKERS.into_iter().find(|marker| text.starts_with(marker))
 }
 
-/// Returns an error for the first character in a zone file `token` that is invisible or easily mistaken for
-/// ASCII, such as a curly quote. Quoted prose may contain any character, so in a quoted string such a
-/// character counts only if the rest is ASCII, and a visible one only in a machine-readable record (`v=…`).
+/// Quoted prose may contain any character, so in a quoted string a confusable counts only if the rest is
+/// ASCII, and a visible one only in a machine-readable record (`v=…`).
 fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
     let (_, character, kind) = find_confusables(raw)
@@ -119,21 +115,17 @@ fn find_confusable_in_token(text: &str, token: ZoneToken) -> Option<ZoneSyntaxEr
     (!is_prose).then(|| confusable_error(token, character, kind))
 }
 
-/// Builds the error for a zone file `token` that contains `character`, which is invisible or easily mistaken
-/// for ASCII. `kind` selects the hint that says what to type instead.
 fn confusable_error(token: ZoneToken, character: char, kind: ConfusableChar) -> ZoneSyntaxError {
     ZoneSyntaxError::new(token.range(), format!("found {}", kind.describe(character))).with_hint(kind.hint())
 }
 
-/// Returns whether `text` starts with `v=` like SPF, DKIM and DMARC records, ignoring leading characters that
-/// are invisible or only look like ASCII, such as curly quotes.
+/// Returns whether `text` starts with `v=` like SPF, DKIM and DMARC records, ignoring leading confusables.
 fn has_version_tag(text: &str) -> bool {
     let text = text.trim_start_matches(|c| ConfusableChar::classify(c).is_some());
     text.get(..2).is_some_and(|tag| tag.eq_ignore_ascii_case("v="))
 }
 
-/// Returns an error if the strings of a TXT or SPF record (`fields`) end with a comment in another language's
-/// syntax, such as `# …`. A zone file treats its words as additional strings.
+/// Detects a trailing comment such as `# …` in a TXT or SPF record, whose words would be additional strings.
 fn find_foreign_comment(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     let mut unquoted = fields[1..].iter().filter(|token| token.is_unquoted());
     let (token, marker) =
@@ -164,9 +156,8 @@ fn find_unquoted_semicolon(text: &str, fields: &[ZoneToken]) -> Option<ZoneSynta
     Some(ZoneSyntaxError::new(token.range(), message).with_hint("enclose the entire value in double quotes"))
 }
 
-/// Returns an error if the RDATA strings `fields` in the zone file `text` are enclosed in quotes that would
-/// be served as part of the value: single quotes, backticks, or escaped double quotes inside the string's
-/// own.
+/// Detects quotes that would be served as part of the value: single quotes, backticks, or escaped double
+/// quotes.
 fn find_literal_quotes(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     let (first, last) = (fields.first()?, fields.last()?);
     let is_around =
@@ -179,9 +170,8 @@ fn find_literal_quotes(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxErr
     )
 }
 
-/// Returns an error if the strings of a TXT or SPF record (`fields`) were probably intended as one string
-/// with spaces, such as unquoted words or adjacent SPF terms. Clients concatenate strings without a separator
-/// (RFC 7208 §3.3, RFC 6376 §3.6.2.2).
+/// Detects TXT or SPF strings that were probably intended as one, such as unquoted words or adjacent SPF
+/// terms. Clients concatenate strings without a separator (RFC 7208 §3.3, RFC 6376 §3.6.2.2).
 fn find_missing_space(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
     let is_spf = fields[0].raw_text(text).get(..6).is_some_and(|tag| tag.eq_ignore_ascii_case("v=spf1"));
     fields.windows(2).find_map(|pair| {

@@ -70,7 +70,6 @@ pub(crate) struct ZoneDialect {
 /// An entry with a server-specific record type, such as gdnsd's `www 300/30 DYNA geoip!www`.
 #[derive(Clone, Debug)]
 pub(crate) struct VendorRecord {
-    /// The owner name.
     pub owner: Name,
     /// The TTL as written, because it may have a nonstandard form such as `300/30`.
     pub ttl: Option<String>,
@@ -80,7 +79,6 @@ pub(crate) struct VendorRecord {
     pub type_name: &'static str,
     /// The fields after the type, unquoted and unescaped.
     pub fields: Vec<String>,
-    /// The location of the entry.
     pub span: SourceSpan,
     /// The byte range of all lines of the entry.
     pub line_bytes: Range<usize>,
@@ -99,9 +97,8 @@ pub fn parse_zone_file(
     parse_zone_file_with_dialect(source, origin, ZoneDialect::default(), include, diagnostics).0
 }
 
-/// Parses another DNS server's zone file for the zone `origin`, like [`parse_zone_file`]. `dialect` gives
-/// that server's default TTL and its nonstandard record types, such as gdnsd's DYNA. Entries of those types
-/// are returned separately.
+/// Like [`parse_zone_file`], for another server's `dialect`. Entries of its vendor types are returned
+/// separately.
 pub(crate) fn parse_zone_file_with_dialect(
     source: &Arc<SourceFile>,
     origin: &Name,
@@ -197,14 +194,12 @@ struct SourceText<'a> {
 }
 
 impl SourceText<'_> {
-    /// Converts a byte range in this zone file text to a source location for diagnostics. For text that
-    /// `$GENERATE` produced, returns the location of that directive.
+    /// For text that `$GENERATE` produced, returns the location of that directive.
     fn source_span(&self, range: Range<usize>) -> SourceSpan {
         SourceSpan { source: self.source.clone(), range: self.generated_by.clone().unwrap_or(range) }
     }
 
-    /// Converts a parse error in this zone file text to an error diagnostic with a source location. If the
-    /// text is a line that `$GENERATE` produced, the message quotes it.
+    /// If the text is a line that `$GENERATE` produced, the message quotes it.
     fn error_diagnostic(&self, error: ZoneSyntaxError) -> Diagnostic {
         let message = match &self.generated_by {
             Some(_) => format!("in `$GENERATE` output `{}`: {}", truncate_token(self.text), error.message),
@@ -217,16 +212,14 @@ impl SourceText<'_> {
         }
     }
 
-    /// Converts a parse `error` in this zone file text to a diagnostic with the given `severity`. Use it
-    /// instead of [`SourceText::error_diagnostic`] for problems that do not prevent the file from loading.
+    /// Use this for problems that do not prevent the file from loading.
     fn diagnostic_with_severity(&self, severity: Severity, error: ZoneSyntaxError) -> Diagnostic {
         Diagnostic { severity, ..self.error_diagnostic(error) }
     }
 }
 
 impl ZoneParser<'_> {
-    /// Parses one zone file, either the main file or an included one, and adds its records to the zone.
-    /// `origin` is the initial `$ORIGIN`, and `owner` is the name that an indented first record inherits.
+    /// `origin` is the initial `$ORIGIN`. An indented first record inherits `owner`.
     fn parse_file(&mut self, source: &Arc<SourceFile>, origin: CurrentOrigin, owner: CurrentOwner) {
         self.include_stack.push(source.path.clone());
         let source_text = SourceText { text: &source.text, source, generated_by: None };
@@ -278,7 +271,7 @@ impl ZoneParser<'_> {
         self.include_stack.pop();
     }
 
-    /// Reports a parse error. An error with a cause that other lines share is reported only once.
+    /// An error with a cause that other lines share is reported only once.
     fn report_error(&mut self, source_text: &SourceText<'_>, error: ZoneSyntaxError) {
         match error.cause {
             Some(cause) => self.collector.report_once(cause, source_text.error_diagnostic(error)),
@@ -389,9 +382,8 @@ impl ZoneParser<'_> {
         Ok(())
     }
 
-    /// Parses a zone file entry whose type is specific to another DNS server, such as gdnsd's DYNA or
-    /// PowerDNS's LUA. Returns `None` if the type is not in `vendor_types` or the owner is not in the zone.
-    /// `header_start` is the index of the first token after the owner.
+    /// Returns `None` if the type is not in `vendor_types` or the owner is not in the zone. `header_start` is
+    /// the index after the owner.
     fn parse_vendor_record(
         &self,
         source_text: &SourceText<'_>,
@@ -430,9 +422,8 @@ impl ZoneParser<'_> {
         })
     }
 
-    /// Prevents follow-up errors after a record of type `rtype` failed to parse. If it was the SOA, sets a
-    /// dummy default TTL, because every record that relies on the SOA minimum would otherwise be reported as
-    /// having no TTL.
+    /// Sets a dummy default TTL after the SOA failed to parse, because every record that relies on its
+    /// minimum would otherwise be reported.
     fn suppress_missing_ttl_errors(&mut self, rtype: u16) {
         if rtype == rtype::SOA {
             self.default_ttl_secs.get_or_insert(0);

@@ -33,9 +33,7 @@ pub(crate) struct NormalizedZoneFile {
     pub includes: Vec<(String, Name)>,
 }
 
-/// Rewrites a zone file of `zone` from another server's `syntax`, such as gdnsd's or PowerDNS's, to standard
-/// master file syntax. `origin` is the file's initial origin. Every edit stays on its line, so line numbers
-/// are unchanged.
+/// `origin` is the file's initial origin. Every edit stays on its line, so line numbers are unchanged.
 pub(crate) fn normalize_zone_file(
     source: &Arc<SourceFile>,
     zone: &Name,
@@ -102,7 +100,6 @@ struct ZoneNormalizer<'a> {
 }
 
 impl ZoneNormalizer<'_> {
-    /// Returns the token's source text, without decoding escapes.
     fn token_text(&self, token: &ZoneToken) -> &str {
         token.raw_text(&self.source.text)
     }
@@ -124,8 +121,7 @@ impl ZoneNormalizer<'_> {
         }
     }
 
-    /// Parses the zone file `token` as a domain name relative to `origin`, as it will read once any queued
-    /// rewrite of it to standard syntax is applied. Returns `None` if the name is invalid.
+    /// Parses `token` as it will read once any queued edit is applied.
     fn parse_edited_name(&self, token: ZoneToken, origin: &Name) -> Option<Name> {
         let mut raw = self.token_text(&token).to_owned();
         let edit = self
@@ -151,8 +147,7 @@ impl ZoneNormalizer<'_> {
         self.parse_edited_name(*name, &previous).unwrap_or(previous)
     }
 
-    /// Queues the text edits that turn another server's record into standard syntax: splits overlong TXT and
-    /// SPF strings, and truncates a gdnsd SOA serial to 32 bits. `tokens` start after the owner.
+    /// Splits overlong TXT and SPF strings, and truncates a gdnsd SOA serial. `tokens` start after the owner.
     fn normalize_record(&mut self, tokens: &[ZoneToken]) {
         let is_ttl_or_class = |token: &&ZoneToken| {
             let text = self.token_text(token);
@@ -169,8 +164,6 @@ impl ZoneNormalizer<'_> {
         }
     }
 
-    /// Queues a text edit that splits the TXT string `token` into several quoted strings of at most 255
-    /// bytes. Does nothing if it already fits.
     fn split_long_string(&mut self, token: &ZoneToken) {
         let bytes = token.unescaped_bytes(&self.source.text);
         if bytes.len() <= STRING_BYTES_MAX {

@@ -12,7 +12,6 @@ use steerdns_core::dns::zone::record::rtype;
 #[derive(Default)]
 pub(super) struct OutOfZoneRecords(Vec<OutOfZoneRecord>);
 
-/// A record whose owner is outside the zone.
 pub(super) struct OutOfZoneRecord {
     pub(super) owner: Name,
     pub(super) rtype: u16,
@@ -23,7 +22,6 @@ pub(super) struct OutOfZoneRecord {
 }
 
 impl OutOfZoneRecords {
-    /// Remembers a record whose owner is outside the zone, to be reported after parsing.
     pub(super) fn push(&mut self, record: OutOfZoneRecord) {
         self.0.push(record);
     }

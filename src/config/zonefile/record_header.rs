@@ -12,9 +12,7 @@ use steerdns_core::dns::zone::record::rtype;
 
 /// The fields between a record's owner and its RDATA.
 pub(super) struct RawRecordHeader {
-    /// The TTL, if one is given.
     pub(super) ttl_secs: Option<u32>,
-    /// The record type.
     pub(super) rtype: u16,
     /// The byte range of the type in the text.
     pub(super) type_range: Range<usize>,
@@ -23,8 +21,7 @@ pub(super) struct RawRecordHeader {
 }
 
 impl RawRecordHeader {
-    /// Parses the TTL, class and type of a zone file record from `tokens`, starting at index `next`, which
-    /// follows the owner if there is one. `tokens` must not be empty.
+    /// `next` is the index after the owner, if there is one. `tokens` must not be empty.
     pub(super) fn parse(
         text: &str,
         tokens: &[ZoneToken],

@@ -30,9 +30,8 @@ pub(crate) fn reverse_name(prefix: Prefix) -> String {
     labels.iter().fold(top.to_owned(), |parent, label| format!("{label}.{parent}"))
 }
 
-/// Checks that the PTR record's `owner` in `zone` is the reverse name of an IP address. Returns a warning
-/// message and a hint if it is not, since no client would query it. `raw` is the owner as written in the zone
-/// file.
+/// Returns a message and hint if `owner` is not the reverse name of an address, since no client would query
+/// it. `raw` is the owner as written.
 pub(super) fn lint_ptr_owner(raw: &str, owner: &Name, zone: &Name) -> Option<(String, String)> {
     let is_address_name = match owner.as_wire() {
         v4 if v4.ends_with(IN_ADDR_ARPA) => owner.label_count() <= 4 + 2,

@@ -3,7 +3,6 @@
 /// The maximum TTL (RFC 2181 §8).
 pub(super) const TTL_SECS_MAX: u32 = 0x7fff_ffff;
 
-/// The reason why a time value is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ParseTtlError {
     /// The digits are missing, or a unit is not one of `w d h m s`.

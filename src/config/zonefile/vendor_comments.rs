@@ -20,8 +20,7 @@ const VENDOR_MARKERS: [(&str, &str, &str); 4] = [
 const ALIAS_MESSAGE: &str = "alias record is not served because DNSControl exported it as a comment";
 const ALIAS_HINT: &str = "run `steerdns import dnscontrol` to import this file with its aliases";
 
-/// Returns notes about zone file comments in which an export tool (cli53 or DNSControl) stored routing rules
-/// or aliases, which steerdns does not serve. Reports only the first comment of each kind.
+/// Reports only the first comment of each kind.
 pub(super) fn lint_vendor_comments(source: &Arc<SourceFile>) -> impl Iterator<Item = Diagnostic> {
     VENDOR_MARKERS.into_iter().filter_map(|(marker, message, hint)| {
         let text = &source.text;

@@ -19,9 +19,8 @@ fn skip_ttl_and_class(text: &str, tokens: &[ZoneToken], header_start: usize) -> 
         .filter(|index| tokens[*index].is_unquoted())
 }
 
-/// Removes a Windows DNS aging timestamp such as `[AGE:3687212]` from `tokens`, a record in the zone file
-/// `text`, and returns a note about it. `header_start` is the index of the first token after the owner.
-/// Returns `None` if there is no timestamp.
+/// Removes an aging timestamp such as `[AGE:3687212]` from `tokens`, and returns a note about it.
+/// `header_start` is the index after the owner.
 pub(super) fn strip_timestamp(
     text: &str,
     tokens: &mut Vec<ZoneToken>,
@@ -38,8 +37,7 @@ pub(super) fn strip_timestamp(
     Some(note.with_hint("remove the timestamp; BIND, NSD and Knot reject it"))
 }
 
-/// Returns a warning if the zone file entry in `tokens` is a Windows WINS record, which is skipped.
-/// `header_start` is the index of the token after the owner.
+/// Returns a warning for a WINS record, which is skipped. `header_start` is the index after the owner.
 pub(super) fn detect_wins_record(
     text: &str,
     tokens: &[ZoneToken],

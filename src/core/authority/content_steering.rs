@@ -39,7 +39,6 @@ pub enum PathwayMode {
 }
 
 impl PathwayMode {
-    /// Both modes, with their configuration keywords.
     pub const ALL: [(&str, PathwayMode); 2] =
         [("clusters", PathwayMode::Clusters), ("nodes", PathwayMode::Nodes)];
 }
@@ -47,7 +46,6 @@ impl PathwayMode {
 /// The settings for ranking pathways.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PathwaySettings {
-    /// Whether pathways are clusters or nodes.
     pub mode: PathwayMode,
     /// How long players take to leave a drained cluster or node, or to return to a better cluster.
     pub drain_time: Duration,
@@ -56,16 +54,14 @@ pub struct PathwaySettings {
 /// A cluster or one of its nodes, as a source that a player can load from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pathway {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The node's index in the cluster, or `None` for the whole cluster.
     pub node: Option<usize>,
 }
 
 impl Pathway {
-    /// Looks up the cluster or node that a video player names by this Content Steering pathway
-    /// [ID](Pathway::id). A node that no longer exists counts as its cluster. Returns `None` if the cluster
-    /// is unknown.
+    /// Looks up a pathway [ID](Pathway::id). A node that no longer exists counts as its cluster. Returns
+    /// `None` if the cluster is unknown.
     pub fn parse(inventory: &Inventory, id: &str) -> Option<Pathway> {
         let (node_key, cluster_key) = id.split_once('.').unwrap_or(("", id));
         let cluster = inventory.find_id(cluster_key)?;
@@ -73,9 +69,9 @@ impl Pathway {
         Some(Pathway { cluster, node })
     }
 
-    /// Returns the ID by which video players know this Content Steering pathway: `<cluster>` or
-    /// `<node>.<cluster>`. Players ignore a pathway definition (clone) whose ID they already know, so an ID
-    /// must always stand for the same hostname. Cluster and node names contain no dots, so IDs are unique.
+    /// Returns `<cluster>` or `<node>.<cluster>`. Players ignore a pathway definition (clone) whose ID they
+    /// already know, so an ID must always stand for the same hostname. Cluster and node names contain no
+    /// dots, so IDs are unique.
     pub fn id(self, inventory: &Inventory) -> String {
         let cluster = inventory.cluster(self.cluster);
         match self.node {
@@ -101,7 +97,6 @@ pub struct PathwayRanking {
 /// A video player that requests its pathways.
 #[derive(Clone, Copy, Debug)]
 pub struct SteeredPlayer {
-    /// The player's address.
     pub address: IpAddr,
     /// The network to use as the client subnet. If `None`, the player's address is used like a resolver's.
     pub network: Option<ClientSubnet>,
@@ -119,14 +114,8 @@ pub enum PathwayError {
     NotExposed,
 }
 
-/// Ranks the pathways (clusters or nodes to load from) that a video player should use for `service` under
-/// Content Steering.
-///
 /// Players leave a drained cluster or node gradually, and return to a better cluster at the same pace. They
 /// keep their node while it is healthy. All other players go where DNS sends them.
-///
-/// # Errors
-/// See [`PathwayError`].
 pub fn rank_pathways(
     snapshot: &Snapshot,
     service: &Name,
@@ -151,8 +140,7 @@ pub fn rank_pathways(
     }
 }
 
-/// Ranks the pathways (clusters or nodes to load from) that a video player should use under Content Steering.
-/// Follows the cluster preference order that DNS uses for `route`, a service in one address family.
+/// Follows the cluster order that DNS uses for `route`.
 fn rank_for_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -238,9 +226,8 @@ fn rank_for_route(
     Ok(ranking)
 }
 
-/// Returns `<key>.<parent>`, the host name that the `expose` setting creates for the cluster `key` below its
-/// zone, or for the node `key` below its cluster. Returns `None` if the zone lacks the name; a wildcard match
-/// does not count.
+/// Returns `<key>.<parent>`, the exposed name of a cluster or node, if the zone has it; a wildcard match does
+/// not count.
 ///
 /// For a CDN this name is a CNAME, because a CDN identifies customers by their own names, not by the one that
 /// it assigned.
@@ -266,15 +253,13 @@ struct SwitchSchedule {
 }
 
 impl SwitchSchedule {
-    /// Returns how many seconds after the start of a drain this group of video players switches clusters.
-    /// Players are hashed into 64 groups (slots) that switch one after another over `drain_time`.
+    /// Returns how long after the start of a drain this slot switches. The slots switch one after another
+    /// over `drain_time`.
     fn delay_secs(&self) -> f64 {
         self.drain_time.as_secs_f64() * f64::from(self.slot) / f64::from(SLOTS)
     }
 
-    /// Returns whether it is time for this group of video players to leave a drained node or cluster, given
-    /// the operator `overrides` of its nodes. Players are hashed into 64 groups (slots) that leave one after
-    /// another over `drain_time`.
+    /// Returns whether it is this slot's turn to leave nodes with these `overrides`.
     fn is_drain_due(&self, overrides: &[Option<EffectiveOverride>], now: Instant) -> bool {
         let drained = overrides.iter().flatten().filter(|effective| effective.kind == OverrideKind::Drain);
         // An override from the configuration has no known start time.
@@ -285,9 +270,8 @@ impl SwitchSchedule {
         since.is_none_or(|since| now.saturating_duration_since(since).as_secs_f64() > self.delay_secs())
     }
 
-    /// Returns whether the turn of this slot (one of 64 shares of the video players) to switch to a better
-    /// cluster falls between two Unix times. The turn recurs once per `drain_time`, because the time at which
-    /// a cluster recovered is not stored.
+    /// Returns whether this slot's turn to switch to a better cluster falls between two Unix times. The turn
+    /// recurs once per `drain_time`, because the time at which a cluster recovered is not stored.
     fn is_switch_due_between(&self, from_secs: u64, to_secs: u64) -> bool {
         let period =
             |time_secs: u64| ((time_secs as f64 - self.delay_secs()) / self.drain_time.as_secs_f64()).floor();

@@ -86,15 +86,13 @@ pub struct RerankMeasurements {
 }
 
 impl Reranker {
-    /// Creates a reranker, which adjusts clients' cluster preference orders for load and path quality. It
-    /// starts from `learned`, each cluster's demand as derived from load reports before the server restarted,
-    /// by cluster name.
+    /// `learned` is each cluster's demand from before the restart, by cluster key.
     pub fn from_learned_demand(learned: HashMap<Arc<str>, LearnedDemand>) -> Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
     }
 
-    /// Updates the latency penalties for degraded network paths, advances the load balancer by one step, and
-    /// returns the resulting adjustments to the clients' cluster preference orders.
+    /// Updates the path penalties, advances the load balancer by one step, and returns the resulting
+    /// adjustments.
     pub fn rerank_lists(
         &mut self,
         snapshot: &Snapshot,
@@ -163,8 +161,7 @@ impl Reranker {
         RankAdjustments { groups, cluster_balances: clusters, shortage: short, ..reranking }
     }
 
-    /// Switches to a reloaded configuration (`plan`). Preserves the latency penalties for degraded network
-    /// paths and the load balancer state of the clusters and cluster preference lists that an operator would
+    /// Preserves the penalties and the balancer state of the clusters and lists that an operator would
     /// consider unchanged.
     fn switch_plan(&mut self, plan: &Arc<Plan>) {
         let weights = match plan.balance {
@@ -199,9 +196,7 @@ impl Reranker {
         self.plan = Arc::clone(plan);
     }
 
-    /// Advances the load balancer, which distributes clients across clusters by capacity, using the nodes'
-    /// reported `loads`. `penalized` holds each service group's cluster preference lists, reordered for path
-    /// quality, and `availability` each cluster's capacity. Returns `None` if load balancing is disabled.
+    /// Advances the load balancer. Returns `None` if load balancing is disabled.
     fn balance_load(
         &mut self,
         snapshot: &Snapshot,
@@ -260,9 +255,7 @@ impl Reranker {
         Some(balancer.step(&input, elapsed))
     }
 
-    /// Builds the adjusted cluster preference lists that the query path reads, for each group of identically
-    /// steered services. Combines `penalized`, the lists reordered for degraded network paths, with the load
-    /// balancer's choice of which cluster in each list clients try first.
+    /// Combines the `penalized` lists with the balancer's choice of the cluster that clients try first.
     fn build_reranked_groups(&self, plan: &Plan, penalized: Vec<Vec<PenalizedList>>) -> Vec<RerankedGroup> {
         let table = self.balancer.as_ref().map(LoadBalancer::table);
         let mut row = 0;
@@ -290,9 +283,7 @@ impl Reranker {
     }
 }
 
-/// Updates the latency penalties for degraded network paths from the measurements in `paths`, and returns
-/// them in ms, by service group and cluster. They are frozen while the server has lost its own connectivity
-/// (`is_isolated`).
+/// Returns the penalties in ms, by group and cluster. They are frozen while the server `is_isolated`.
 fn update_penalties(
     plan: &Plan,
     penalties: &mut [Vec<PathPenalty>],
@@ -318,8 +309,8 @@ fn update_penalties(
     plan.groups.iter().zip(penalties).map(update_group).collect()
 }
 
-/// Returns each cluster's demand as the load balancer derived it from load reports, as a fraction of its
-/// capacity, to be saved across a restart. Includes only clusters that are up and whose nodes report load.
+/// Returns each cluster's learned demand as a fraction of its capacity, to be saved across a restart.
+/// Includes only clusters that are up and report load.
 pub fn collect_learned_demand(plan: &Plan, reranking: &RankAdjustments) -> Vec<(Arc<str>, LearnedDemand)> {
     let clusters = plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
     let reporting = clusters.filter(|(_, share)| share.is_load_known && share.role != BalanceRole::Down);
@@ -351,8 +342,7 @@ struct CurrentCosts {
 }
 
 impl PenalizedList {
-    /// Reorders `list`, a group of clients' clusters in order of preference, after adding `penalty_ms` (the
-    /// penalty for a degraded network path) to each cluster's latency. `ranks` is scratch space with one
+    /// Reorders `list` after adding `penalty_ms` to each cluster's cost. `ranks` is scratch space with one
     /// entry per cluster.
     fn new(list: &RankedList, penalty_ms: impl Fn(ClusterId) -> f32, ranks: &mut [usize]) -> PenalizedList {
         let costs_ms = list.clusters.iter().zip(&list.costs_ms).take(RANKS_MAX);
@@ -370,10 +360,8 @@ impl PenalizedList {
 }
 
 impl CurrentCosts {
-    /// Translates the load balancer's choices from positions in the configured cluster preference list to
-    /// positions in that list as reordered for degraded network paths. `row` holds, for each of the 64 hash
-    /// slots that clients are divided into, the position of the first cluster to try; `None` means position 0
-    /// for all, in the result too.
+    /// Translates each slot's start rank from the static order to the penalized one. `None` means rank 0 for
+    /// all, in the result too.
     fn translate_row(&self, row: Option<&StartRanks>) -> Option<Arc<StartRanks>> {
         let mut current_ranks = [0; RANKS_MAX];
         self.order
@@ -386,9 +374,8 @@ impl CurrentCosts {
     }
 }
 
-/// Finds the counterpart in the old configuration of each cluster preference list in the reloaded one, so
-/// that the load balancer's state survives a reload. The result has one entry per new list, in the load
-/// balancer's order. `old` and `new` pair a configuration with each list's share of demand.
+/// Returns one entry per new list, in the balancer's order. `old` and `new` pair a plan with each list's
+/// share of demand.
 fn find_list_origins(
     remap: &PlanRemap,
     old: (&Plan, &[Vec<f64>]),
@@ -424,20 +411,17 @@ fn find_list_origins(
     origins
 }
 
-/// Returns the steering policy (the rules that map clients to clusters) that all services in `group` share.
 fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
     let service = &plan.services[group.services[0].0 as usize];
     &plan.policies[usize::from(service.policy.0)]
 }
 
-/// Returns the distinct cluster preference lists (clusters ordered best first) that clients are mapped to for
-/// `group`, a set of identically steered services.
 fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
     &plan.maps[usize::from(group.map)].policy_map.lists
 }
 
-/// Returns whether two compiled configurations have the same clusters, service groups and cluster preference
-/// lists, so that load and path quality adjustments for one also apply to the other.
+/// Returns whether both plans have the same clusters, groups and lists, so that adjustments for one also
+/// apply to the other.
 pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
     let (clusters, others) = (&a.inventory.clusters, &b.inventory.clusters);
     let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {
@@ -451,9 +435,7 @@ pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
         && a.groups.iter().zip(&b.groups).all(is_same)
 }
 
-/// Computes the fraction of all demand that comes from the clients with each cluster preference order,
-/// indexed by group of identically steered services and then by order. Each weight is the order's share of
-/// the group's clients times the group's share of demand. The weights add up to 1.
+/// Returns each list's share of all demand, by group and list. The weights add up to 1.
 fn compute_list_weights(plan: &Plan) -> Vec<Vec<f64>> {
     let total: f64 = plan.groups.iter().map(|group| group.demand).sum();
     let group_weights = |group: &ServiceGroup| {

@@ -22,7 +22,6 @@ impl Edition {
         [Edition::V1, Edition::V2].into_iter().find(|edition| i64::from(edition.number()) == number)
     }
 
-    /// Returns the value of the `edition` key.
     pub const fn number(self) -> u8 {
         self as u8
     }

@@ -34,7 +34,6 @@ impl Counter {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the current count.
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -66,7 +65,6 @@ macro_rules! counters {
         }
 
         impl $Counts {
-            /// The number of counters.
             $vis const LEN: usize = [$($($Counts::$Counter),+),+].len();
 
             /// Writes the sums of all `sets`, each with its own labels. `prefix` is prepended to the metric
@@ -92,8 +90,6 @@ macro_rules! counters {
         impl<T> std::ops::Index<$Counts> for [T; $Counts::LEN] {
             type Output = T;
 
-            /// Returns the element for `counter` in an array that has one element per variant of a
-            /// macro-generated enum of metric counters.
             #[inline]
             fn index(&self, counter: $Counts) -> &T {
                 &self[counter as usize]
@@ -103,7 +99,6 @@ macro_rules! counters {
 }
 pub use counters;
 
-/// The number of bounds in [`DEFAULT_BOUNDS`].
 pub(crate) const DEFAULT_BOUND_COUNT: usize = 29;
 
 /// A histogram of durations, with a single writer and many readers.
@@ -128,7 +123,6 @@ pub(crate) static DEFAULT_BOUNDS: [Duration; DEFAULT_BOUND_COUNT] = {
 };
 
 impl Default for Histogram {
-    /// Creates an empty histogram of durations with the default bucket bounds.
     fn default() -> Histogram {
         Histogram::new(&DEFAULT_BOUNDS)
     }
@@ -147,12 +141,10 @@ impl Histogram {
         self.sum_ns.add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// Returns the number of recorded durations.
     pub(crate) fn observation_count(&self) -> u64 {
         self.buckets.iter().map(Counter::count).sum()
     }
 
-    /// Returns the sum of all recorded durations.
     pub(crate) fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_ns.count())
     }
@@ -170,28 +162,24 @@ pub enum MetricKind {
 /// The value of a sample. Integers keep their full precision.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum MetricValue {
-    /// A count.
     Integer(u64),
     /// A measurement; NaN if unknown.
     Float(f64),
 }
 
 impl From<u64> for MetricValue {
-    /// Wraps a count as an integer sample value, which keeps its full precision.
     fn from(value: u64) -> MetricValue {
         MetricValue::Integer(value)
     }
 }
 
 impl From<usize> for MetricValue {
-    /// Wraps a count as an integer sample value, which keeps its full precision.
     fn from(value: usize) -> MetricValue {
         MetricValue::Integer(value as u64)
     }
 }
 
 impl From<f64> for MetricValue {
-    /// Wraps a measurement as a floating-point sample value.
     fn from(value: f64) -> MetricValue {
         MetricValue::Float(value)
     }
@@ -261,7 +249,6 @@ impl Exposition {
         write_sample(&mut self.text, &format!("{name}_count"), labels, cumulative.into());
     }
 
-    /// Returns all metrics written so far, in the Prometheus text format.
     pub fn into_text(self) -> String {
         self.text
     }
@@ -309,7 +296,6 @@ fn write_sample(text: &mut String, name: &str, labels: &[(&str, &str)], value: M
     }
 }
 
-/// Appends `args` to `text`. Unlike `write!`, it returns no `Result` to handle.
 fn append_formatted(text: &mut String, args: std::fmt::Arguments) {
     text.write_fmt(args).expect("writing to a String cannot fail");
 }

@@ -21,15 +21,14 @@ pub fn effective_home_dir() -> Option<PathBuf> {
 pub struct ProcessGroupGuard(Option<Pid>);
 
 impl ProcessGroupGuard {
-    /// Creates a guard that kills a command's entire process group when dropped. `pid` is the command's
-    /// process ID, which must lead the group; with `None`, the guard does nothing.
+    /// `pid` must lead its process group. With `None`, the guard does nothing.
     pub fn from_leader(pid: Option<u32>) -> ProcessGroupGuard {
         ProcessGroupGuard(pid.and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
     }
 }
 
 impl Drop for ProcessGroupGuard {
-    /// Kills all remaining processes in the process group with SIGKILL.
+    /// Kills the remaining processes with SIGKILL.
     fn drop(&mut self) {
         if let Some(group) = self.0 {
             // An error means that no processes remain.

@@ -8,7 +8,6 @@ use std::ops::Range;
 
 /// Replaces each byte of a secret where the length of the text must not change.
 const MASK_BYTE: u8 = b'*';
-/// Separates the scheme of a URL from the rest.
 const SCHEME_SEPARATOR: &[u8] = b"://";
 
 /// Returns `text` with the user name and password of each URL replaced by `…`. Credentials that are already

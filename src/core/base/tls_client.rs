@@ -35,18 +35,13 @@ pub enum ServerTrust<'r> {
 }
 
 impl<'r> ServerTrust<'r> {
-    /// Selects the root certificates for verifying a TLS server: those in `pem`, the content of the
-    /// configured `roots` file, or the built-in ones if it is `None`.
+    /// Uses the built-in roots if `pem` is `None`.
     pub fn from_roots(pem: Option<&'r [u8]>) -> ServerTrust<'r> {
         pem.map_or(ServerTrust::BuiltInRoots, ServerTrust::Roots)
     }
 }
 
-/// Builds a client configuration for TLS 1.2 and 1.3. `trust` says which server certificates to accept, and
-/// `identity` is the client certificate to present, if any.
-///
-/// # Errors
-/// Returns a message for the operator if the roots are invalid.
+/// Builds a configuration for TLS 1.2 and 1.3. Fails if the roots are invalid.
 pub fn client_config(
     trust: ServerTrust<'_>,
     identity: Option<&ClientIdentity>,
@@ -89,11 +84,8 @@ pub enum ClientIdentityError {
 }
 
 impl ClientIdentity {
-    /// Parses a PEM certificate chain, leaf first, and a PEM private key. The certificate may have any X.509
-    /// version.
-    ///
-    /// # Errors
-    /// Fails if either is invalid, or if they do not match.
+    /// Parses a PEM certificate chain, leaf first, and a matching PEM private key. The certificate may have
+    /// any X.509 version.
     pub fn parse(chain: &[u8], key: &[u8]) -> Result<ClientIdentity, ClientIdentityError> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
         let chain = chain.map_err(|_| ClientIdentityError::InvalidCertificate)?;
@@ -110,7 +102,6 @@ impl ClientIdentity {
 
 /// The certificate determines the key, so only the chains are compared.
 impl PartialEq for ClientIdentity {
-    /// Returns whether both have the same certificate chain. The private keys are not compared.
     fn eq(&self, other: &ClientIdentity) -> bool {
         self.0.cert == other.0.cert
     }
@@ -119,7 +110,6 @@ impl PartialEq for ClientIdentity {
 impl Eq for ClientIdentity {}
 
 impl fmt::Debug for ClientIdentity {
-    /// Writes only the type name, without the certificate or private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientIdentity").finish_non_exhaustive()
     }
@@ -134,7 +124,6 @@ struct TrustedRoots {
 }
 
 impl TrustedRoots {
-    /// Loads the public root certificates that are compiled into the binary.
     fn load_built_in() -> TrustedRoots {
         let mut anchors = RootCertStore::empty();
         anchors.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
@@ -167,9 +156,8 @@ struct ServerVerifier {
 }
 
 impl ServerCertVerifier for ServerVerifier {
-    /// Accepts the server's certificate if it is valid at `now` and for `name`, and either is itself one of
-    /// the trusted roots or chains to one. Accepts any certificate if the verifier has no roots (verification
-    /// is off).
+    /// Accepts a certificate that is valid at `now` and for `name`, and is a trusted root or chains to one.
+    /// Without roots, accepts any.
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -198,7 +186,7 @@ impl ServerCertVerifier for ServerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    /// Verifies the server's TLS 1.2 handshake signature, using only the public key from `certificate`.
+    /// Uses only the public key from `certificate`.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -218,7 +206,7 @@ impl ServerCertVerifier for ServerVerifier {
         }
     }
 
-    /// Verifies the server's TLS 1.3 handshake signature, using only the public key from `certificate`.
+    /// Uses only the public key from `certificate`.
     fn verify_tls13_signature(
         &self,
         message: &[u8],
@@ -233,7 +221,6 @@ impl ServerCertVerifier for ServerVerifier {
         )
     }
 
-    /// Returns the signature schemes that this verifier accepts in a TLS handshake.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }

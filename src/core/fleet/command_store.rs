@@ -47,20 +47,15 @@ pub struct CommandStore {
 }
 
 impl CommandStore {
-    /// Iterates over the stored operator commands: the newest one for each subject (what a command applies
-    /// to, such as one node's override).
     pub fn commands(&self) -> impl Iterator<Item = &SignedCommand> {
         self.commands.values()
     }
 
-    /// Returns the newest operator command for `subject`, the key that names what a command applies to, such
-    /// as `override fra`.
     pub fn command_for(&self, subject: &str) -> Option<&SignedCommand> {
         self.commands.get(subject)
     }
 
-    /// Merges an operator command that was issued locally or relayed by another server. Of two commands that
-    /// apply to the same subject, the one with the higher logical clock wins, and ties go to the greater
+    /// Of two commands for the same subject, the one with the higher clock wins, and ties go to the greater
     /// author name.
     pub fn merge_command(&mut self, command: SignedCommand) -> MergeOutcome {
         let new = &command.envelope;
@@ -92,9 +87,8 @@ impl CommandStore {
         }
     }
 
-    /// Removes expired and canceling operator commands whose retention period has passed at Unix time `now`,
-    /// and more of them if the store is over its size limit. Returns their subjects (their keys in the
-    /// store).
+    /// Removes ended commands whose retention has passed at Unix time `now`, and more of them if the store is
+    /// over its limit. Returns their subjects.
     pub fn prune_ended(&mut self, now: Duration) -> Vec<String> {
         let now_ms = duration_to_millis(now);
         let add_retention = |at_ms: u64, retention| at_ms.saturating_add(duration_to_millis(retention));

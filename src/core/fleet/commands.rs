@@ -113,9 +113,8 @@ impl FleetCommand {
         }
     }
 
-    /// Returns the key that names what this operator command applies to, such as `override fra` (an override
-    /// of the cluster `fra`) or `commit` (the pinned Git commit). Of several commands with the same key, only
-    /// the newest is in effect.
+    /// Returns what this command applies to, such as `override fra` or `commit`. Of several commands with the
+    /// same subject, only the newest is in effect.
     pub fn subject(&self) -> String {
         match self {
             FleetCommand::Override { target, .. } => format!("override {target}"),
@@ -131,8 +130,7 @@ impl FleetCommand {
         }
     }
 
-    /// Returns whether this operator command only cancels an earlier one: it clears an override, removes an
-    /// ACME challenge, or unpins a Git commit.
+    /// Returns whether this only clears an override, removes an ACME challenge, or unpins a commit.
     pub(super) fn is_cancellation(&self) -> bool {
         match self {
             FleetCommand::Override { verdict, .. } | FleetCommand::Scheduled { verdict, .. } => {
@@ -144,8 +142,7 @@ impl FleetCommand {
         }
     }
 
-    /// Returns when this operator command, such as an override, expires, in Unix milliseconds, or `None` if
-    /// only another command can end it.
+    /// Returns Unix milliseconds, or `None` if only another command can end this one.
     pub(super) fn expires_at_ms(&self) -> Option<u64> {
         match self {
             FleetCommand::Override { until_ms, .. }
@@ -178,7 +175,6 @@ pub struct CommandEnvelope {
     /// The operator's reason.
     #[serde(default)]
     pub why: String,
-    /// The command itself.
     #[serde(rename = "said")]
     pub command: FleetCommand,
 }
@@ -188,8 +184,7 @@ pub struct CommandEnvelope {
 const MAX_NORMAL_SKEW_MS: u64 = 10 * 60_000;
 
 impl CommandEnvelope {
-    /// Returns how long ago this operator command was issued. `now_ms` is the local Unix time, and the clock
-    /// of the nameserver that issued the command is currently `clock_offset_ms` ahead of it.
+    /// `now_ms` is the local Unix time, and the author's clock is currently `clock_offset_ms` ahead of it.
     ///
     /// A clock that is hours off now may have been correct when the command was issued, and vice versa, so
     /// this returns the smallest possible age.
@@ -200,24 +195,21 @@ impl CommandEnvelope {
         Duration::from_millis([by_author_clock, by_local_clock].into_iter().flatten().min().unwrap_or(0))
     }
 
-    /// Returns the time left for an operator command that expires at `until_ms` by the clock of the server
-    /// that issued it. `now_ms` is the local Unix time, and that server's clock is `clock_offset_ms` ahead of
-    /// it. The result never exceeds the duration that the operator requested.
+    /// `until_ms` is by the author's clock, which is `clock_offset_ms` ahead of the local `now_ms`. The
+    /// result never exceeds the duration that the operator requested.
     pub fn remaining_time(&self, until_ms: u64, now_ms: u64, clock_offset_ms: i64) -> Duration {
         Duration::from_millis(until_ms.saturating_sub(self.at_ms))
             .saturating_sub(self.age(now_ms, clock_offset_ms))
     }
 
-    /// Returns the key that orders operator commands: the logical clock, then the name of the issuing server.
-    /// Of two commands that apply to the same thing, the one with the higher key wins.
+    /// Of two commands for the same subject, the one with the higher rank wins.
     pub fn rank(&self) -> (u64, &str) {
         (self.clock, &self.author)
     }
 
-    /// Returns the [`CommandEnvelope::seen_clocks`] for a new operator command that replaces this one. It
-    /// maps each issuing server to the logical clock of its last command known to be replaced, including this
-    /// one, and keeps only the most recent servers. Peers use it to tell a deliberate replacement from a
-    /// concurrent, conflicting command.
+    /// Returns the [`CommandEnvelope::seen_clocks`] for a command that replaces this one, keeping only the
+    /// most recent authors. Peers use it to tell a deliberate replacement from a concurrent, conflicting
+    /// command.
     pub fn seen_clocks_for_successor(&self) -> BTreeMap<Arc<str>, u64> {
         let mut seen = self.seen_clocks.clone();
         seen.insert(Arc::clone(&self.author), self.clock);
@@ -250,8 +242,7 @@ pub struct SignedCommand {
 }
 
 impl SignedCommand {
-    /// Signs an operator command so that it can be replicated to the other nameservers. If its JSON is too
-    /// long, truncates the operator's stated reason and then the operator's name.
+    /// If the JSON is too long, truncates the operator's reason and then the operator's name.
     pub fn sign(
         mut envelope: CommandEnvelope,
         verifier: &dyn MemberVerifier,
@@ -272,9 +263,8 @@ impl SignedCommand {
         SignedCommand { envelope, wire_json: serde_json::to_string(&wire).unwrap_or_default().into() }
     }
 
-    /// Parses an operator command as sent between nameservers, and verifies its signature. `now` is the local
-    /// Unix time. Returns `None` if the command is malformed, its logical clock is too far ahead of `now`, or
-    /// it was not signed by the server that it names as its author.
+    /// Returns `None` if the command is malformed, its clock is too far ahead of the Unix time `now`, or its
+    /// author did not sign it.
     pub fn parse_and_verify(
         text: &str,
         verifier: &dyn MemberVerifier,
@@ -293,8 +283,7 @@ impl SignedCommand {
     }
 }
 
-/// Builds the text that a nameserver signs for the operator command whose JSON is `text`. A fixed first line
-/// prevents other signed fleet data from being accepted as a command.
+/// A fixed first line prevents other signed fleet data from being accepted as a command.
 fn signing_input(text: &str) -> String {
     format!("steerdns word\n{text}")
 }
@@ -303,9 +292,8 @@ fn signing_input(text: &str) -> String {
 pub(super) mod tests {
     use super::*;
 
-    /// Builds an unsigned test command that overrides the health of the cluster `sin` with `verdict` and
-    /// never expires. `clock` is both its logical clock and its time in milliseconds, and `seen` lists the
-    /// commands that it supersedes, by author and clock.
+    /// Builds an override of `sin` that never expires. `clock` is also its time in milliseconds, and `seen`
+    /// lists the commands that it supersedes.
     pub(crate) fn override_envelope(
         author: &str,
         clock: u64,
@@ -332,8 +320,6 @@ pub(super) mod tests {
         }
     }
 
-    /// Checks that the time left on an operator's override stays correct if the issuing server's clock is
-    /// temporarily hours ahead.
     #[test]
     fn override_keeps_its_duration_when_a_clock_is_briefly_hours_ahead() {
         let (hour, minute) = (3_600_000, 60_000);

@@ -57,7 +57,6 @@ impl JoinState {
         JoinState { server, stage: JoinStage::Joining, faults: BTreeMap::new() }
     }
 
-    /// Returns whether this server is a member.
     pub fn stage(&self) -> JoinStage {
         self.stage
     }

@@ -30,14 +30,12 @@ pub struct KeyVote {
 /// One server's votes, by [`zone_id`].
 pub type KeyVotes = BTreeMap<String, KeyVote>;
 
-/// Returns the ID of the zone named `origin` in the fleet's elections of who generates its DNSSEC keys: the
-/// common prefix of its key file names, in lowercase.
+/// Returns the zone's ID in elections: the common prefix of its key file names, in lowercase.
 pub fn zone_id(origin: &Name) -> String {
     file_prefix(origin).to_ascii_lowercase()
 }
 
-/// Returns the [`zone_id`] of the zone that a DNSSEC key belongs to, given the name of the key's files
-/// without their extension.
+/// `key_name` is the name of a key's files without their extension.
 pub fn zone_id_of_key(key_name: &str) -> Option<String> {
     Some(format!("{}+", key_name.rsplitn(3, '+').nth(2)?.to_ascii_lowercase()))
 }
@@ -45,7 +43,6 @@ pub fn zone_id_of_key(key_name: &str) -> Option<String> {
 /// Another member of the fleet, whether or not it is reachable.
 #[derive(Clone, Debug)]
 pub struct ElectionPeer {
-    /// The member's name.
     pub name: Arc<str>,
     /// Whether the member is reachable and everything that it has published has arrived.
     pub is_current: bool,
@@ -81,9 +78,8 @@ pub struct KeyElection<'a> {
 }
 
 impl KeyElection<'_> {
-    /// Updates this server's `votes` on which nameserver generates each zone's first DNSSEC keys. Drops the
-    /// votes that it no longer has to keep. Then, for each zone without keys or a vote, it votes for a peer
-    /// that is a candidate, or else for itself if it needs keys for the zone. `claim` is the ID of such a new
+    /// Drops the votes that are no longer binding. Then, for each zone without keys or a vote, votes for a
+    /// peer that is a candidate, or else for itself if it needs keys. `claim` identifies such a new
     /// candidacy, and must differ from call to call.
     pub fn update_votes(&self, votes: &mut KeyVotes, claim: u64) {
         votes.retain(|zone, vote| !self.zones_with_keys.contains(zone) && self.is_binding(zone, vote));
@@ -96,9 +92,7 @@ impl KeyElection<'_> {
         }
     }
 
-    /// Returns the state of the fleet's election of the server that generates the first DNSSEC keys of
-    /// `zone`: this server has won, lacks votes, or must wait for another server to generate them. `votes`
-    /// are its own saved votes. Returns `None` if it has not voted on that zone.
+    /// `votes` are this server's saved votes. Returns `None` if it has not voted on `zone`.
     pub fn result(&self, zone: &str, votes: &KeyVotes) -> Option<KeyElectionResult> {
         if let Some(generator) = self.legacy_generator() {
             return Some(KeyElectionResult::AwaitingGenerator(Arc::clone(generator)));
@@ -114,16 +108,14 @@ impl KeyElection<'_> {
         })
     }
 
-    /// Iterates over the reachable peers' candidacies to generate a zone's first DNSSEC keys, each as the
-    /// zone and the peer's vote for itself. The lowest peer name comes first.
+    /// Yields each reachable peer's votes for itself, with their zones. The lowest peer name comes first.
     fn peer_claims(&self) -> impl Iterator<Item = (&String, &KeyVote)> {
         let current = self.peers.iter().filter(|peer| peer.is_current);
         current.flat_map(|peer| peer.votes.iter().filter(move |(_, vote)| vote.candidate == peer.name))
     }
 
-    /// Returns whether this server must keep its `vote` on which nameserver generates the first DNSSEC keys
-    /// of `zone`. A vote for a peer lasts until that peer withdraws its candidacy or is removed from the
-    /// fleet, however long it is unreachable.
+    /// A vote for a peer lasts until that peer withdraws its claim or is removed from the fleet, however long
+    /// it is unreachable.
     fn is_binding(&self, zone: &str, vote: &KeyVote) -> bool {
         if vote.candidate != *self.name {
             let candidate = self.peers.iter().find(|peer| peer.name == vote.candidate);
@@ -137,9 +129,7 @@ impl KeyElection<'_> {
             && (self.has_majority(zone, vote) || !self.peers.iter().any(is_lower_rival))
     }
 
-    /// Returns whether more than half of the fleet has voted for `claim`, this server's candidacy to generate
-    /// the first DNSSEC keys of `zone`. Of two equal halves, the one with the member whose name sorts first
-    /// is the majority.
+    /// Of two equal halves, the one with the member whose name sorts first is the majority.
     fn has_majority(&self, zone: &str, claim: &KeyVote) -> bool {
         let has_voted = |peer: &ElectionPeer| self.has_voted_for(peer, zone, claim);
         let (vote_count, member_count) =
@@ -148,9 +138,8 @@ impl KeyElection<'_> {
             || 2 * vote_count == member_count && self.first_peer().is_none_or(has_voted)
     }
 
-    /// Returns whether `peer` has voted for `claim`, this server's candidacy to generate the first DNSSEC
-    /// keys of `zone`. A reachable peer on a release without elections counts as voting for the fleet member
-    /// whose name sorts first.
+    /// A reachable peer on a release without elections counts as voting for the member whose name sorts
+    /// first.
     fn has_voted_for(&self, peer: &ElectionPeer, zone: &str, claim: &KeyVote) -> bool {
         if peer.supports_voting {
             peer.votes.get(zone) == Some(claim)
@@ -159,15 +148,13 @@ impl KeyElection<'_> {
         }
     }
 
-    /// Returns the peer whose name sorts first among all nameservers of the fleet, or `None` if this server's
-    /// name does. That member breaks ties in the election of who generates DNSSEC keys.
+    /// Returns the member whose name sorts first, which breaks ties, or `None` if that is this server.
     fn first_peer(&self) -> Option<&ElectionPeer> {
         self.peers.first().filter(|peer| peer.name < *self.name)
     }
 
-    /// Returns the fleet peer that may generate a zone's first DNSSEC keys without being elected, if any.
-    /// That is the member whose name sorts first, if it may be running an earlier release that has no
-    /// elections.
+    /// Returns the first peer if it may be running a release without elections, and so may generate keys
+    /// without being elected.
     fn legacy_generator(&self) -> Option<&Arc<str>> {
         self.first_peer().filter(|peer| !peer.supports_voting).map(|peer| &peer.name)
     }

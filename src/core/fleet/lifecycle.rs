@@ -68,7 +68,6 @@ pub struct Lifecycle {
     catch_up: Option<CatchUpState>,
     /// When the wait for the fleet's records started.
     catch_up_start: Option<Instant>,
-    /// The server's membership.
     pub join: JoinState,
     /// The progress of a new member.
     pub first_sync: FirstSyncStage,

@@ -106,9 +106,7 @@ pub struct MemberState {
     pub(super) rotation: Option<Arc<RotationReport>>,
 }
 
-/// Encodes this server's manual failback states for the other nameservers, as one JSON gossip value per
-/// cluster name. Each state says whether the cluster has failed for one health check and IP family, and now
-/// waits for an operator to send its clients back.
+/// Returns one JSON gossip value per cluster key.
 pub fn encode_failback_values(states: &FailbackRecords) -> BTreeMap<Arc<str>, String> {
     let mut values: BTreeMap<Arc<str>, Vec<Value>> = BTreeMap::new();
     for (PoolName { cluster, check, family }, FailbackRecord { round, has_failed, is_unsynced: is_new }) in
@@ -126,14 +124,12 @@ pub fn split_gossip_key(key: &str) -> (&str, &str) {
     key.split_at(key.find('/').map_or(key.len(), |slash| slash + 1))
 }
 
-/// Parses `text` as JSON, or returns `T::default()` if that fails.
 fn parse_json_or_default<T: DeserializeOwned + Default>(text: &str) -> T {
     serde_json::from_str(text).unwrap_or_default()
 }
 
 impl MemberState {
-    /// Updates what is known about a fleet server from the value `text` that it gossiped under `key`,
-    /// replacing the previous value. Ignores unknown keys, such as those of newer releases.
+    /// Ignores unknown keys, such as those of newer releases.
     pub(super) fn apply_value(&mut self, key: &str, text: &str) {
         match split_gossip_key(key) {
             (SUMMARY_KEY, _) => self.summary = parse_json_or_default(text),

@@ -46,16 +46,14 @@ pub const CERTIFICATE_KEY: &str = "certificate";
 /// The gossip key of the heartbeat that a server writes every second: its Unix time in milliseconds.
 pub const HEARTBEAT_KEY: &str = "pulse";
 
-/// Signs a gossip `value` for `key` and returns its wire form: stamp, signature and value. `stamp` is a
-/// version number that prevents replay, and must increase with every write.
+/// Returns the wire form: stamp, signature and value. `stamp` must increase with every write.
 pub fn sign_value(signer: &dyn MemberSigner, key: &str, stamp: u64, value: &str) -> String {
     let signature = signer.sign(&signing_input(signer.name(), key, stamp, value));
     format!("{stamp:x} {} {value}", STANDARD_NO_PAD.encode(signature.0))
 }
 
-/// Signs a gossip value, splitting it into parts if it is too long for one gossip entry, and returns the keys
-/// and values to publish. `stamp` is the value's version number, which prevents replay. A value too long even
-/// for splitting stays in one entry, which gossip rejects.
+/// Returns the keys and values to publish. A value too long even for splitting stays in one entry, which
+/// gossip rejects.
 pub fn sign_and_split_value(
     signer: &dyn MemberSigner,
     key: &str,
@@ -82,9 +80,8 @@ pub fn sign_and_split_value(
     parts.iter().enumerate().map(part).collect()
 }
 
-/// Signs the `values` that this server has published to its fleet by gossip again, with consecutive version
-/// numbers from `first_stamp`. `values` maps each key to its signed text. The values keep their order, and
-/// the parts of a value that was split across keys keep a common number.
+/// Signs the published `values` again, with consecutive stamps from `first_stamp`. They keep their order, and
+/// the parts of a split value keep a common stamp.
 pub fn restamp_values(signer: &dyn MemberSigner, values: &mut BTreeMap<String, String>, first_stamp: u64) {
     let stamps = values.values().filter_map(|signed| Some(split_signed_value(signed)?.0));
     let stamps: BTreeSet<u64> = stamps.collect();
@@ -96,16 +93,15 @@ pub fn restamp_values(signer: &dyn MemberSigner, values: &mut BTreeMap<String, S
     }
 }
 
-/// Splits a signed value that nameservers exchange by gossip, `<hex version> <base64 signature> <value>`,
-/// into those three parts. Returns `None` for text in another form, such as a certificate.
+/// Splits `<hex stamp> <base64 signature> <value>`. Returns `None` for text in another form, such as a
+/// certificate.
 fn split_signed_value(signed_value: &str) -> Option<(u64, &str, &str)> {
     let (stamp, rest) = signed_value.split_once(' ')?;
     let (signature, value) = rest.split_once(' ')?;
     Some((u64::from_str_radix(stamp, 16).ok()?, signature, value))
 }
 
-/// Builds the text that is signed for a gossip value. It binds the value to the publishing server `owner`,
-/// its key and its version number `stamp`.
+/// Binds the value to its `owner`, `key` and `stamp`.
 fn signing_input(owner: &str, key: &str, stamp: u64, value: &str) -> String {
     format!("steerdns value\n{owner}\n{key}\n{stamp:x}\n{value}")
 }
@@ -150,20 +146,19 @@ impl FleetMember {
         self.last_seen.is_some_and(|last_seen| now.saturating_duration_since(last_seen) < LIVENESS_TIMEOUT)
     }
 
-    /// Returns whether this peer nameserver has been reachable long enough for its votes on node health to be
-    /// trusted: they no longer date from a time when it was cut off from the network.
+    /// Returns whether the peer has been reachable long enough that its votes no longer date from a time when
+    /// it was cut off.
     pub fn is_settled(&self, now: Instant) -> bool {
         self.alive_since.is_some_and(|since| now.saturating_duration_since(since) >= SETTLE_TIME)
     }
 
-    /// Returns whether this peer nameserver is reachable and the values that it published before this server
-    /// connected have all arrived.
+    /// Returns whether the peer is reachable and the values that it published before this server connected
+    /// have all arrived.
     pub fn is_current(&self, now: Instant) -> bool {
         self.is_alive(now) && self.complete_generation == Some(self.generation)
     }
 
-    /// Iterates over the gossip keys that start with `prefix` and under which this peer nameserver has
-    /// published a non-empty value. The keys are returned without the prefix.
+    /// Yields the keys that start with `prefix` and have a non-empty value, without the prefix.
     pub fn published_subjects<'m>(&'m self, prefix: &'m str) -> impl Iterator<Item = &'m str> {
         self.values
             .range(prefix.to_owned()..)
@@ -171,13 +166,10 @@ impl FleetMember {
             .filter_map(|(subject, value)| (!value.is_empty()).then_some(subject))
     }
 
-    /// Returns since when heartbeats have arrived from this peer nameserver without interruption, if they
-    /// have.
     pub fn alive_since(&self) -> Option<Instant> {
         self.alive_since
     }
 
-    /// Returns the unparsed value that this peer nameserver published through gossip under `key`, if any.
     pub fn raw_value(&self, key: &str) -> Option<&Arc<str>> {
         self.values.get(key).map(|(_, value)| value)
     }
@@ -188,15 +180,14 @@ impl FleetMember {
         self.state.rotation.clone().filter(|_| *stamp >= self.generation)
     }
 
-    /// Returns this peer nameserver's certificate, which is empty until it is known.
+    /// The certificate is empty until it is known.
     pub fn certificate(&self) -> &Base64Bytes {
         &self.certificate
     }
 
-    /// Records that this peer nameserver gossiped a value under `key` in the run identified by `generation`
-    /// (the peer's logical clock when the run started). Returns `true` if that is its newest known run;
-    /// values from older runs must be ignored. If the run started behind a clock value that the peer has
-    /// already used, sets [`FleetMember::clock_report`] to tell it to advance its clock.
+    /// Returns whether `generation` is the peer's newest known run; values from older runs must be ignored.
+    /// Sets [`FleetMember::clock_report`] if the run started behind a clock value that the peer has already
+    /// used.
     fn track_generation(&mut self, generation: u64, key: &str) -> bool {
         let used_clock = self.generation.max(self.highest_stamp);
         // Values of ended runs are relayed too, but only a live run keeps sending heartbeats.
@@ -209,8 +200,7 @@ impl FleetMember {
         generation == self.generation
     }
 
-    /// Buffers a signed gossip value that cannot be verified yet because this peer's certificate has not
-    /// arrived. Drops it if the buffer is full.
+    /// Buffers a value until the peer's certificate arrives. Drops it if the buffer is full.
     fn buffer_unverified(&mut self, key: &str, signed_value: &str) {
         let total_bytes = self.unverified_bytes + signed_value.len();
         if self.unverified.len() < MAX_VALUES && total_bytes <= MAX_VALUE_BYTES {
@@ -219,9 +209,8 @@ impl FleetMember {
         }
     }
 
-    /// Returns whether a value that this peer nameserver gossiped with version number `stamp` is newer than
-    /// the stored value for `key`, and so is not a replay. As an exception, an older version is accepted too
-    /// if the peer has not been seen in the last 15 minutes.
+    /// Returns whether `stamp` is newer than the stored one for `key`, and so is not a replay. An older one
+    /// is accepted too if the peer has not been seen in the last 15 minutes.
     fn is_fresh_stamp(&self, key: &str, stamp: u64, now: Instant) -> bool {
         let allows_reset = self
             .last_seen
@@ -229,7 +218,6 @@ impl FleetMember {
         self.values.get(key).is_none_or(|(last, _)| stamp > *last || allows_reset && stamp < *last)
     }
 
-    /// Stores and parses a value that this fleet member gossiped under `key`, with version number `stamp`.
     /// Returns `false` if that would exceed the per-server limits on the number and size of values.
     fn store_value(&mut self, key: &str, stamp: u64, value: &Arc<str>) -> bool {
         let last = self.values.get(key).map(|(_, value)| value.len());
@@ -244,9 +232,8 @@ impl FleetMember {
         true
     }
 
-    /// Reassembles the gossip value of `key`, which was split because of its length, once all parts with
-    /// version number `stamp` have arrived, and clears the parts. `last_part` is the part that just arrived.
-    /// Returns `None` if the value is incomplete or stale.
+    /// Reassembles a split value once all parts with `stamp` have arrived, and clears the parts. Returns
+    /// `None` if it is incomplete or stale.
     fn reassemble_parts(&mut self, key: &str, stamp: u64, last_part: &str, now: Instant) -> Option<Arc<str>> {
         let count = last_part.split_once(' ')?.0.parse::<usize>().ok().filter(|count| *count <= MAX_PARTS)?;
         let keys: Vec<String> = (0..count).map(|index| format!("{PART_KEY_PREFIX}{index}/{key}")).collect();
@@ -286,12 +273,12 @@ impl FleetMember {
 pub struct MemberTable(BTreeMap<Arc<str>, FleetMember>);
 
 impl MemberTable {
-    /// Iterates over the peer nameservers by name, except those that were removed from the fleet.
+    /// Skips the peers that were removed from the fleet.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &FleetMember)> {
         self.0.iter().filter(|(_, member)| !member.is_removed)
     }
 
-    /// Returns what is known about the peer nameserver called `name`, even if it was removed from the fleet.
+    /// Also returns a peer that was removed from the fleet.
     pub fn get(&self, name: &str) -> Option<&FleetMember> {
         self.0.get(name)
     }
@@ -301,14 +288,13 @@ impl MemberTable {
         self.0.entry(Arc::clone(name)).or_default().certificate = certificate;
     }
 
-    /// Marks the nameserver `name` as removed from the fleet and discards its state. Other servers may relay
-    /// its gossip values for a while, but they have no effect without a valid certificate.
+    /// Discards the peer's state. Other servers may relay its values for a while, but they have no effect
+    /// without a valid certificate.
     pub fn mark_removed(&mut self, name: &Arc<str>) {
         self.0.insert(Arc::clone(name), FleetMember { is_removed: true, ..FleetMember::default() });
     }
 
-    /// Removes and returns the signed gossip values, by key, that arrived from the nameserver `owner` before
-    /// its certificate did, so that they can now be verified.
+    /// Takes the values that arrived from `owner` before its certificate did.
     pub fn take_unverified(&mut self, owner: &str) -> BTreeMap<String, String> {
         let Some(member) = self.0.get_mut(owner) else { return BTreeMap::new() };
         member.unverified_bytes = 0;
@@ -371,12 +357,11 @@ impl MemberTable {
         Some((key.clone(), value))
     }
 
-    /// Tracks whether all values that a peer nameserver published earlier have arrived, given an `entry` of
-    /// that peer that came through gossip rather than by direct push. Gossip delivers a server's values in
-    /// write order, so once a heartbeat arrives that way, all earlier values have arrived too.
+    /// `entry` must have come through gossip, not by direct push. Gossip delivers a server's values in write
+    /// order, so once a heartbeat arrives that way, all earlier values have arrived too.
     ///
-    /// Discards the peer's votes on who generates DNSSEC keys if its current run publishes none. It has then
-    /// been downgraded to a release without such votes, which cannot retract them.
+    /// Discards the peer's key votes if its current run publishes none. It has then been downgraded to a
+    /// release without such votes, which cannot retract them.
     pub fn track_backlog(&mut self, entry: &GossipEntry) {
         let Some(member) = self.0.get_mut(&entry.owner) else { return };
         if member.generation != entry.generation {
@@ -395,8 +380,8 @@ impl MemberTable {
         }
     }
 
-    /// Forgets the peer nameservers that have not been seen for seven days as of `now`. A server that was
-    /// never seen counts as last seen at `since`.
+    /// Discards the peers that have been silent for [`MEMBER_RETENTION`]. One that was never seen counts as
+    /// last seen at `since`.
     pub fn prune_silent(&mut self, since: Instant, now: Instant) {
         self.0.retain(|_, member| {
             now.saturating_duration_since(member.last_seen.unwrap_or(since)) < MEMBER_RETENTION

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 /// Signs with one member's private key.
 pub trait MemberSigner {
-    /// Returns the member's name.
     fn name(&self) -> &Arc<str>;
 
     /// Returns an empty signature, which peers reject, if signing fails.
@@ -18,10 +17,8 @@ pub trait MemberSigner {
 
 /// A member's own certificate, and the fleet CA with which it verifies those of its peers.
 pub trait MemberVerifier {
-    /// Returns this member's name.
     fn name(&self) -> &Arc<str>;
 
-    /// Returns this member's certificate.
     fn certificate(&self) -> &Base64Bytes;
 
     /// Returns `None` if `certificate` is from another CA, has expired, or belongs to a removed member.
@@ -40,13 +37,10 @@ pub trait MemberVerifier {
 pub struct Base64Bytes(pub Vec<u8>);
 
 impl Base64Bytes {
-    /// Encodes the bytes as standard base64.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(&self.0)
     }
 
-    /// Decodes standard base64, the inverse of [`Base64Bytes::to_base64`]. Returns `None` if `text` is
-    /// invalid.
     pub fn from_base64(text: &str) -> Option<Base64Bytes> {
         STANDARD.decode(text).ok().map(Base64Bytes)
     }

@@ -24,7 +24,6 @@ pub(crate) struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// Records the duration of a successful probe.
     pub(crate) fn record_latency(&mut self, latency: Duration) {
         if self.durations.len() < HISTORY_LEN {
             self.durations.push(latency);
@@ -34,29 +33,26 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Discards all recorded probe durations, since a probed address that was down may come back slower.
+    /// Discards all durations, since a target that was down may come back slower.
     pub(crate) fn reset(&mut self) {
         *self = AdaptiveTimeout::default();
     }
 
-    /// Returns the typical duration of recent successful health probes (their 33rd percentile), or `None`
-    /// before the first success.
+    /// Returns `None` before the first success.
     pub(crate) fn typical_duration(&self) -> Option<Duration> {
         let mut sorted = self.durations.clone();
         sorted.sort_unstable();
         sorted.get(sorted.len().saturating_sub(1) / 3).copied()
     }
 
-    /// Returns the timeout for a health probe: four times the typical duration of recent successful probes,
-    /// at least 750 ms, but never more than `max_timeout`. Returns `max_timeout` before the first success.
+    /// Never exceeds `max_timeout`, and equals it before the first success.
     pub(crate) fn probe_timeout(&self, max_timeout: Duration) -> Duration {
         let adaptive =
             self.typical_duration().map(|time| (time.saturating_mul(TIMEOUT_FACTOR)).max(MIN_TIMEOUT));
         adaptive.unwrap_or(max_timeout).min(max_timeout)
     }
 
-    /// Returns how long a health probe may run before it counts as late, which makes the probed address
-    /// suspect. Returns `None` before the first success, or if the probe would time out first.
+    /// Returns `None` before the first success, or if the probe would time out first.
     pub(crate) fn late_threshold(&self, max_timeout: Duration) -> Option<Duration> {
         let late = self.typical_duration()?.saturating_mul(LATE_FACTOR).max(MIN_LATE_THRESHOLD);
         (late < self.probe_timeout(max_timeout)).then_some(late)

@@ -43,8 +43,7 @@ struct BaselineBucket {
 }
 
 impl PathBaseline {
-    /// Restores a network path's persisted normal latency and loss, as `buckets` 5-minute periods that all
-    /// measured `stats`. The last period started at `last_start_secs`.
+    /// Restores `buckets` buckets that all measured `stats`, the last of which started at `last_start_secs`.
     pub(super) fn from_stored(stats: BaselineStats, buckets: usize, last_start_secs: i32) -> PathBaseline {
         let start_times =
             (0..buckets.min(MAX_BUCKETS) as i32).rev().map(|age| last_start_secs - age * BUCKET_SECS);
@@ -52,19 +51,16 @@ impl PathBaseline {
         PathBaseline { buckets, stats, ..PathBaseline::default() }
     }
 
-    /// Returns the network path's normal latency and loss: the medians over up to one day.
     pub(super) fn stats(&self) -> BaselineStats {
         self.stats
     }
 
-    /// Returns the number of completed 5-minute measurement periods and the start time of the last one, or
-    /// `None` if there are none yet.
+    /// Counts only closed buckets. Returns `None` if there are none yet.
     pub(super) fn bucket_count_and_last_start(&self) -> Option<(usize, i32)> {
         self.buckets.back().map(|last| (self.buckets.len(), last.start_secs))
     }
 
-    /// Records the latency of a successful probe as a sample of the network path's normal latency. Keeps at
-    /// most one sample every 3 s.
+    /// Keeps at most one sample per [`SAMPLE_INTERVAL_SECS`].
     pub(super) fn record_latency(&mut self, latency_ms: f32, now_secs: i32) {
         self.rotate_bucket(now_secs);
         if self.latencies_ms.is_empty() || now_secs - self.last_sample_secs >= SAMPLE_INTERVAL_SECS {
@@ -77,8 +73,6 @@ impl PathBaseline {
         }
     }
 
-    /// Counts a health probe toward the normal (long-term) loss rate of the network path to the probed
-    /// address. `was_lost` is whether it lost a packet.
     pub(super) fn record_probe(&mut self, was_lost: bool, now_secs: i32) {
         self.rotate_bucket(now_secs);
         self.probes += 1;
@@ -88,21 +82,18 @@ impl PathBaseline {
         }
     }
 
-    /// Subtracts one from the lost probes of the current measurement period, because a probe counted as lost
-    /// was only answered late.
+    /// Removes one loss from the open bucket, because that probe was only answered late.
     pub(super) fn retract_loss(&mut self) {
         self.lost = self.lost.saturating_sub(1);
     }
 
-    /// Discards the latency and loss samples of the current, unfinished 5-minute period.
     pub(super) fn discard_open_bucket(&mut self) {
         self.bucket_start_secs = None;
         self.latencies_ms.clear();
         (self.probes, self.lost) = (0, 0);
     }
 
-    /// Starts a new 5-minute measurement period if the current one has ended, and updates the path's normal
-    /// latency and loss with the finished period's samples.
+    /// If the open bucket has ended, closes it and updates the baseline.
     fn rotate_bucket(&mut self, now_secs: i32) {
         let start_secs = *self.bucket_start_secs.get_or_insert(now_secs);
         if now_secs - start_secs < BUCKET_SECS {
@@ -136,7 +127,7 @@ impl PathBaseline {
         self.bucket_start_secs = Some(now_secs);
     }
 
-    /// Returns the fraction of probes lost in the current 5-minute period, or 0 if it has no probes.
+    /// Returns 0 if the bucket has no probes.
     fn open_bucket_loss(&self) -> f32 {
         self.lost as f32 / self.probes.max(1) as f32
     }

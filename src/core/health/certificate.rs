@@ -31,8 +31,6 @@ impl CertificateExpiry {
         self.expires_at
     }
 
-    /// Returns whether the certificate expires within the warning period that the health check's
-    /// `expires_within` setting defines.
     pub fn is_expiring_soon(&self) -> bool {
         self.is_expiring_soon
     }

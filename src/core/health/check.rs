@@ -56,8 +56,7 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
-    /// Creates a health check named `key` that probes `port` with the protocol `kind`, using the default
-    /// timing and thresholds.
+    /// Uses the default timing and thresholds.
     pub fn new(key: &str, kind: CheckKind, port: u16) -> HealthCheck {
         HealthCheck {
             key: key.into(),
@@ -84,8 +83,7 @@ impl HealthCheck {
         if continues_after_connecting { self.timeout.max(base_timeout) } else { base_timeout }
     }
 
-    /// Returns the maximum number of concurrent probes of one address. It is at least `fall`, the number of
-    /// consecutive failures that mark the address down, so that the limit never delays that verdict.
+    /// The limit is at least `fall`, so that it never delays a down verdict.
     pub(crate) fn max_in_flight(&self) -> usize {
         let limit = if self.kind.is_session_based() { MAX_SESSIONS_IN_FLIGHT } else { MAX_IN_FLIGHT };
         self.fall.max(limit) as usize
@@ -107,8 +105,7 @@ pub struct HoldDown {
 }
 
 impl HoldDown {
-    /// Returns the hold-down (how long a node stays out of rotation) after `flaps` consecutive flaps
-    /// (failures soon after a recovery), counted from 1. It doubles with each flap, up to the maximum.
+    /// `flaps` counts from 1. The duration doubles with each flap, up to the maximum.
     pub(crate) fn duration_after_flaps(&self, flaps: u32) -> Duration {
         let multiplier = 1u32.checked_shl(flaps.saturating_sub(1)).filter(|factor| *factor != 0);
         multiplier.and_then(|factor| self.initial.checked_mul(factor)).unwrap_or(self.max).min(self.max)
@@ -166,7 +163,6 @@ pub struct CompositeCheck {
 }
 
 impl CheckKind {
-    /// Returns whether probes of this kind read how many clients are connected to the node.
     pub fn counts_clients(&self) -> bool {
         match self {
             CheckKind::Http(http) | CheckKind::Https(http, _) => {
@@ -176,9 +172,8 @@ impl CheckKind {
         }
     }
 
-    /// Returns the name of this health check type, such as `http` or `icmp`, as used in the configuration,
-    /// alerts and the state directory. A composite check is called `several`, which the configuration writes
-    /// as `all`, `any` or `at-least`.
+    /// Returns the kind's name in the configuration, alerts and the state directory. A composite check is
+    /// called `several`, which the configuration writes as `all`, `any` or `at-least`.
     pub fn as_str(&self) -> &'static str {
         match self {
             CheckKind::Tcp => "tcp",
@@ -201,8 +196,8 @@ impl CheckKind {
         }
     }
 
-    /// Returns whether a health probe of this type first connects and then waits for an application-level
-    /// response, as HTTP, TLS and RTMP probes do, unlike plain TCP, DNS or ICMP probes.
+    /// Returns whether a probe first connects and then waits for an application-level response, unlike plain
+    /// TCP, DNS or ICMP.
     pub(super) fn is_session_based(&self) -> bool {
         match self {
             CheckKind::Http(_)
@@ -222,7 +217,6 @@ impl CheckKind {
         }
     }
 
-    /// Returns whether a probe opens a TCP connection.
     pub fn uses_tcp(&self) -> bool {
         self.is_session_based()
             || matches!(
@@ -231,7 +225,6 @@ impl CheckKind {
             )
     }
 
-    /// Returns whether a probe tests the node by publishing a media stream to it over RTMP or SRT.
     pub fn publishes_stream(&self) -> bool {
         match self {
             CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => rtmp.publish.is_some(),

@@ -41,8 +41,6 @@ pub struct ClockSkewDetector {
 }
 
 impl ClockSkewDetector {
-    /// Creates a detector that checks this machine's clock against the clocks of probed nodes and the
-    /// timestamps of files from previous runs. `started_at` is when the server started.
     pub fn new(started_at: Instant) -> ClockSkewDetector {
         ClockSkewDetector {
             node_offsets: HashMap::new(),
@@ -52,8 +50,7 @@ impl ClockSkewDetector {
         }
     }
 
-    /// Records the Unix time of the newest file written by a previous run, as a lower bound for the true
-    /// time, to detect a clock that is behind. Call this at startup.
+    /// `newest` is the Unix time of the newest file written by a previous run. Call this at startup.
     pub fn set_newest_file_time(&mut self, newest: Duration, now: Instant) {
         (self.min_start_time, self.started_at) = (newest, now);
     }
@@ -64,8 +61,7 @@ impl ClockSkewDetector {
         self.was_set = true;
     }
 
-    /// Returns how far this machine's clock, which shows `unix_time`, is behind the timestamps of the files
-    /// that previous runs wrote. Returns zero if they do not indicate that the clock is wrong.
+    /// Returns zero if the files do not indicate that the clock, which shows `unix_time`, is wrong.
     pub fn lag_behind_files(&mut self, now: Instant, unix_time: Duration) -> Duration {
         let min_time = self.min_start_time + now.saturating_duration_since(self.started_at);
         let behind = min_time.saturating_sub(unix_time);
@@ -74,10 +70,9 @@ impl ClockSkewDetector {
         if is_skewed { behind } else { Duration::ZERO }
     }
 
-    /// Returns whether to believe `file_time`, the timestamp of one of this server's files, over this
-    /// machine's clock, which shows the earlier `unix_time`. A clock that was briefly ahead also leaves files
-    /// with future timestamps, so they are believed only shortly after startup, and only until the clock is
-    /// set or the clocks of probed nodes confirm it.
+    /// Returns whether to believe `file_time` over the earlier `unix_time`. A clock that was briefly ahead
+    /// also leaves files with future timestamps, so they are believed only shortly after startup, and only
+    /// until the clock is set or node clocks confirm it.
     pub fn is_plausible_time(&mut self, file_time: Duration, now: Instant, unix_time: Duration) -> bool {
         let is_possible =
             unix_time < EARLIEST_PLAUSIBLE_TIME || file_time.saturating_sub(unix_time) <= MAX_FILE_LEAD;
@@ -89,21 +84,18 @@ impl ClockSkewDetector {
             && !is_confirmed
     }
 
-    /// Records that the clock of the probed node that `key` identifies is `ahead_secs` ahead of this
-    /// machine's.
     pub fn record_node_offset(&mut self, key: &TargetKey, ahead_secs: i64, now: Instant) {
         self.node_offsets.insert((Arc::clone(&key.cluster), Arc::clone(&key.node)), (ahead_secs, now));
     }
 
-    /// Returns how many seconds the clocks of most probed nodes are ahead of this machine's (negative:
-    /// behind), or `None` unless they agree on a skew of more than 25 minutes.
+    /// Returns how far most node clocks are ahead (negative: behind), or `None` unless they agree on more
+    /// than [`SKEW_THRESHOLD_SECS`].
     pub fn skew_secs(&mut self, now: Instant) -> Option<i64> {
         self.median_offset_secs(now).filter(|ahead_secs| ahead_secs.abs() > SKEW_THRESHOLD_SECS)
     }
 
-    /// Returns the median of how many seconds the clocks of probed nodes are ahead of this machine's. Returns
-    /// `None` if the two middle values disagree on the direction, or if only one node is known, since it may
-    /// be wrong itself.
+    /// Returns `None` if the two middle values disagree on the direction, or if only one node is known, since
+    /// it may be wrong itself.
     fn median_offset_secs(&mut self, now: Instant) -> Option<i64> {
         self.node_offsets
             .retain(|_, (_, reported_at)| now.saturating_duration_since(*reported_at) < OFFSET_LIFETIME);

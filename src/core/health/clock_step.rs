@@ -25,8 +25,7 @@ pub enum ClockStep {
 }
 
 impl WallClock {
-    /// Creates a converter between monotonic instants and Unix time, given that the wall clock shows
-    /// `unix_time` at `now`.
+    /// The wall clock shows `unix_time` at `now`.
     pub fn new(now: Instant, unix_time: Duration) -> WallClock {
         WallClock { anchor: now, unix_time }
     }
@@ -48,8 +47,8 @@ impl WallClock {
         instant.unwrap_or(self.anchor)
     }
 
-    /// Compares the wall clock's current reading with the expected one. Returns how far the clock has been
-    /// set since the last reported step, if that is at least 2 s. Smaller steps accumulate.
+    /// Returns how far the clock has been set since the last reported step, if that is at least [`MIN_STEP`].
+    /// Smaller steps accumulate.
     pub fn detect_step(&mut self, now: Instant, unix_time: Duration) -> Option<ClockStep> {
         let expected = self.unix_time_at(now);
         let step = match unix_time.checked_sub(expected) {

@@ -2,9 +2,8 @@
 
 use super::verdict::Verdict;
 
-/// Combines the health statuses of a composite check's components, of which at least `min_up` must be up. The
-/// result is up if that many are up, otherwise suspect (failure not yet confirmed) if that many are up or
-/// suspect, otherwise unknown if that many are not down, and otherwise down.
+/// The result is up if `min_up` components are up, otherwise suspect if that many are up or suspect,
+/// otherwise unknown if that many are not down, and otherwise down.
 ///
 /// The deadline of a suspect result assumes that the suspect checks go down one after another: it is the
 /// first deadline that would leave fewer than `min_up` checks up.

@@ -42,8 +42,7 @@ pub struct DetectionBound {
 }
 
 impl DetectionBound {
-    /// Returns the longest time, by phase, that `check` can take to remove an unresponsive node from DNS
-    /// responses, regardless of the node's typical probe duration.
+    /// Holds regardless of the node's typical probe duration.
     pub fn worst_case(check: &HealthCheck) -> DetectionBound {
         DetectionBound {
             interval: check.interval,
@@ -56,29 +55,24 @@ impl DetectionBound {
         }
     }
 
-    /// Returns the longest time to remove a failed address from DNS responses if only regular probes decide.
-    /// That happens if so many addresses fail at once that the
-    /// [`ReprobeBudget`](super::reprobe_budget::ReprobeBudget) grants no re-probes (extra probes that confirm
-    /// a failure). Up to 250 nearby addresses can become suspect at once without waiting.
+    /// The bound if so many addresses fail at once that the
+    /// [`ReprobeBudget`](super::reprobe_budget::ReprobeBudget) grants no re-probes. Up to 250 nearby
+    /// addresses can become suspect at once without waiting.
     pub fn worst_case_without_reprobes(check: &HealthCheck) -> Duration {
         let regular = check.interval * check.fall + check.timeout + MAX_PUBLICATION_DELAY;
         regular.max(DetectionBound::worst_case(check).total())
     }
 
-    /// Returns the maximum time from a node becoming unresponsive to the first DNS response without it: the
-    /// sum of all phases.
     pub fn total(&self) -> Duration {
         self.last_reprobe_start().min(self.regular_probes) + self.timeout + self.publication
     }
 
-    /// Returns whether, in the worst case, the regularly scheduled probes confirm a node's failure sooner
-    /// than re-probes (extra probes sent after the first sign of failure) do.
+    /// Returns whether, in the worst case, regular probes confirm a failure sooner than re-probes do.
     pub fn is_set_by_regular_probes(&self) -> bool {
         self.regular_probes < self.last_reprobe_start()
     }
 
-    /// Returns the maximum time from a node becoming unresponsive to the start of the last re-probe (one of
-    /// the extra probes that confirm the failure).
+    /// Returns the maximum time from a node becoming unresponsive to the start of the last re-probe.
     fn last_reprobe_start(&self) -> Duration {
         self.interval + self.lateness + self.reprobes
     }

@@ -24,24 +24,20 @@ pub struct DrilledNodes {
 }
 
 impl DrilledNodes {
-    /// Creates a drill (a simulated outage) in which probes of `nodes`, given as cluster and node keys, fail
-    /// until `until`. `description` names the drill and its operator in failure causes.
+    /// `description` names the drill and its operator in failure causes.
     pub fn new(nodes: BTreeSet<(Arc<str>, Arc<str>)>, until: Instant, description: &str) -> DrilledNodes {
         DrilledNodes { nodes, until, cause: FailureCause::new(DRILL_LAYER, description) }
     }
 
-    /// Returns a copy of this drill (a simulated failure of selected nodes) that ends at `until`.
     pub fn with_end_time(&self, until: Instant) -> DrilledNodes {
         DrilledNodes { until, ..self.clone() }
     }
 
-    /// Returns whether this drill (a simulated outage) is still running at `now` and includes the node that
-    /// `key` identifies, so that its probes must fail.
+    /// Returns whether the drill is still running and includes the node of `key`.
     pub fn affects_target(&self, key: &TargetKey, now: Instant) -> bool {
         now < self.until && self.nodes.contains(&(Arc::clone(&key.cluster), Arc::clone(&key.node)))
     }
 
-    /// Returns the failure that probes of the selected nodes report during this drill (a simulated outage).
     pub fn probe_result(&self) -> ProbeResult {
         ProbeResult::Failed(self.cause.clone())
     }

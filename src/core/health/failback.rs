@@ -23,11 +23,8 @@ const MAX_DISAGREEMENT: Duration = Duration::from_secs(10);
 /// reloads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolName {
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The check's key.
     pub check: Arc<str>,
-    /// The address family.
     pub family: IpFamily,
 }
 
@@ -62,7 +59,6 @@ pub type FailbackRecords = BTreeMap<PoolName, FailbackRecord>;
 /// The failback state of a pool, as stored in the state file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredFailback {
-    /// The pool.
     pub pool: PoolName,
     /// See [`FailbackRecord::round`].
     pub round: u32,
@@ -86,9 +82,6 @@ struct PoolFailbackState {
 }
 
 impl PoolFailbackState {
-    /// Returns the manual failback state to send to the other nameservers for this pool (a cluster's nodes in
-    /// one address family under one health check): how often operators have returned it to rotation, and
-    /// whether it has failed since.
     fn fleet_record(&self) -> FailbackRecord {
         FailbackRecord {
             round: self.round,
@@ -97,8 +90,6 @@ impl PoolFailbackState {
         }
     }
 
-    /// Adopts the other nameservers' view of a group of nodes with manual failback: `round` is how often
-    /// operators have returned it to rotation, and `has_failed` is whether it has failed since.
     fn adopt_fleet_state(&mut self, round: u32, has_failed: bool, now: Instant) {
         if self.failed_at.is_some() && !has_failed {
             self.cleared_at = Some(now);
@@ -118,20 +109,17 @@ pub struct FailbackTracker {
 }
 
 impl FailbackTracker {
-    /// Returns when a pool (a cluster's nodes in one address family under one check) ran short of healthy
-    /// nodes, unless an operator has returned it to rotation since.
+    /// Returns when `pool` failed, unless an operator has returned it to rotation since.
     pub(crate) fn failed_at(&self, pool: &PoolName) -> Option<Instant> {
         self.pools.get(pool)?.failed_at
     }
 
-    /// Returns when a failed pool (a cluster's nodes in one address family under one check) was last returned
-    /// to rotation. Its slow start (gradual increase in traffic) begins at that time.
+    /// Returns when `pool` was last returned to rotation, which is when its slow start begins.
     pub(crate) fn cleared_at(&self, pool: &PoolName) -> Option<Instant> {
         self.pools.get(pool)?.cleared_at
     }
 
-    /// Returns the keys of the clusters that ran short of healthy nodes, in any address family or check, and
-    /// that no operator has returned to rotation since.
+    /// Returns the clusters with a failed pool that no operator has returned to rotation.
     pub(crate) fn failed_clusters(&self) -> BTreeSet<&Arc<str>> {
         self.pools
             .iter()
@@ -140,8 +128,6 @@ impl FailbackTracker {
             .collect()
     }
 
-    /// Returns which clusters have failed and how often each was returned to rotation, by check and address
-    /// family, for sending to the other nameservers of the fleet.
     pub(crate) fn records(&mut self) -> Arc<FailbackRecords> {
         let collect_records = || {
             Arc::new(self.pools.iter().map(|(pool, state)| (pool.clone(), state.fleet_record())).collect())
@@ -149,9 +135,7 @@ impl FailbackTracker {
         Arc::clone(self.cached_records.get_or_insert_with(collect_records))
     }
 
-    /// Records whether a pool (a cluster's nodes in one address family under one check) currently has enough
-    /// healthy nodes. Returns whether it has just failed, which keeps it out of rotation until an operator
-    /// clears it.
+    /// Returns whether the pool has just failed.
     pub(crate) fn update_pool(
         &mut self,
         pool: &PoolName,
@@ -177,8 +161,7 @@ impl FailbackTracker {
         just_failed
     }
 
-    /// Performs a manual failback: returns to rotation all failed clusters whose key (configured name)
-    /// `is_selected` accepts, and returns their keys.
+    /// Returns the failed clusters that `is_selected` accepts to rotation, and returns their keys.
     pub(crate) fn clear_failed(
         &mut self,
         is_selected: impl Fn(&str) -> bool,
@@ -195,9 +178,8 @@ impl FailbackTracker {
         changed
     }
 
-    /// Reconciles this nameserver's records of which clusters await a manual failback with those of `peers`.
-    /// Adopts the majority's state after startup, when a peer knows of a newer failback, or after 10 s of
-    /// disagreement. Returns the clusters whose local state changed.
+    /// Adopts the majority's state after startup, when a peer knows of a newer failback, or after
+    /// [`MAX_DISAGREEMENT`]. Returns the clusters whose local state changed.
     pub(crate) fn sync_with_peers(&mut self, peers: &[&FailbackRecords], now: Instant) -> BTreeSet<Arc<str>> {
         let mut changed = BTreeSet::new();
         for (pool, state) in &mut self.pools {
@@ -230,9 +212,8 @@ impl FailbackTracker {
         changed
     }
 
-    /// Drops the failure records of all pools (a cluster's nodes in one address family under one check)
-    /// except `pools`, since the configuration no longer sets `failback = "manual"` for the others. Returns
-    /// whether any were dropped.
+    /// Drops all records except those of `pools`, which still have manual failback. Returns whether any were
+    /// dropped.
     pub(crate) fn retain_pools(&mut self, pools: &BTreeSet<PoolName>) -> bool {
         let before = self.pools.len();
         self.pools.retain(|pool, _| pools.contains(pool));
@@ -243,8 +224,6 @@ impl FailbackTracker {
         dropped_any
     }
 
-    /// Returns, for the state file, which clusters with manual failback have failed or were returned to
-    /// rotation by an operator, and how long before `now`.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredFailback> {
         let age = |time: Instant| now.saturating_duration_since(time);
         let with_history =
@@ -258,8 +237,6 @@ impl FailbackTracker {
         stored.collect()
     }
 
-    /// Restores from the state file which clusters with manual failback have failed or were returned to
-    /// rotation by an operator, and when.
     pub(crate) fn restore(&mut self, stored: Vec<StoredFailback>, now: Instant) {
         // An `Instant` cannot be earlier than the machine's boot.
         let to_instant = |age: Duration| now.checked_sub(age).unwrap_or(now);
@@ -276,11 +253,10 @@ impl FailbackTracker {
     }
 }
 
-/// Decides by majority vote, given one record from each nameserver, whether a cluster has failed and must
-/// await a manual failback; a tie means no failure.
+/// Takes one record from each nameserver; a tie means no failure.
 ///
-/// Records that have not been compared with a peer's since startup count only if there are no others. In that
-/// case one recorded failure is enough, since the other nameservers may have missed it.
+/// Unsynced records count only if there are no others. In that case one recorded failure is enough, since the
+/// other nameservers may have missed it.
 fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
     let (mut failed, mut healthy, mut unsynced_failure) = (0, 0, false);
     for record in records {

@@ -31,8 +31,7 @@ pub(super) struct UpHistory<'k> {
 }
 
 impl<'k> UpHistory<'k> {
-    /// Indexes the previous probe targets (each an address under one health check), each given with whether
-    /// it had ever been up.
+    /// Each target is given with whether it had ever been up.
     pub(super) fn new(targets: impl Iterator<Item = (&'k TargetKey, bool)>) -> UpHistory<'k> {
         let mut history = UpHistory::default();
         for (key, has_been_up) in targets {
@@ -42,22 +41,19 @@ impl<'k> UpHistory<'k> {
         history
     }
 
-    /// Returns whether, before the reload or restart, the address in `key` had ever passed the health check
-    /// that `key` names or, if that check is new, all of its earlier checks. Returns `None` if the address is
-    /// new.
+    /// If the check in `key` is new, the address must have passed all of its earlier checks. Returns `None`
+    /// if the address is new.
     pub(super) fn has_been_up(&self, key: &TargetKey) -> Option<bool> {
         self.by_key.get(key).or_else(|| self.by_address.get(&key.address)).copied()
     }
 }
 
 impl FirstSuccess {
-    /// Returns the state of a probed address that, according to `has_been_up`, has or has not passed its
-    /// health check in the past.
     pub(super) fn from_history(has_been_up: bool) -> FirstSuccess {
         if has_been_up { FirstSuccess::Seen } else { FirstSuccess::Pending }
     }
 
-    /// Returns whether this nameserver or another one has ever seen the probed address pass its health check.
+    /// Returns whether this nameserver or another one has ever seen the target up.
     pub(super) fn has_been_up(self) -> bool {
         self != FirstSuccess::Pending
     }

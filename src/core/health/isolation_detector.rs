@@ -43,8 +43,6 @@ pub struct IsolationConfig {
 }
 
 impl IsolationConfig {
-    /// Returns a TCP probe target for each canary: a reference address that is probed to test this server's
-    /// own connectivity.
     pub fn canary_targets(&self) -> Vec<ProbeTarget> {
         let check =
             Arc::new(HealthCheck { fall: 3, rise: 2, ..HealthCheck::new(CANARY_KEY, CheckKind::Tcp, 0) });
@@ -77,15 +75,12 @@ const CANARY_KEY: &str = "(canary)";
 /// A number of targets out of a total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TargetFraction {
-    /// The number of matching targets.
     pub count: usize,
-    /// The total number of targets.
     pub total: usize,
 }
 
 impl TargetFraction {
-    /// Returns whether this count of probed addresses, such as the failing ones, is more than `threshold` (0
-    /// to 1) of the total.
+    /// `threshold` is a fraction of the total, 0 to 1.
     pub(crate) fn exceeds(self, threshold: f64) -> bool {
         self.count as f64 > threshold * self.total as f64
     }
@@ -112,8 +107,6 @@ pub struct ConnectivityLoss {
 }
 
 impl fmt::Display for ConnectivityLoss {
-    /// Writes a message for operators that this nameserver cannot send probes, with the last error and, if
-    /// only one is affected, the address family.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = self.only_family.map(|family| format!(" {}", family.name())).unwrap_or_default();
         write!(f, "this nameserver has no{family} connectivity: probes cannot be sent ({})", self.last_error)
@@ -136,7 +129,6 @@ pub(crate) struct IsolationSignals {
 /// What isolation detection does with the verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FreezeAction {
-    /// Nothing changes.
     NoChange,
     /// This server is isolated: freeze the verdicts.
     Freeze,
@@ -146,16 +138,12 @@ pub(crate) enum FreezeAction {
 }
 
 impl IsolationDetector {
-    /// Returns whether [`IsolationDetector::evaluate`] could have any effect: the server is isolated (cut off
-    /// by its own network), most canaries (reference addresses that test connectivity) fail, or most probes
-    /// cannot be sent.
+    /// Returns whether [`IsolationDetector::evaluate`] could have any effect: the server is isolated, most
+    /// canaries fail, or most probes cannot be sent.
     pub(crate) fn needs_evaluation(&self, failing_canaries: TargetFraction, unsent: TargetFraction) -> bool {
         self.since.is_some() || is_majority(failing_canaries) || is_majority(unsent)
     }
 
-    /// Decides whether this server's own network is causing probes to fail, from `signals`: how many nodes
-    /// and reference addresses fail, and how many probes cannot be sent. Returns whether to freeze the nodes'
-    /// health verdicts at their last values, release them, or do nothing.
     pub(crate) fn evaluate(
         &mut self,
         config: &IsolationConfig,
@@ -191,14 +179,12 @@ impl IsolationDetector {
         }
     }
 
-    /// Returns to the normal state, in which this server does not consider itself cut off from the network.
     pub(crate) fn reset(&mut self) {
         *self = IsolationDetector::default();
     }
 }
 
-/// Returns whether `fraction`, a count of probed addresses out of a total, is more than half. Returns `false`
-/// if the total is zero.
+/// Returns whether `fraction` is more than half; `false` if the total is zero.
 fn is_majority(fraction: TargetFraction) -> bool {
     fraction.total > 0 && fraction.exceeds(0.5)
 }

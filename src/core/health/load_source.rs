@@ -27,7 +27,6 @@ pub enum LoadMetric {
 /// A Prometheus series, or a selector for series with this name and at least these labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrometheusSeries {
-    /// The metric's name.
     pub name: String,
     /// Label names and values.
     pub labels: Vec<(String, String)>,

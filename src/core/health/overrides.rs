@@ -41,9 +41,7 @@ pub struct RuntimeOverride {
     pub addresses: Vec<IpAddr>,
     /// `drain`, `down` or `up`.
     pub kind: OverrideKind,
-    /// The operator's reason.
     pub reason: Arc<str>,
-    /// The operator's name.
     pub operator: Arc<str>,
     /// When the override was set.
     pub since: Instant,
@@ -68,22 +66,18 @@ pub struct FleetStamp {
 }
 
 impl RuntimeOverride {
-    /// Returns what identifies this operator override: its node selector, whether it is fleet-wide, and its
-    /// scheduled start. A new override with the same identity replaces it.
+    /// A new override with the same identity replaces this one.
     pub fn identity(&self) -> OverrideIdentity<'_> {
         let start_unix_ms = self.scheduled_start.map(|scheduled_start| scheduled_start.unix_ms);
         OverrideIdentity { target: &self.target, is_fleet_wide: self.stamp.is_some(), start_unix_ms }
     }
 
-    /// Returns when this operator override (a forced node state) took effect or, if it is scheduled for
-    /// later, when it will.
     pub fn start_time(&self) -> Instant {
         self.scheduled_start.map_or(self.since, |scheduled_start| scheduled_start.instant)
     }
 
-    /// Returns a key that orders this operator override identically on all nameservers of the fleet: its
-    /// start on their shared clock, as Unix time in microseconds, then when and where it was submitted.
-    /// Returns `None` if it applies only to this nameserver.
+    /// Orders overrides identically on all nameservers: by start on the fleet's clock, as Unix microseconds,
+    /// then by stamp. Returns `None` for a local override.
     fn fleet_sort_key(&self) -> Option<(u64, &FleetStamp)> {
         let stamp = self.stamp.as_ref()?;
         Some((
@@ -93,13 +87,11 @@ impl RuntimeOverride {
         ))
     }
 
-    /// Returns whether this operator override (a forced node state) has an end time and `now` has reached it.
     fn is_expired(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Returns whether this operator override expires within [`EXPIRY_NOTICE`] of `now`. Always `false` for a
-    /// short override, whose total duration is at most twice that.
+    /// Always `false` for an override whose total duration is at most twice [`EXPIRY_NOTICE`].
     pub(crate) fn is_expiring_soon(&self, now: Instant) -> bool {
         let Some(until) = self.until else { return false };
         let is_long = until.saturating_duration_since(self.start_time()) > 2 * EXPIRY_NOTICE;
@@ -112,7 +104,6 @@ impl RuntimeOverride {
 pub struct EffectiveOverride {
     /// `drain`, `down` or `up`.
     pub kind: OverrideKind,
-    /// The operator's reason.
     pub reason: Arc<str>,
     /// The runtime override, or `None` if the override comes from the configuration.
     pub runtime: Option<Arc<RuntimeOverride>>,
@@ -134,24 +125,22 @@ pub struct OverrideStore {
 }
 
 impl OverrideStore {
-    /// Returns the operator overrides (forced node states) that are in effect, newest last.
+    /// Yields the newest last.
     pub fn active_overrides(&self) -> impl DoubleEndedIterator<Item = &Arc<RuntimeOverride>> {
         self.current.iter().filter(|entry| entry.has_started()).map(|entry| &entry.runtime)
     }
 
-    /// Returns the operator overrides (forced node states) that have not started yet, earliest first.
+    /// Yields the earliest first.
     pub fn scheduled_overrides(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.current.iter().filter(|entry| !entry.has_started()).map(|entry| &entry.runtime)
     }
 
-    /// Returns the operator overrides that expired within [`EXPIRED_RETENTION`] and whose node selector has
-    /// no newer override.
+    /// Returns the overrides that expired within [`EXPIRED_RETENTION`] and whose target has no newer one.
     pub(crate) fn recently_expired(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.expired.iter()
     }
 
-    /// Sets or clears an operator override (a forced node state), and appends the resulting events to
-    /// `events`. A new override is dropped if [`MAX_OVERRIDES`] are already active or scheduled.
+    /// A new override is dropped if [`MAX_OVERRIDES`] are already active or scheduled.
     pub fn apply_change(&mut self, change: OverrideChange, events: &mut Vec<OverrideEvent>) {
         if let OverrideChange::Clear(target, _) = &change {
             self.expired.retain(|expired| expired.target != *target);
@@ -168,8 +157,7 @@ impl OverrideStore {
         }
     }
 
-    /// Inserts an active or scheduled operator override into the list, which is sorted by start so that later
-    /// overrides win, and appends an event for it to `events`.
+    /// Keeps the list sorted by start, so that later overrides win.
     fn insert_entry(&mut self, entry: OverrideEntry, events: &mut Vec<OverrideEvent>) {
         let runtime = &entry.runtime;
         self.expired.retain(|expired| match entry.has_started() {
@@ -183,8 +171,8 @@ impl OverrideStore {
         self.current.insert(index, entry);
     }
 
-    /// Starts the scheduled operator overrides (forced node states) that are due at `now`, and removes
-    /// expired ones. Appends an event for each override that started, expired, or will expire soon.
+    /// Starts and expires the overrides that are due. Appends an event for each one that started, expired, or
+    /// will expire soon.
     pub fn advance_time(&mut self, now: Instant, events: &mut Vec<OverrideEvent>) {
         self.expired.retain(|runtime| {
             runtime.until.is_some_and(|until| now.saturating_duration_since(until) < EXPIRED_RETENTION)
@@ -226,9 +214,7 @@ impl OverrideStore {
         self.expired.drain(..excess);
     }
 
-    /// Returns the override (a state forced regardless of health probes) that applies to a node: the newest
-    /// matching one that an operator set at runtime, or else the one in the configuration. Returns `None` if
-    /// there is neither.
+    /// Returns the newest matching runtime override, or else the one in the configuration.
     pub fn effective_override(&self, cluster: &Cluster, node: &Node) -> Option<EffectiveOverride> {
         match self.active_overrides().rev().find(|runtime| runtime.matches_node(cluster, node)) {
             Some(runtime) => Some(EffectiveOverride {

@@ -77,15 +77,12 @@ pub(crate) struct PartialFailureTracker {
 /// A completed regular probe, as opposed to a re-probe.
 #[derive(Clone, Copy, Debug)]
 pub struct RegularProbe<'p> {
-    /// When the probe started.
     pub started: Instant,
-    /// When the probe ended.
     pub ended: Instant,
     /// The time that the probe had to connect or, if it is connectionless, to get a response.
     pub timeout: Duration,
     /// The target's typical probe duration, if it is known.
     pub typical_duration: Option<Duration>,
-    /// The probe's result.
     pub result: &'p ProbeResult,
 }
 
@@ -130,26 +127,19 @@ impl RegularProbe<'_> {
 }
 
 impl PartialFailureTracker {
-    /// Creates the tracker after a server restart, for a probed address that has been partially
-    /// (intermittently) failing since `since`, if at all.
     pub(crate) fn from_stored(since: Option<Instant>) -> PartialFailureTracker {
         PartialFailureTracker { since, ..PartialFailureTracker::default() }
     }
 
-    /// Returns since when the probed address has been partially failing (its probes fail often, with
-    /// successes in between), or `None` if it is not.
     pub(crate) fn failing_since(&self) -> Option<Instant> {
         self.since
     }
 
-    /// Returns whether the probed address is mostly failing: half of its recent regular probes failed between
-    /// successes, and it has not been healthy since.
     pub(crate) fn is_mostly_failing(&self) -> bool {
         self.is_mostly_failing
     }
 
-    /// Describes for operators why an address counts as partially failing: how many of its recent probes
-    /// failed between successes, and the last error.
+    /// Describes how many recent probes failed between successes, and the last error.
     pub(crate) fn failure_cause(&self) -> FailureCause {
         let suffix =
             self.last_cause.as_ref().map(|cause| format!(" (last error: {cause})")).unwrap_or_default();
@@ -162,9 +152,8 @@ impl PartialFailureTracker {
         FailureCause::new(PARTIAL_LAYER, message)
     }
 
-    /// Adds a regular probe's result (not that of an extra probe to confirm a failure) to the window of
-    /// recent results that detects intermittent failures. Consecutive failures count as one, which is
-    /// detected from `last_success`: when the last successful probe of any kind ended.
+    /// Consecutive failures count as one, which is detected from `last_success`: when the last successful
+    /// probe of any kind ended.
     pub(crate) fn record_probe(
         &mut self,
         probe: RegularProbe<'_>,
@@ -214,9 +203,7 @@ impl PartialFailureTracker {
         }
     }
 
-    /// Updates whether the probed address is partially failing (too many of its recent probes failed between
-    /// successes) or has recovered. `hold_down` delays the recovery if the failure returned soon after the
-    /// previous recovery.
+    /// `hold_down` delays the recovery if the failure returned soon after the previous one.
     pub(crate) fn evaluate(&mut self, hold_down: &HoldDown, now: Instant) {
         let elapsed = |time: Instant| now.saturating_duration_since(time);
         match self.since {
@@ -242,8 +229,8 @@ impl PartialFailureTracker {
             && (self.is_mostly_failing || self.failure_bits.count_ones() >= MOSTLY_FAILING_THRESHOLD);
     }
 
-    /// Discards recent probe failures, which this server's own network may have caused. Returns whether the
-    /// probed address thereby stops counting as partially (intermittently) failing.
+    /// Discards failures that this server's own network may have caused. Returns whether that ends the
+    /// partial failure.
     pub(crate) fn discard_recent_failures(&mut self, now: Instant) -> bool {
         let since = self.since.filter(|since| now.saturating_duration_since(*since) > ISOLATION_LOOKBACK);
         let has_changed = since != self.since;

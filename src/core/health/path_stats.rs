@@ -72,8 +72,7 @@ pub struct RecentPathStats {
 }
 
 impl PathStats {
-    /// Updates the latency and loss statistics of the network path with a health probe's result. A failed
-    /// probe counts as lost only if it ran for `timeout`, the check's full timeout.
+    /// A failed probe counts as lost only if it ran for `timeout`, the check's full timeout.
     pub(super) fn record_result(&mut self, timed: &TimedProbeResult, timeout: Duration, now_secs: i32) {
         match timed.result {
             ProbeResult::Succeeded(latency) => self.record_success(timed.started, latency, now_secs),
@@ -99,8 +98,7 @@ impl PathStats {
         }
     }
 
-    /// Drops expired samples and returns the recent latency and loss of the network path to a probed address.
-    /// Returns `None` if fewer than [`MIN_LATENCY_SAMPLES`] latency samples remain.
+    /// Drops expired samples. Returns `None` if fewer than [`MIN_LATENCY_SAMPLES`] latency samples remain.
     pub(super) fn recent_stats(&mut self, now_secs: i32) -> Option<RecentPathStats> {
         while self
             .latencies
@@ -129,8 +127,7 @@ impl PathStats {
         })
     }
 
-    /// Discards the network path's recent latency and loss samples. Its long-term normal latency and loss are
-    /// kept.
+    /// Keeps the baseline.
     pub(super) fn clear_recent(&mut self) {
         self.latencies.clear();
         self.loss_buckets.clear();
@@ -138,9 +135,8 @@ impl PathStats {
         self.baseline.discard_open_bucket();
     }
 
-    /// Records the latency of a successful probe that began at `started`. If an earlier probe was counted as
-    /// lost for being late and this one takes more than half as long, the path is only slow, so that loss is
-    /// retracted.
+    /// If an earlier probe was counted as lost for being late and this one takes more than half as long, the
+    /// path is only slow, so that loss is retracted.
     fn record_success(&mut self, started: Instant, latency: Duration, now_secs: i32) {
         let ms = latency.as_secs_f32() * 1000.0;
         self.lost_since_success = false;
@@ -163,8 +159,7 @@ impl PathStats {
         self.baseline.record_latency(ms, now_secs);
     }
 
-    /// Counts a lost health probe toward the network path's loss rate, but only if it is the first since the
-    /// last successful probe. Returns whether it was counted.
+    /// Counts a loss only if it is the first since the last success. Returns whether it was counted.
     fn record_loss(&mut self, now_secs: i32) -> bool {
         let is_first = !std::mem::replace(&mut self.lost_since_success, true);
         if is_first {
@@ -174,8 +169,7 @@ impl PathStats {
         is_first
     }
 
-    /// Counts a probe, and whether it was lost, toward both the recent loss rate and the path's long-term
-    /// normal loss rate.
+    /// Counts the probe toward both the recent loss and the baseline.
     fn record_probe(&mut self, was_lost: bool, now_secs: i32) {
         if self.loss_buckets.back().is_none_or(|bucket| now_secs - bucket.start_secs >= LOSS_BUCKET_SECS) {
             if self.loss_buckets.len() > (LOSS_WINDOW_SECS / LOSS_BUCKET_SECS) as usize {
@@ -190,7 +184,7 @@ impl PathStats {
         self.baseline.record_probe(was_lost, now_secs);
     }
 
-    /// Removes the last lost probe from the path's loss statistics, because it turned out to be only slow.
+    /// Removes the last loss, because that probe was only slow.
     fn retract_loss(&mut self) {
         if let Some(bucket) = self.loss_buckets.iter_mut().rfind(|bucket| bucket.lost > 0) {
             bucket.lost -= 1;

@@ -9,10 +9,7 @@ use super::segments::SegmentWindow;
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeDetail {
     /// How long the target's certificate is still valid; zero if it has expired.
-    Certificate {
-        /// The remaining time.
-        remaining: Duration,
-    },
+    Certificate { remaining: Duration },
     /// The load that the target reports.
     Load {
         /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded.

@@ -22,14 +22,11 @@ pub struct ProbeLag {
 }
 
 impl ProbeLag {
-    /// Creates a tracker of how far health probing runs behind schedule, with no recorded delay.
     pub fn new(now: Instant) -> ProbeLag {
         ProbeLag { last_report: now, recent_delays: VecDeque::new() }
     }
 
-    /// Records how far health probing is running behind, from a report that the prober sent at `sent_at` and
-    /// that arrived at `now`. The lag is the greater of the report's transit time and `delay`, the worst
-    /// probe delay in it.
+    /// The lag is the greater of the report's transit time and `delay`, the worst probe delay in it.
     pub fn record_report(&mut self, sent_at: Instant, delay: Duration, now: Instant) {
         self.last_report = now;
         self.recent_delays
@@ -37,8 +34,7 @@ impl ProbeLag {
         self.recent_delays.push_back((now, delay.max(now.saturating_duration_since(sent_at))));
     }
 
-    /// Returns the most that health probing has run behind schedule in the last 10 s. An overdue report from
-    /// the prober also counts as delay.
+    /// Returns the maximum within [`LAG_WINDOW`]. An overdue report from the prober also counts as delay.
     pub fn max_recent_delay(&self, now: Instant) -> Duration {
         let recent = self
             .recent_delays

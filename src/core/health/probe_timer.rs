@@ -97,9 +97,8 @@ struct InFlightProbe {
 }
 
 impl ProbeTimer {
-    /// Starts scheduling the health probes of the address and check that `key` identifies, continuing from
-    /// the verdict in `tracker`. A suspect verdict (an unconfirmed failure) is reset to up, since its probes
-    /// no longer exist.
+    /// Continues from the verdict in `tracker`. A suspect verdict is reset to up, since its probes no longer
+    /// exist.
     pub(crate) fn new(
         key: &TargetKey,
         check: Arc<HealthCheck>,
@@ -129,8 +128,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Switches the probed address `key` to a health check with different intervals or thresholds. Keeps its
-    /// health status and the probes in flight.
+    /// Switches to a check with different intervals or thresholds. Keeps the verdict and the probes in
+    /// flight.
     pub(crate) fn update_check(&mut self, key: &TargetKey, check: Arc<HealthCheck>, now: Instant) {
         if check.interval != self.check.interval {
             self.schedule_origin = now + hash_to_offset(hash_target_key(key), check.interval);
@@ -139,27 +138,23 @@ impl ProbeTimer {
         self.check = check;
     }
 
-    /// Returns the tracker that holds the probed address's health status and the counters that determine the
-    /// next one.
     pub(crate) fn tracker(&self) -> &VerdictTracker {
         &self.tracker
     }
 
-    /// Returns the tracker of the probed address's health status, for changes that do not come from probes:
-    /// an operator override, or the detection that this server is cut off from the network.
+    /// For changes that do not come from probes: overrides and isolation.
     pub(crate) fn tracker_mut(&mut self) -> &mut VerdictTracker {
         &mut self.tracker
     }
 
-    /// Resets a suspect address (one with an unconfirmed failure) to up because no probe result decided it in
-    /// time. Returns its unused re-probes (extra probes that confirm a failure) to `budget`.
+    /// Resets a suspect target to up because no result decided it in time. Returns its unused re-probes to
+    /// `budget`.
     pub(crate) fn expire_suspicion(&mut self, budget: &mut ReprobeBudget) {
         self.tracker.expire_suspicion();
         self.stop_reprobing(budget);
     }
 
-    /// Stops probing the address: appends a cancellation of each probe in flight to `actions`, and returns
-    /// its unused re-probes (extra probes that confirm a failure) to `budget`.
+    /// Cancels the probes in flight, and returns the unused re-probes to `budget`.
     pub(crate) fn stop(mut self, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         budget.refund(self.reserved_reprobes);
         let running = self.in_flight.drain(..).chain(self.superseded.drain(..));
@@ -173,9 +168,7 @@ impl ProbeTimer {
         [late, self.next_start_time(), self.budget_retry_at].into_iter().flatten().min()
     }
 
-    /// Handles the timers that are due at `now`: treats a probe that is taking unusually long as a suspected
-    /// failure, and appends the probes to start to `actions`. `budget` limits the extra probes that confirm a
-    /// failure.
+    /// Treats a late probe as a suspected failure, and appends the probes to start to `actions`.
     pub(crate) fn tick(&mut self, now: Instant, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         if let Some(late) =
             self.in_flight.iter().find(|running| running.late_at.is_some_and(|late| late <= now))
@@ -191,8 +184,7 @@ impl ProbeTimer {
         }
     }
 
-    /// Extends the deadline of the running health probe numbered `probe` by `stall`, the time for which this
-    /// server itself was paused, so that the pause does not count against the probed address.
+    /// Extends the deadline by `stall`, so that this server's own pause does not count against the target.
     pub(crate) fn extend_deadline(&mut self, probe: u64, stall: Duration) {
         if let Some(running) = self.in_flight.iter_mut().find(|running| running.probe == probe) {
             // After a long stall the target may have dropped the session, so a missing response does not make
@@ -203,8 +195,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Updates the address's health status and adaptive timeout with the result of the probe numbered
-    /// `probe`, then starts any probes that are due. Ignores the result if the probe was canceled.
+    /// Updates the verdict and the adaptive timeout, then starts any probes that are due. Ignores the result
+    /// of a canceled probe.
     pub(crate) fn complete_probe(
         &mut self,
         probe: u64,
@@ -243,9 +235,8 @@ impl ProbeTimer {
         self.tick(now, budget, actions);
     }
 
-    /// Passes the result of a regularly scheduled probe to the address's
-    /// [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker), which detects intermittent
-    /// failures. Ignores re-probes (extra probes that confirm a failure).
+    /// Passes the result of a regular probe to the
+    /// [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker).
     fn record_if_regular(&mut self, completed: &InFlightProbe, result: &ProbeResult, now: Instant) {
         if completed.is_regular {
             let InFlightProbe { started, timeout, .. } = *completed;
@@ -255,9 +246,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Marks as outdated the oldest `count` probes in flight, which started before one that has succeeded.
-    /// Re-probes (extra probes that confirm a failure) are canceled; regular probes keep running, up to the
-    /// in-flight limit.
+    /// Supersedes the oldest `count` probes, which started before one that has succeeded. Re-probes are
+    /// canceled; regular probes keep running, up to the in-flight limit.
     fn supersede_oldest(&mut self, count: usize, actions: &mut Vec<TimerAction>) {
         let (regular, reprobes) =
             self.in_flight.drain(..count).partition::<Vec<_>, _>(|older| older.is_regular);
@@ -267,8 +257,7 @@ impl ProbeTimer {
         actions.extend(canceled.map(|older| TimerAction::Cancel { probe: older.probe }));
     }
 
-    /// Appends the start of a health probe to `actions`: the regular probe if it is due, and otherwise a
-    /// re-probe (an extra probe that confirms a failure).
+    /// Starts the regular probe if it is due, and otherwise a re-probe.
     fn start_probe(&mut self, now: Instant, actions: &mut Vec<TimerAction>) {
         let is_regular = self.next_regular <= now;
         if is_regular {
@@ -295,9 +284,7 @@ impl ProbeTimer {
         actions.push(TimerAction::Start { probe: running.probe, timeout });
     }
 
-    /// Updates the address's health status with the result of a probe that started at `started`. If the
-    /// address was up and the probe failed or is late, reserves re-probes (extra probes that confirm a
-    /// failure) from `budget`.
+    /// If the target was up and the probe failed or is late, also reserves re-probes from `budget`.
     fn handle_result(
         &mut self,
         result: ProbeResult,
@@ -333,9 +320,8 @@ impl ProbeTimer {
         }
     }
 
-    /// Applies a probe result to the address's health verdict, appends a report of it to `actions`, and stops
-    /// re-probing once the address is declared up or down. This is the only place where results reach the
-    /// verdict tracker.
+    /// Reports the result, and stops re-probing once the target is declared up or down. This is the only
+    /// place where results reach the verdict tracker.
     pub(crate) fn apply_result(
         &mut self,
         timed: TimedProbeResult,
@@ -357,25 +343,23 @@ impl ProbeTimer {
         }
     }
 
-    /// Stops reporting the probes in flight as late (slower than usual, but not timed out). While a failure
-    /// is being confirmed, and just afterward, only their final results matter.
+    /// While a failure is being confirmed, and just afterward, only the final results of the probes in flight
+    /// matter.
     fn disable_late_reports(&mut self) {
         for running in &mut self.in_flight {
             running.late_at = None;
         }
     }
 
-    /// Stops re-probes (extra probes that confirm a failure) once the address is declared up or down, and
-    /// returns the unused ones to `budget`.
+    /// Returns the unused re-probes to `budget`.
     fn stop_reprobing(&mut self, budget: &mut ReprobeBudget) {
         self.disable_late_reports();
         budget.refund(std::mem::take(&mut self.reserved_reprobes));
         self.budget_retry_at = None;
     }
 
-    /// Reserves from `budget` as many re-probes (extra probes that confirm a failure) as can start before the
-    /// failing address is declared up or down. If the budget grants none, retries after one re-probe
-    /// interval.
+    /// Reserves as many re-probes as can start before the verdict is decided. If the budget grants none,
+    /// retries after one re-probe interval.
     fn reserve_reprobes(&mut self, now: Instant, budget: &mut ReprobeBudget) {
         let failures_left = self.tracker.failures_until_down(&self.check);
         let max_duration = self.reprobe_interval() * failures_left.saturating_sub(1) + self.probe_timeout();
@@ -419,15 +403,13 @@ impl ProbeTimer {
         }
     }
 
-    /// Returns the time between re-probes, the extra health probes that confirm a suspected failure: 200 ms,
-    /// or the check's regular interval if that is shorter.
+    /// Returns 200 ms, or the check's interval if that is shorter.
     fn reprobe_interval(&self) -> Duration {
         REPROBE_INTERVAL.min(self.check.interval)
     }
 
-    /// Returns the timeout of a health probe that starts now, normally derived from recent probe durations.
-    /// While the probed address is down, this is the check's full timeout: one fast response, perhaps from a
-    /// cache, must not shorten the timeout for slower responses after it.
+    /// Adaptive, except that a target that is down gets the check's full timeout: one fast response, perhaps
+    /// from a cache, must not shorten the timeout for slower responses after it.
     fn probe_timeout(&self) -> Duration {
         match self.tracker.raw_verdict().verdict {
             Verdict::Down => self.check.timeout,
@@ -455,8 +437,7 @@ fn hash_to_offset(hash: u64, span: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos - nanos % START_GRID.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Returns a stable hash (FNV-1a, mixed as in splitmix64) of the cluster, node, address and health check that
-/// identify a probe target. Used to spread probes over the check's interval.
+/// Returns a stable hash (FNV-1a, mixed as in splitmix64), used to spread probes over the check's interval.
 fn hash_target_key(key: &TargetKey) -> u64 {
     let address = key.address.to_string();
     let parts = [&*key.cluster, &*key.node, &address, &*key.check];

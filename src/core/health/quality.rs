@@ -47,20 +47,16 @@ struct TargetMeasurements {
 /// The load that a node reported.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReportedLoad {
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The node's key.
     pub node: Arc<str>,
     /// The fraction of the node's capacity in use.
     pub used: f64,
-    /// When the load was reported.
     pub reported_at: Instant,
 }
 
 /// A target's baseline, as stored in the state file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredBaseline {
-    /// The target.
     pub key: TargetKey,
     /// The probed address and port.
     pub probe_addr: SocketAddr,
@@ -75,13 +71,11 @@ pub struct StoredBaseline {
 }
 
 impl QualityMonitor {
-    /// Creates a monitor of network path quality (latency and loss) and node loads, with no measurements yet.
     pub fn new(now: Instant) -> QualityMonitor {
         QualityMonitor { epoch: now, targets: HashMap::new(), pushed_loads: HashMap::new() }
     }
 
-    /// Adds a health probe's result to the latency and loss statistics of the probed address. Ignores checks
-    /// whose duration does not reflect the network path, such as those that run a command.
+    /// Ignores checks whose duration does not reflect the network path, such as those that run a command.
     pub fn record_result(&mut self, target_result: &TargetResult) {
         let (spec, timed) = (&target_result.spec, &target_result.timed);
         if !spec.check.kind.measures_path() {
@@ -91,23 +85,20 @@ impl QualityMonitor {
         self.measurements_mut(spec).path.record_result(timed, spec.check.timeout, now_secs);
     }
 
-    /// Records the load (fraction of capacity in use) that a node reported in response to the health probe
-    /// `spec`. Ignores any other kind of `detail`, such as certificate expiry.
+    /// Records a reported load, and ignores any other kind of `detail`.
     pub fn record_detail(&mut self, spec: &Arc<ProbeSpec>, detail: &ProbeDetail, now: Instant) {
         if let ProbeDetail::Load { used } = detail {
             self.measurements_mut(spec).load = Some((*used, now));
         }
     }
 
-    /// Records the load that `node` of `cluster` sent on its own, without being probed; `used` is the
-    /// fraction of its capacity in use. The caller must check that the node exists: loads of unknown nodes
-    /// would accumulate until the next [`QualityMonitor::retain_targets`].
+    /// `used` is the fraction of the node's capacity in use. The caller must check that the node exists:
+    /// loads of unknown nodes would accumulate until the next [`QualityMonitor::retain_targets`].
     pub fn record_pushed_load(&mut self, cluster: Arc<str>, node: Arc<str>, used: f64, now: Instant) {
         self.pushed_loads.insert((cluster, node), (used, now));
     }
 
-    /// Keeps the path statistics and reported loads of the addresses that `specs` probe, even if a reload
-    /// renamed them, and drops all others.
+    /// Keeps the measurements of the addresses that `specs` probe, even if a reload renamed them.
     pub fn retain_targets<'t>(&mut self, specs: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone) {
         let old = std::mem::take(&mut self.targets)
             .into_values()
@@ -123,11 +114,9 @@ impl QualityMonitor {
         self.pushed_loads = nodes.collect();
     }
 
-    /// Returns the recent network latency and loss of each probed address that is up according to `verdict`.
-    /// [`compute_path_quality`] evaluates them, which takes longer.
-    ///
-    /// Addresses with an unconfirmed failure are omitted until it is resolved. The recent data of down
-    /// addresses is discarded, so they are measured from scratch once they are up.
+    /// Returns the statistics of the targets that are up, for the slower [`compute_path_quality`]. Omits
+    /// suspect targets. Discards the recent data of down ones, so they are measured from scratch once they
+    /// are up.
     pub fn collect_recent_stats(
         &mut self,
         verdict: impl Fn(&TargetKey) -> Verdict,
@@ -145,14 +134,13 @@ impl QualityMonitor {
         recent.collect()
     }
 
-    /// Discards recent latencies and losses, because this server's own network caused them. Each path's
-    /// long-term normal values are kept.
+    /// Discards recent latencies and losses, because this server's own network caused them. Keeps the
+    /// baselines.
     pub fn clear_recent(&mut self) {
         self.targets.values_mut().for_each(|measurements| measurements.path.clear_recent());
     }
 
-    /// Returns the node loads that health probes have read, as opposed to those that nodes pushed. Omits
-    /// loads older than `MAX_LOAD_AGE`.
+    /// Excludes pushed loads, and those older than `MAX_LOAD_AGE`.
     pub fn probed_loads(&self, now: Instant) -> Vec<ReportedLoad> {
         let loads = self.targets.iter().filter_map(|(key, measurements)| {
             let (used, reported_at) = measurements.load?;
@@ -161,8 +149,7 @@ impl QualityMonitor {
         loads.filter(|load| now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE).collect()
     }
 
-    /// Returns the latest load that each node reported, whether read by health probes or pushed by the node.
-    /// Omits loads older than `MAX_LOAD_AGE`.
+    /// Returns each node's latest load, probed or pushed. Omits loads older than `MAX_LOAD_AGE`.
     pub fn current_loads(&self, now: Instant) -> Vec<ReportedLoad> {
         let pulled = self
             .targets
@@ -182,7 +169,6 @@ impl QualityMonitor {
             .collect()
     }
 
-    /// Returns the baseline (normal latency and loss) of the path to each probed address, for the state file.
     pub fn stored_baselines(&self, now: Instant) -> Vec<StoredBaseline> {
         let now_secs = self.secs_since_epoch(now);
         let stored = self.targets.iter().filter_map(|(key, measurements)| {
@@ -199,8 +185,7 @@ impl QualityMonitor {
         stored.collect()
     }
 
-    /// Restores the stored baselines (normal latency and loss) of the addresses that `specs` probe, except
-    /// those that are older than a day or whose address is now probed differently.
+    /// Skips baselines that are older than a day or whose address is now probed differently.
     pub fn restore_baselines<'t>(
         &mut self,
         stored: &[StoredBaseline],
@@ -223,8 +208,7 @@ impl QualityMonitor {
         }
     }
 
-    /// Returns the path statistics and reported load of the address that `spec` probes. Starts with empty
-    /// ones if the address is new or is now probed differently.
+    /// Starts with empty measurements if the address is new or is now probed differently.
     fn measurements_mut(&mut self, spec: &Arc<ProbeSpec>) -> &mut TargetMeasurements {
         let measurements =
             self.targets.entry(spec.key.clone()).or_insert_with(|| TargetMeasurements::new(spec));
@@ -241,8 +225,6 @@ impl QualityMonitor {
 }
 
 impl TargetMeasurements {
-    /// Creates the empty measurements (network latency, packet loss and reported load) for the address that
-    /// the health probe `spec` checks.
     fn new(spec: &Arc<ProbeSpec>) -> TargetMeasurements {
         TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None }
     }

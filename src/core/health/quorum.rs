@@ -61,8 +61,7 @@ pub struct TargetVote {
 }
 
 impl TargetVote {
-    /// Derives the health vote that this nameserver shares with its peers from `tracker`, its own probe state
-    /// for one address. `is_draining` says whether the node has asked for no new clients.
+    /// `is_draining` says whether the node has asked for no new clients.
     pub(crate) fn from_tracker(tracker: &VerdictTracker, is_draining: bool) -> TargetVote {
         let status = match (tracker.verdict(), tracker.is_passing()) {
             _ if is_drilled(tracker) || tracker.is_unconfirmed() => VoteStatus::Abstain,
@@ -80,21 +79,16 @@ impl TargetVote {
         }
     }
 
-    /// Returns whether this health vote from a nameserver says that the node has asked not to receive new
-    /// clients.
     pub(crate) fn is_draining(self) -> bool {
         self.drain_flag && self.status != VoteStatus::HeldDown
     }
 
-    /// Returns whether this health vote from a nameserver says that the node fails most of its probes but
-    /// passes some.
     pub(crate) fn is_mostly_failing(self) -> bool {
         self.drain_flag && self.status == VoteStatus::HeldDown
     }
 
-    /// Encodes this nameserver's vote on an address's health as one letter: `u` (up), `d` (down), `h` (held
-    /// down although its probes succeed) or `n` (no vote). Upper case means that the node has asked for no
-    /// new clients, except that `H` means that it fails most of its probes.
+    /// Encodes the vote as `u` (up), `d` (down), `h` (held down) or `n` (no vote). Upper case means that
+    /// `drain_flag` is set.
     fn to_letter(self) -> char {
         let letter = match self.status {
             VoteStatus::Abstain => 'n',
@@ -105,10 +99,7 @@ impl TargetVote {
         if self.drain_flag { letter.to_ascii_uppercase() } else { letter }
     }
 
-    /// Decodes a nameserver's vote on an address's health from one letter: `u` (up), `d` (down), `h` (held
-    /// down although its probes succeed) or `n` (no vote). Upper case means that the node has asked for no
-    /// new clients, except that `H` means that it fails most of its probes. Returns `None` for any other
-    /// letter.
+    /// The inverse of `to_letter`. Returns `None` for any other letter.
     fn from_letter(letter: char) -> Option<TargetVote> {
         let status = match letter.to_ascii_lowercase() {
             'n' => VoteStatus::Abstain,
@@ -121,9 +112,8 @@ impl TargetVote {
     }
 }
 
-/// Returns whether a drill (a simulated outage) is keeping a probed address down. A drill affects only one
-/// nameserver: there the address is down regardless of what the others see, and that nameserver does not vote
-/// on it.
+/// A drill affects only one nameserver: there the target is down regardless of what the others see, and that
+/// nameserver does not vote on it.
 pub(crate) fn is_drilled(tracker: &VerdictTracker) -> bool {
     let raw = tracker.raw_verdict();
     raw.verdict == Verdict::Down && raw.cause.as_ref().is_some_and(|cause| cause.layer == DRILL_LAYER)
@@ -146,9 +136,8 @@ pub struct ClusterVotes {
 const MAX_VOTES: usize = 1 << 16;
 
 impl ClusterVotes {
-    /// Encodes a nameserver's health votes on one cluster as text: the fingerprint of the probed addresses in
-    /// hex, followed by one letter per vote, run-length encoded (`u598d2` is 598 up, then 2 down). Any hashes
-    /// of the individual addresses follow in hex, each after a space.
+    /// Encodes the fingerprint in hex, followed by one letter per vote, run-length encoded (`u598d2` is 598
+    /// up, then 2 down). Any target hashes follow in hex, each after a space.
     pub fn encode(&self) -> String {
         let mut text = format!("{:x} ", self.targets_fingerprint);
         for run in self.votes.chunk_by(|a, b| a == b) {
@@ -163,9 +152,7 @@ impl ClusterVotes {
         text
     }
 
-    /// Parses a nameserver's health votes on one cluster from the text that [`ClusterVotes::encode`]
-    /// produces: a hex fingerprint of the probed addresses, run-length encoded vote letters such as `u598d2`,
-    /// and optionally a hash per address. Returns `None` for any other text.
+    /// Parses the output of [`ClusterVotes::encode`]. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<ClusterVotes> {
         let parse_hash = |hex: &str| u64::from_str_radix(hex, 16).ok();
         let mut fields = text.split(' ');
@@ -188,10 +175,8 @@ impl ClusterVotes {
         is_complete.then_some(ClusterVotes { targets_fingerprint, votes, target_hashes })
     }
 
-    /// Reorders these health votes from another nameserver to match this nameserver's `count` probe targets
-    /// (an address under one health check) in the cluster, or returns `None` if they cannot be matched.
-    /// `fingerprint` is a hash of the whole local list of targets, and `hashes` has one hash per target. The
-    /// peer abstains on a target that it does not have.
+    /// Reorders a peer's votes to match the `count` local targets, given their `fingerprint` and `hashes`, or
+    /// returns `None` if they cannot be matched. The peer abstains on a target that it does not have.
     pub(crate) fn match_to_targets(
         &self,
         fingerprint: u64,
@@ -210,14 +195,14 @@ impl ClusterVotes {
     }
 }
 
-/// Hashes each of a cluster's probe targets (an address under one health check) separately, so that
-/// nameservers with different lists of nodes can still count each other's votes on the nodes that they share.
+/// Hashes each target separately, so that nameservers with different lists of nodes can still count each
+/// other's votes on those that they share.
 pub fn hash_each_target<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> Vec<u64> {
     targets.map(|target| fingerprint_targets(std::iter::once(target))).collect()
 }
 
-/// Hashes a cluster's probe targets (each an address under one health check) and their order. Nameservers
-/// count each other's health votes if this fingerprint shows that they probe the same targets the same way.
+/// Hashes a cluster's targets and their order. Nameservers count each other's votes if this shows that they
+/// probe the same targets the same way.
 pub fn fingerprint_targets<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> u64 {
     let mut hasher = SipHasher13::new();
     for target in targets {
@@ -273,9 +258,7 @@ pub(crate) struct RegionIndexes {
 }
 
 impl Quorum {
-    /// Numbers the regions of this nameserver and its peers, so that their health votes can be counted by
-    /// region. Regions in `vantages`, the configured list of regions that nameservers probe from, keep their
-    /// position as their index; the others follow in sorted order.
+    /// Regions in `vantages` keep their position as their index; the others follow in sorted order.
     pub(crate) fn region_indexes(&self, vantages: &[Arc<str>]) -> RegionIndexes {
         let mut regions: Vec<&Arc<str>> = vantages.iter().collect();
         let mut others: Vec<&Arc<str>> =
@@ -294,9 +277,8 @@ impl Quorum {
         }
     }
 
-    /// Returns each nameserver's health vote (`up`, `down` or `held down`) on the probed address at
-    /// `target_index`, one of `target_count` in `cluster`. `local_vote` is this nameserver's. The result is
-    /// empty if there are no peers.
+    /// Returns each nameserver's vote (`up`, `down` or `held down`) on one of the `target_count` targets of
+    /// `cluster`. Empty if there are no peers.
     pub(crate) fn votes_by_nameserver(
         &self,
         cluster: &str,
@@ -322,10 +304,9 @@ impl Quorum {
         all.filter_map(|(name, vote)| Some((Arc::clone(name), label(vote)?))).collect()
     }
 
-    /// Divides the health probes among the nameservers that probe from this region. `clusters` yields the key
-    /// and the fingerprint of the probed addresses ([`fingerprint_targets`]) of each cluster in this
-    /// nameserver's configuration. A nameserver with a different fingerprint for a cluster neither probes nor
-    /// votes on these addresses, so the others take over its share.
+    /// Divides the probes among this region's nameservers. `clusters` yields each cluster's key and
+    /// [`fingerprint_targets`]. A nameserver with a different fingerprint neither probes nor votes on that
+    /// cluster, so the others take over its share.
     pub(crate) fn assign_probes<'c>(
         &self,
         clusters: impl Iterator<Item = (&'c Arc<str>, u64)>,
@@ -361,14 +342,11 @@ pub(crate) struct ProbeAssignment {
 }
 
 impl ProbeAssignment {
-    /// Makes this nameserver itself probe all addresses under the named health checks, instead of dividing
-    /// those probes among the nameservers of its region.
     pub(crate) fn with_unshared_checks(self, unshared_checks: Vec<Arc<str>>) -> ProbeAssignment {
         ProbeAssignment { unshared_checks, ..self }
     }
 
-    /// Returns whether this nameserver should run the health probes for `key`. If more than two nameservers
-    /// of a region could run them, two are chosen by hash.
+    /// If more than two nameservers of a region could probe `key`, two are chosen by hash.
     pub(crate) fn should_probe(&self, key: &TargetKey) -> bool {
         if self.unshared_checks.contains(&key.check) {
             return true;
@@ -404,9 +382,8 @@ pub struct QuorumResult {
     pub dissenting_regions: u64,
 }
 
-/// Combines the nameservers' votes on the health of one address, each given with the index of its region.
-/// Each region's majority counts once, and a tie means up. Returns `None` if every vote is
-/// [`VoteStatus::Abstain`].
+/// Each vote comes with its region's index. Each region's majority counts once, and a tie means up. Returns
+/// `None` if all abstain.
 pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<QuorumResult> {
     // For each region, how many vantage points see the target as up, held down, and down.
     let mut regions = [[0_u16; 3]; MAX_REGIONS];

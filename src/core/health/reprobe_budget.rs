@@ -19,14 +19,12 @@ pub(crate) struct ReprobeBudget {
 }
 
 impl ReprobeBudget {
-    /// Creates a full token bucket for rate-limiting re-probes (extra health probes that confirm a suspected
-    /// failure).
+    /// The bucket starts full.
     pub(crate) fn new(now: Instant) -> ReprobeBudget {
         ReprobeBudget { tokens: MAX_REPROBE_BURST, last_refill: now }
     }
 
-    /// Takes one token from the rate limiter for each of `count` re-probes (extra health probes that confirm
-    /// a suspected failure), all or none. Returns whether they were granted.
+    /// Reserves all `count` re-probes or none. Returns whether they were granted.
     pub(crate) fn try_reserve(&mut self, count: u32, now: Instant) -> bool {
         self.refill(now);
         let granted = count <= self.tokens;
@@ -36,13 +34,11 @@ impl ReprobeBudget {
         granted
     }
 
-    /// Returns `unused` tokens to the rate limiter for re-probes (extra health probes that confirm a
-    /// suspected failure), up to its burst limit.
+    /// Returns `unused` tokens, up to the burst limit.
     pub(crate) fn refund(&mut self, unused: u32) {
         self.tokens = self.tokens.saturating_add(unused).min(MAX_REPROBE_BURST);
     }
 
-    /// Adds the tokens earned since the last refill, at `REPROBES_PER_SECOND`, up to the burst limit.
     fn refill(&mut self, now: Instant) {
         let token_interval = Duration::from_secs(1) / REPROBES_PER_SECOND;
         let elapsed = now.saturating_duration_since(self.last_refill);

@@ -31,9 +31,7 @@ pub struct SegmentWindow {
 }
 
 impl SegmentWindow {
-    /// Creates a record of the newest segments in an HLS playlist from their `paths`, oldest first. The last
-    /// one precedes the media sequence number `next_sequence`. `target_duration` is the playlist's maximum
-    /// segment duration.
+    /// `paths` are oldest first, and the last one precedes `next_sequence`.
     pub fn new(next_sequence: u64, paths: &[String], target_duration: Duration) -> SegmentWindow {
         let hash_path = |path: &String| {
             let mut hasher = SipHasher13::new();
@@ -56,13 +54,11 @@ impl SegmentWindow {
         (start < end).then(|| self.hashes_between(start, end) == other.hashes_between(start, end))
     }
 
-    /// Returns the media sequence number of the oldest HLS segment in this record of a playlist.
     fn first_sequence(&self) -> u64 {
         self.next_sequence.saturating_sub(self.hashes.len() as u64)
     }
 
-    /// Returns the hashes that identify the HLS segments with the media sequence numbers `start..end`, all of
-    /// which must be in this record of a playlist.
+    /// All media sequence numbers in `start..end` must be in this window.
     fn hashes_between(&self, start: u64, end: u64) -> &[u64] {
         let first = self.first_sequence();
         &self.hashes[(start - first) as usize..(end - first) as usize]
@@ -86,8 +82,6 @@ struct TrackedPlaylist {
 }
 
 impl SegmentTracker {
-    /// Records the HLS playlist segments that a successful probe of `spec` found, so that the playlists of
-    /// different nodes can be compared.
     pub fn record_window(&mut self, spec: &ProbeSpec, window: SegmentWindow, now: Instant) {
         let CheckKind::Hls(check) = &spec.check.kind else { return };
         let stall_after = window.target_duration * STALL_TARGET_DURATIONS + spec.check.interval;
@@ -106,8 +100,8 @@ impl SegmentTracker {
         }
     }
 
-    /// Discards the HLS playlists that have stalled or are no longer probed, and returns the segments of
-    /// those that are steady enough to be compared between nodes, by probed address.
+    /// Discards the playlists that have stalled or are no longer probed, and returns those that are steady
+    /// enough to be compared.
     ///
     /// A playlist must have been running for twice as long as it takes to stall. After a stream restarts, the
     /// other nodes' copies of the old stream are therefore discarded before the new one is compared. A server

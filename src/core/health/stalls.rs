@@ -42,29 +42,25 @@ pub enum ProbeFailureKind {
 }
 
 impl StallDetector {
-    /// Records that the prober is running at `now`; an overdue call counts as a stall (a pause of the
-    /// process). The next call is due [`HEARTBEAT_INTERVAL`] later.
+    /// An overdue call counts as a stall. The next call is due [`HEARTBEAT_INTERVAL`] later.
     pub fn record_heartbeat(&mut self, now: Instant) {
         self.record_gap(now);
         self.last_heartbeat = Some(now);
     }
 
-    /// Stops counting gaps between heartbeats as stalls (pauses of this process) until the next call of
-    /// [`StallDetector::record_heartbeat`]. Call this when no probes are in flight.
+    /// Ignores gaps until the next [`StallDetector::record_heartbeat`]. Call this when no probes are in
+    /// flight.
     pub fn suspend(&mut self) {
         self.last_heartbeat = None;
     }
 
-    /// Returns the total duration of all stalls (periods in which this process could not run). This includes
-    /// one that has just ended, since a health probe may resume before the periodic heartbeat that detects
-    /// stalls does.
+    /// Includes a stall that has just ended, since a probe may resume before the heartbeat does.
     pub fn total_stall_time(&mut self, now: Instant) -> Duration {
         self.record_gap(now);
         self.total
     }
 
-    /// Returns whether a stall (a pause of this process) may have caused the failure of a health probe that
-    /// began at `started`. Short stalls cannot, however many there were, because they extend the probe's
+    /// Short stalls cannot cause a failure, however many there were, because they extend the probe's
     /// deadline. So a machine that always runs slightly late still detects failures.
     pub fn may_have_caused(&mut self, failure: ProbeFailureKind, started: Instant, now: Instant) -> bool {
         self.record_gap(now);
@@ -79,8 +75,7 @@ impl StallDetector {
             .any(|(_, length)| *length >= min_length)
     }
 
-    /// Records a stall (a period in which this process could not run) if the prober's periodic heartbeat is
-    /// overdue at `now`.
+    /// Records a stall if the heartbeat is overdue.
     fn record_gap(&mut self, now: Instant) {
         let gap = self.last_heartbeat.map(|last| now.saturating_duration_since(last));
         let Some(gap) = gap.filter(|gap| *gap > MAX_HEARTBEAT_GAP) else { return };

@@ -85,22 +85,18 @@ struct HoldDownPeriod {
 /// A verdict change, or a suspect verdict whose deadline moved earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerdictTransition {
-    /// The old verdict.
     pub from: Verdict,
-    /// The new verdict.
     pub to: Verdict,
     /// When the failure was detected, if the target went from up to down.
     pub failure: Option<FailureTimeline>,
 }
 
 impl VerdictTracker {
-    /// Creates the health state of an address that was never probed, so its verdict is unknown.
     pub(crate) fn unknown(now: Instant) -> VerdictTracker {
         VerdictTracker::from_verdict(Verdict::Unknown, now, None)
     }
 
-    /// Creates a tracker for an address that has had the health `verdict` from `since` on. A suspect verdict
-    /// (an unconfirmed failure) becomes up, because the probes that would have decided it no longer exist.
+    /// A suspect `verdict` becomes up, because the probes that would have decided it no longer exist.
     pub fn from_verdict(verdict: Verdict, since: Instant, cause: Option<FailureCause>) -> VerdictTracker {
         let verdict = match verdict {
             Verdict::Suspect { .. } => Verdict::Up,
@@ -129,8 +125,7 @@ impl VerdictTracker {
         }
     }
 
-    /// Resets a suspect verdict (an unconfirmed failure) to up, for use when the probes that would have
-    /// decided it no longer exist.
+    /// Resets a suspect verdict to up, for use when the probes that would have decided it no longer exist.
     pub(crate) fn without_suspicion(mut self) -> VerdictTracker {
         if let Verdict::Suspect { .. } = self.raw.verdict {
             self.raw.verdict = Verdict::Up;
@@ -140,28 +135,20 @@ impl VerdictTracker {
         self
     }
 
-    /// Sets the number of flaps (failures soon after a recovery), and until when they keep the address down
-    /// even if its probes succeed.
     pub(crate) fn with_flaps(self, flaps: u32, held_until: Option<Instant>) -> VerdictTracker {
         let hold = held_until.map(|until| HoldDownPeriod { since: self.stable_since, until });
         VerdictTracker { flaps, hold, ..self }
     }
 
-    /// Sets since when the probed address has been partially failing (failing too many probes while passing
-    /// others). `None` means that it is not.
     pub(crate) fn with_partial_failure(self, since: Option<Instant>) -> VerdictTracker {
         VerdictTracker { partial_failures: PartialFailureTracker::from_stored(since), ..self }
     }
 
-    /// Sets when the probed address went from down to up. `None` means that it has not recovered from a
-    /// failure.
     pub(crate) fn with_recovery_time(self, recovered_at: Option<Instant>) -> VerdictTracker {
         VerdictTracker { recovered_at, ..self }
     }
 
-    /// Marks the health verdict as restored after a restart and not yet confirmed by a probe.
-    /// `last_result_at` is when the last probe ended, and `last_latency` is the duration of the last
-    /// successful one, if any.
+    /// Marks the verdict as restored after a restart and not yet confirmed by a probe.
     pub(crate) fn into_unconfirmed(
         self,
         last_result_at: Instant,
@@ -170,26 +157,22 @@ impl VerdictTracker {
         VerdictTracker { is_unconfirmed: true, last_result_at: Some(last_result_at), last_latency, ..self }
     }
 
-    /// Marks the probed address as belonging to a node that is still booting. Its failures until it is first
-    /// up then count neither toward flapping nor as evidence of a local network fault.
+    /// Marks the node as booting. Its failures until it is first up then count neither toward flapping nor as
+    /// evidence of a local network fault.
     pub(crate) fn mark_starting(&mut self) {
         self.is_starting = true;
     }
 
-    /// Returns whether the probed address belongs to a node that was discovered from an external inventory
-    /// and has not been up yet, so that it is assumed to be booting.
     pub(crate) fn is_starting(&self) -> bool {
         self.is_starting
     }
 
-    /// Returns the health verdict that the latest probes alone give. Unlike `verdict`, it does not keep an
-    /// address down for flapping or intermittent failures.
+    /// Unlike `verdict`, ignores hold-down and partial failure.
     pub fn raw_verdict(&self) -> &DatedVerdict {
         &self.raw
     }
 
-    /// Returns the address's health verdict with its cause and start time. Even if its latest probes succeed,
-    /// the address counts as down while it is held down for flapping or fails too many probes intermittently.
+    /// Returns `verdict` with its cause and start time.
     pub fn dated_verdict(&self) -> DatedVerdict {
         let (since, cause) = match (self.partially_failing_since(), self.hold.filter(|_| self.is_passing())) {
             (Some(since), _) => (since, Some(self.partial_failures.failure_cause())),
@@ -199,56 +182,51 @@ impl VerdictTracker {
         DatedVerdict { verdict: Verdict::Down, since, cause }
     }
 
-    /// Returns the address's health verdict. Even if its latest probes succeed, the address counts as down
-    /// while it is held down for flapping or fails too many probes intermittently.
+    /// The target counts as down during hold-down or partial failure, even if its latest probes succeed.
     pub fn verdict(&self) -> Verdict {
         let is_held = self.hold.is_some() || self.partial_failures.failing_since().is_some();
         if is_held && self.is_passing() { Verdict::Down } else { self.raw.verdict }
     }
 
-    /// Returns since when the address has been failing too many health probes while passing others. Returns
-    /// `None` if it is not, or if it would be down anyway.
+    /// Returns `None` if the target is not partially failing, or would be down anyway.
     pub(crate) fn partially_failing_since(&self) -> Option<Instant> {
         self.partial_failures.failing_since().filter(|_| self.is_passing())
     }
 
-    /// Returns whether the probed address currently passes its health probes, but half of its recent ones
-    /// failed between successes and it has not been healthy since.
+    /// Returns whether the target currently passes its probes, but half of its recent ones failed and it has
+    /// not been healthy since.
     pub(crate) fn is_mostly_failing(&self) -> bool {
         self.partial_failures.is_mostly_failing() && self.is_passing()
     }
 
-    /// Returns whether the address's health probes succeed: it is up or suspect (failing, but not yet
-    /// declared down), or would be if it were not held down for earlier failures.
+    /// Returns whether the target is up or suspect, or would be if it were not held down.
     pub fn is_passing(&self) -> bool {
         matches!(self.raw.verdict, Verdict::Up | Verdict::Suspect { .. })
     }
 
-    /// Returns when health probes last marked the address up or down. Brief failures that ended before it was
-    /// declared down (suspect periods) do not count.
+    /// Suspect periods that ended in up do not count.
     pub(crate) fn stable_since(&self) -> Instant {
         self.stable_since
     }
 
-    /// Returns when the address went from down to up. Returns `None` if it was not down before, or if that
-    /// failure was attributed to this server's own network.
+    /// Returns `None` if the target was not down before, or if that failure was attributed to this server's
+    /// own network.
     pub(crate) fn recovered_at(&self) -> Option<Instant> {
         self.recovered_at
     }
 
-    /// Returns when health probes marked the address down, or `None` unless it is down and was up before.
+    /// Returns `None` unless the target is down and was up before.
     pub(crate) fn went_down_at(&self) -> Option<Instant> {
         self.is_down_after_up.then_some(self.stable_since)
     }
 
-    /// Returns the address's number of consecutive flaps (failures soon after a recovery), and until when
-    /// they keep it down even if its probes succeed, or `None` if they do not.
+    /// Returns the number of consecutive flaps, and the end of the hold-down, if any.
     pub fn flap_state(&self) -> (u32, Option<Instant>) {
         (self.flaps, self.hold.map(|hold| hold.until))
     }
 
-    /// Returns whether the address's health verdict was restored after a restart and is unconfirmed: no probe
-    /// has succeeded since, and too few have failed to mark it down.
+    /// Returns whether the verdict was restored after a restart, no probe has succeeded since, and too few
+    /// have failed to mark it down.
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed
     }
@@ -264,13 +242,11 @@ impl VerdictTracker {
         self.recovered_at.is_some() && self.slow_streak >= SLOW_STREAK
     }
 
-    /// Returns when the last successful or failed probe ended, if there was one.
     pub(crate) fn last_result_at(&self) -> Option<Instant> {
         self.last_result_at
     }
 
-    /// Returns when the address last passed a health probe, when it first failed one, and when it was
-    /// declared down. The result is meaningful only if the address is down.
+    /// The result is meaningful only if the target is down.
     pub(crate) fn failure_timeline(&self) -> FailureTimeline {
         let detected_at = self.raw.since;
         FailureTimeline {
@@ -280,16 +256,14 @@ impl VerdictTracker {
         }
     }
 
-    /// Sets whether an operator's override keeps the node out of DNS responses. When the override ends, the
-    /// history of intermittent probe failures is discarded.
+    /// When the override ends, the history of partial failures is discarded.
     pub(crate) fn set_withdrawn(&mut self, is_withdrawn: bool) {
         if std::mem::replace(&mut self.is_withdrawn, is_withdrawn) && !is_withdrawn {
             self.partial_failures = PartialFailureTracker::default();
         }
     }
 
-    /// Adds a scheduled health probe (not an extra one that confirms a failure) to the statistics that detect
-    /// intermittent failures. The next [`VerdictTracker::apply_result`] evaluates them.
+    /// Counts a regular probe toward partial failure. The next [`VerdictTracker::apply_result`] evaluates it.
     pub fn record_regular_probe(&mut self, probe: RegularProbe<'_>, check: &HealthCheck) {
         self.partial_failures.record_probe(probe, self.last_success_at, check);
     }
@@ -300,8 +274,8 @@ impl VerdictTracker {
         self.partial_failures.discard_recent_failures(now)
     }
 
-    /// Attributes the address's current failure to this server's own network. It then does not count as
-    /// flapping, and recovering from it does not trigger a slow start (a gradual return of traffic).
+    /// Attributes the current failure to this server's own network. It then does not count as flapping, and
+    /// recovery does not trigger a slow start.
     pub(crate) fn mark_local_fault(&mut self) {
         if self.raw.verdict != Verdict::Down || self.is_local_fault {
             return;
@@ -311,8 +285,7 @@ impl VerdictTracker {
         self.flaps -= u32::from(was_held && self.flaps > 0);
     }
 
-    /// Marks an address that is down as up again, because the health probes that failed never left this
-    /// server.
+    /// Marks a down address as up again, because the failed probes never left this server.
     pub(crate) fn revert_failure(&mut self, now: Instant) {
         if self.raw.verdict == Verdict::Down {
             self.mark_local_fault();
@@ -320,8 +293,8 @@ impl VerdictTracker {
         }
     }
 
-    /// Resets a suspect verdict (an unconfirmed failure) to up, because no probe result confirmed or cleared
-    /// it in time. The address's failure count is kept.
+    /// Resets a suspect verdict to up, because no probe result resolved it in time. The failure count is
+    /// kept.
     pub(crate) fn expire_suspicion(&mut self) {
         if let Verdict::Suspect { .. } = self.raw.verdict {
             self.raw.verdict = Verdict::Up;
@@ -337,9 +310,7 @@ impl VerdictTracker {
         }
     }
 
-    /// Updates the address's health verdict from a probe result. Returns the transition if the verdict
-    /// changed, or if the deadline for deciding a suspect verdict (an unconfirmed failure) moved earlier;
-    /// otherwise `None`.
+    /// Returns the transition if the verdict changed, or if a suspect verdict's deadline moved earlier.
     pub fn apply_result(
         &mut self,
         timed: &TimedProbeResult,
@@ -374,8 +345,7 @@ impl VerdictTracker {
         })
     }
 
-    /// Updates the times of the last result, the last success and the first failure since then from a probe
-    /// result. A success also records its latency and confirms a verdict restored after a restart.
+    /// A success also records its latency and confirms a verdict restored after a restart.
     fn record_times(&mut self, timed: &TimedProbeResult) {
         match timed.result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
@@ -396,9 +366,8 @@ impl VerdictTracker {
         }
     }
 
-    /// Updates the address's health verdict for a successful probe that ended at `now`: a down address
-    /// becomes up after `rise` consecutive successes, any other at once. Also ends an elapsed hold-down (the
-    /// minimum time that a flapping address stays down).
+    /// A down address becomes up after `rise` consecutive successes, any other at once. Also ends an elapsed
+    /// hold-down.
     fn handle_success(&mut self, now: Instant, check: &HealthCheck) {
         match self.raw.verdict {
             Verdict::Up => self.opposing_streak = 0,
@@ -422,16 +391,14 @@ impl VerdictTracker {
         }
     }
 
-    /// Handles a health probe that could not be run because of an error on this server. The verdict does not
-    /// change; if it is still unknown, `message` is kept as the cause.
+    /// The verdict does not change; if it is still unknown, `message` is kept as the cause.
     fn handle_local_error(&mut self, message: &Arc<str>) {
         if self.raw.verdict == Verdict::Unknown {
             self.raw.cause = Some(FailureCause::new(LOCAL_LAYER, Arc::clone(message)));
         }
     }
 
-    /// Marks an address that is up as suspect (possibly failing, but not yet declared down) because the
-    /// response to a health probe is overdue.
+    /// Marks an address that is up as suspect.
     fn handle_late_probe(&mut self, timed: &TimedProbeResult) {
         if self.raw.verdict != Verdict::Up {
             return;
@@ -445,8 +412,7 @@ impl VerdictTracker {
         };
     }
 
-    /// Updates the address's health verdict for a failed probe. An address that was up becomes suspect
-    /// (failing, but not yet declared down), or down after `fall` consecutive failures.
+    /// An address that was up becomes suspect, or down after `fall` consecutive failures.
     fn handle_failure(&mut self, cause: &FailureCause, timed: &TimedProbeResult, check: &HealthCheck) {
         self.raw.cause = Some(cause.clone());
         match self.raw.verdict {
@@ -475,9 +441,8 @@ impl VerdictTracker {
         }
     }
 
-    /// Updates the count of flaps (failures soon after a recovery) for an address that goes down at `now`,
-    /// and starts its hold-down, the minimum time that it stays down. Going down during a hold-down does not
-    /// extend it.
+    /// Counts a flap (a failure soon after a recovery) and starts the hold-down. Going down during a
+    /// hold-down does not extend it.
     fn count_flap(&mut self, now: Instant, check: &HealthCheck) {
         let was_exempt = std::mem::take(&mut self.is_flap_exempt);
         if self.hold.is_some_and(|hold| hold.until > now) {
@@ -494,8 +459,7 @@ impl VerdictTracker {
         self.hold = (!hold.is_zero()).then(|| HoldDownPeriod { since: now, until: now + hold });
     }
 
-    /// Sets the address's health verdict to up or down as of `now`, and resets the count of consecutive probe
-    /// results that contradict it.
+    /// Also resets the count of consecutive results that contradict the verdict.
     fn set_verdict(&mut self, verdict: Verdict, now: Instant) {
         let was_local_fault = std::mem::take(&mut self.is_local_fault);
         let has_recovered = verdict == Verdict::Up && self.raw.verdict == Verdict::Down && !was_local_fault;

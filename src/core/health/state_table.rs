@@ -34,9 +34,7 @@ pub struct HealthTable {
 struct HealthTableEntry {
     target: ProbeTarget,
     status: TargetVerdict,
-    /// The certificate that the target last presented.
     certificate: Option<CertificateExpiry>,
-    /// What the target last reported about itself.
     self_report: SelfReport,
     /// The fleet's verdict, which responses use. If `None`, they use this nameserver's own.
     fleet_verdict: Option<FleetVerdict>,
@@ -51,7 +49,6 @@ struct HealthTableEntry {
 /// target.
 const HANDOFF_GRACE: Duration = Duration::from_secs(30);
 
-/// The verdict of a fleet on a target.
 #[derive(Clone, Copy, Debug)]
 struct FleetVerdict {
     member: MemberVerdict,
@@ -68,7 +65,6 @@ pub(crate) struct SavedTargetStatus(TargetId, TargetVerdict, Option<FleetVerdict
 pub(crate) struct MemberVerdict {
     /// The verdict that responses use.
     pub verdict: Verdict,
-    /// The verdict without hold-down.
     pub without_hold_down: Verdict,
     /// When the member recovered from down. `None` if it was not down before, or if this server's own network
     /// caused the failure.
@@ -79,7 +75,6 @@ pub(crate) struct MemberVerdict {
     pub is_mostly_failing: bool,
     /// See [`VerdictTracker::is_slow`]. This is not part of the fleet's vote.
     pub is_slow: bool,
-    /// Whether the member is down because of a drill.
     pub is_drilled: bool,
     /// Bit n is set if the vantage points of region n see the opposite of `without_hold_down`. 0 without a
     /// fleet.
@@ -87,14 +82,12 @@ pub(crate) struct MemberVerdict {
 }
 
 impl MemberVerdict {
-    /// Returns whether this node address passes its health probes, even if it is being held down for flapping
-    /// or partial failure.
+    /// Returns whether the probes pass, even if the member is held down for flapping or partial failure.
     fn is_passing(&self) -> bool {
         matches!(self.without_hold_down, Verdict::Up | Verdict::Suspect { .. })
     }
 
-    /// Returns this node address's health as seen by the nameservers in the region with this index, ignoring
-    /// whether it is being held down for flapping or partial failure.
+    /// Returns the verdict of the nameservers in the region with this index, ignoring hold-down.
     fn verdict_in_region(&self, region: u32) -> Verdict {
         match (self.dissenting_regions >> region & 1, self.is_passing()) {
             (0, _) => self.without_hold_down,
@@ -107,15 +100,12 @@ impl MemberVerdict {
 /// What a change to a target affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeEffect {
-    /// DNS responses may change.
     Answers,
-    /// Only displayed details change.
     Display,
 }
 
 impl HealthTable {
-    /// Builds the health table for the probe targets (each an address under one health check) of a reloaded
-    /// configuration, carrying over the state in this table.
+    /// Builds the table for the targets of a reloaded configuration, carrying over the state in this table.
     ///
     /// A target inherits the state of an old target that was probed the same way
     /// ([`ProbeSpec::has_same_probe`]), even if its node, cluster or check was renamed. If an address is now
@@ -173,15 +163,13 @@ impl HealthTable {
         verdicts
     }
 
-    /// Finds the ID of the probe target with the same cluster, node, address and health check as `spec`.
-    /// Returns `None` if it was removed or is now probed differently.
+    /// Returns `None` if the target was removed or is now probed differently.
     pub(crate) fn find_target(&self, spec: &ProbeSpec) -> Option<TargetId> {
         let id = *self.by_key.get(&spec.key)?;
         self.target(id).spec.is_same_target(spec).then_some(id)
     }
 
-    /// Returns the IDs of the probe targets to which a probe result for `spec` applies. That is the one with
-    /// the same cluster, node, address and check or, since a reload may have renamed it, all that are probed
+    /// Returns the target with the key of `spec` or, since a reload may have renamed it, all that are probed
     /// the same way.
     pub fn matching_targets(&self, spec: &ProbeSpec) -> impl Iterator<Item = TargetId> + use<> {
         let exact = self.find_target(spec);
@@ -192,42 +180,33 @@ impl HealthTable {
         exact.into_iter().chain(candidates)
     }
 
-    /// Returns the IDs of all probe targets (each a node address under one health check).
     pub fn target_ids(&self) -> impl Iterator<Item = TargetId> + use<> {
         (0..u32::try_from(self.entries.len()).expect("the number of probe targets fits in u32")).map(TargetId)
     }
 
-    /// Returns the probe target (a node address under one health check) with this ID.
     pub fn target(&self, id: TargetId) -> &ProbeTarget {
         &self.entry(id).target
     }
 
-    /// Returns the health of the probed address `id`: both the state of this server's own probes and the
-    /// verdict (such as up or down) that DNS responses use.
     pub fn status(&self, id: TargetId) -> &TargetVerdict {
         &self.entry(id).status
     }
 
-    /// Returns this nameserver's own health verdict on a probed address, with its start time and the cause of
-    /// any failure.
+    /// Returns this nameserver's own verdict.
     pub fn dated_verdict(&self, id: TargetId) -> DatedVerdict {
         self.entry(id).status.tracker.dated_verdict()
     }
 
-    /// Returns the expiry of the TLS certificate that the probed address `id` last presented to a health
-    /// probe, if any.
+    /// Returns the expiry of the certificate that the target last presented.
     pub(crate) fn certificate(&self, id: TargetId) -> Option<CertificateExpiry> {
         self.entry(id).certificate
     }
 
-    /// Returns the load, drain request and warning that a probed node address last reported about itself.
     pub(crate) fn self_report(&self, id: TargetId) -> &SelfReport {
         &self.entry(id).self_report
     }
 
-    /// Lists the addresses to probe, each with its current health status, for
-    /// [`ProbeScheduler::set_targets`](super::scheduler::ProbeScheduler::set_targets). `is_withdrawn` returns
-    /// whether an operator has taken an address's node out of rotation.
+    /// `is_withdrawn` returns whether an operator has taken an address's node out of rotation.
     pub fn probe_list_entries<'b>(
         &'b self,
         is_withdrawn: impl Fn(&ProbeTarget) -> bool + 'b,
@@ -245,15 +224,14 @@ impl HealthTable {
         })
     }
 
-    /// Returns whether the probed address `id` belongs to a node that an external inventory has added and
-    /// that is still booting, so that its failed probes do not count as an outage.
+    /// Returns whether the target's node comes from an inventory and is still booting, so that failed probes
+    /// are not an outage.
     pub(crate) fn is_starting(&self, id: TargetId) -> bool {
         self.entry(id).is_starting()
     }
 
-    /// Returns which of a cluster's addresses in `family` have not passed the health check `check` since they
-    /// were added, as a mask in which bit n is the nth address. `check` is an index into `checks`, the list
-    /// of all configured health checks.
+    /// Returns the addresses that have not passed `check` since they were added, as a mask in which bit n is
+    /// the nth address.
     pub(crate) fn never_up_members(
         &self,
         checks: &[Arc<HealthCheck>],
@@ -282,10 +260,9 @@ impl HealthTable {
             .fold(0, |mask, bit| mask | bit)
     }
 
-    /// Records that the probed address `id` has been up at least once, if this nameserver's probes or the
-    /// other nameservers' votes now show that. Call it after counting the votes. If so far only other
-    /// nameservers have seen a newly discovered node come up, returns when to call
-    /// [`HealthTable::expire_startup_grace`], after which local failures count.
+    /// Records that the target has been up, if local probes or the fleet's votes now show that. Call it after
+    /// counting the votes. If only other nameservers have seen a newly discovered node come up, returns when
+    /// to call [`HealthTable::expire_startup_grace`].
     pub(crate) fn record_first_success(&mut self, id: TargetId, now: Instant) -> Option<Instant> {
         let entry = &mut self.entries[id.0 as usize];
         if entry.status.tracker.is_passing() {
@@ -311,9 +288,8 @@ impl HealthTable {
         }
     }
 
-    /// Ends the grace period in which this nameserver's failed probes of the address `id` are ignored because
-    /// its node may still be booting. Does nothing until other nameservers saw the node come up long enough
-    /// ago for the local probes to have confirmed that.
+    /// Stops ignoring local failures of a node that may still be booting. Does nothing until other
+    /// nameservers saw the node come up long enough ago for local probes to have confirmed that.
     pub(crate) fn expire_startup_grace(&mut self, id: TargetId, now: Instant) {
         let entry = &mut self.entries[id.0 as usize];
         if matches!(entry.first_success, FirstSuccess::SeenByPeers(deadline) if deadline <= now) {
@@ -327,9 +303,7 @@ impl HealthTable {
         self.entries.iter_mut().for_each(|entry| entry.first_success = FirstSuccess::Seen);
     }
 
-    /// Returns the health verdict of `check` on each of a cluster's node addresses in `family`, in the order
-    /// of [`Cluster::members`](crate::topology::cluster::Cluster::members). `check` is an index into
-    /// `checks`, the list of all configured health checks.
+    /// Returns the verdicts in the order of [`Cluster::members`](crate::topology::cluster::Cluster::members).
     pub(crate) fn pool_verdicts(
         &self,
         checks: &[Arc<HealthCheck>],
@@ -380,8 +354,7 @@ impl HealthTable {
         (0..members).map(combine_member).collect()
     }
 
-    /// Stores the latest health status of a probed address. Returns whether the change affects DNS responses
-    /// or only displayed details, or `None` if it affects neither.
+    /// Returns `None` if the change affects neither DNS responses nor displayed details.
     pub fn update_status(&mut self, target: TargetId, status: &TargetVerdict) -> Option<ChangeEffect> {
         let entry = &mut self.entries[target.0 as usize];
         entry.handoff_expiry = None;
@@ -405,8 +378,7 @@ impl HealthTable {
         }
     }
 
-    /// Replaces a probed address's health status with a `verdict` of up or down, to simulate a recovery or an
-    /// outage. Returns the previous status, which [`HealthTable::undo_simulation`] restores.
+    /// `verdict` is up or down. Returns the previous status, for [`HealthTable::undo_simulation`].
     pub(crate) fn simulate_verdict(
         &mut self,
         target: TargetId,
@@ -418,8 +390,6 @@ impl HealthTable {
         SavedTargetStatus(target, std::mem::replace(&mut entry.status, simulated), entry.fleet_verdict.take())
     }
 
-    /// Restores the health status that a probed address had before [`HealthTable::simulate_verdict`] replaced
-    /// it.
     pub(crate) fn undo_simulation(
         &mut self,
         SavedTargetStatus(target, before, fleet_verdict): SavedTargetStatus,
@@ -428,8 +398,7 @@ impl HealthTable {
         (entry.status, entry.fleet_verdict) = (before, fleet_verdict);
     }
 
-    /// Returns this nameserver's own view of a probed address's health, as the vote that it shares with the
-    /// other nameservers. It abstains while a node that service discovery has added is still booting.
+    /// Abstains while a discovered node is still booting.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
         if entry.is_starting() {
@@ -438,15 +407,12 @@ impl HealthTable {
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
     }
 
-    /// Returns the health verdict that DNS responses use for one address under one check: the fleet's if
-    /// there is one, otherwise this nameserver's own.
+    /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
     pub(crate) fn target_verdict(&self, target: TargetId) -> MemberVerdict {
         self.entry(target).member_verdict()
     }
 
-    /// Stores the verdict that the fleet's nameservers reached by vote on a probed address. If `quorum` is
-    /// `None`, this nameserver's own verdict applies. `is_draining` says whether the node has asked for no
-    /// new clients.
+    /// If `quorum` is `None`, this nameserver's own verdict applies.
     ///
     /// Returns when to call this again: disagreement between nameservers makes an address suspect only
     /// temporarily, and this nameserver's last verdict on an address that others probe expires.
@@ -509,8 +475,8 @@ impl HealthTable {
         until
     }
 
-    /// Discards this nameserver's health verdict on an address that other nameservers probe from now on. DNS
-    /// responses keep using it for a short time, until those report theirs.
+    /// Discards the local verdict on a target that other nameservers now probe. Responses keep using it
+    /// briefly, until those report theirs.
     pub(crate) fn hand_off_target(&mut self, target: TargetId, now: Instant) {
         let effective = self.entry(target).member_verdict().verdict;
         let entry = &mut self.entries[target.0 as usize];
@@ -520,10 +486,9 @@ impl HealthTable {
         }
     }
 
-    /// Stores a certificate expiry, load, drain request or warning that a probe collected, and returns the ID
-    /// of the probed target and the change. Returns `None` if the target was removed, is now probed
-    /// differently, or reported the same detail before. Loads are compared as whole percentages. The returned
-    /// change is `CertificateChange::Other` for every detail except certificates.
+    /// Returns `None` if the target was removed, is now probed differently, or reported the same detail
+    /// before. Loads are compared as whole percentages. The returned change is `CertificateChange::Other` for
+    /// every detail except certificates.
     pub(crate) fn record_detail(
         &mut self,
         spec: &ProbeSpec,
@@ -553,8 +518,7 @@ impl HealthTable {
         (entry.self_report != before).then_some((id, CertificateChange::Other))
     }
 
-    /// Returns the health verdicts of all addresses that were ever probed or up, in the form that the state
-    /// file keeps across a restart.
+    /// Returns the verdicts of all addresses that were ever probed or up.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
         let to_stored = |entry: &HealthTableEntry| {
             let (spec, has_been_up) = (&entry.target.spec, entry.first_success.has_been_up());
@@ -593,15 +557,13 @@ impl HealthTable {
         }
     }
 
-    /// Returns the stored health state of one probed address under one check. `id` must come from the
-    /// compiled configuration for which this table was built.
+    /// `id` must come from the configuration for which this table was built.
     fn entry(&self, id: TargetId) -> &HealthTableEntry {
         &self.entries[id.0 as usize]
     }
 }
 
-/// Returns when an address that must pass `min_up` of several checks recovered, which is when the `min_up`-th
-/// of them recovered. `layers` yields its verdict under each check. Checks that were never down count as the
+/// Returns when the `min_up`-th of an address's checks recovered. Checks that were never down count as the
 /// earliest.
 fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdict>) -> Option<Instant> {
     let up = layers.filter(|layer| matches!(layer.without_hold_down, Verdict::Up | Verdict::Suspect { .. }));
@@ -611,17 +573,15 @@ fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdic
 }
 
 impl HealthTableEntry {
-    /// Returns whether this address belongs to a node that an external inventory has added and that is still
-    /// booting: it fails this nameserver's probes, and has never been up or only just came up for other
-    /// nameservers.
+    /// Returns whether a discovered node is still booting: it fails local probes, and has never been up or
+    /// only just came up for other nameservers.
     fn is_starting(&self) -> bool {
         self.target.is_discovered
             && self.first_success != FirstSuccess::Seen
             && !self.status.tracker.is_passing()
     }
 
-    /// Returns the health verdict that DNS responses use for this address: the one that the fleet's
-    /// nameservers reached by vote if there is one, otherwise this nameserver's own.
+    /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
     fn member_verdict(&self) -> MemberVerdict {
         if let Some(fleet) = &self.fleet_verdict {
             return fleet.member;

@@ -57,7 +57,6 @@ pub struct HealthStats {
     deadlines_missed: Counter,
 }
 
-/// The probe metrics of one cluster.
 #[derive(Debug)]
 struct ClusterProbeMetrics {
     probes: [Counter; RESULT_LABELS.len()],
@@ -66,7 +65,6 @@ struct ClusterProbeMetrics {
 }
 
 impl Default for ClusterProbeMetrics {
-    /// Creates zeroed probe counters and an empty histogram of probe durations.
     fn default() -> ClusterProbeMetrics {
         let (probes, transitions) = Default::default();
         ClusterProbeMetrics { probes, durations: Histogram::new(&DURATION_BUCKETS), transitions }
@@ -74,7 +72,6 @@ impl Default for ClusterProbeMetrics {
 }
 
 impl Default for HealthStats {
-    /// Creates empty health probe metrics.
     fn default() -> HealthStats {
         HealthStats {
             clusters: Mutex::default(),
@@ -87,13 +84,11 @@ impl Default for HealthStats {
 }
 
 impl HealthStats {
-    /// Sets, by health check key, the maximum time that a failed address may stay in DNS responses. Later
-    /// failures are measured against these deadlines.
     pub fn set_detection_deadlines(&self, deadlines: HashMap<Arc<str>, Duration>) {
         *lock_ignore_poison(&self.detection_deadlines) = deadlines;
     }
 
-    /// Counts a health probe's outcome in its cluster's metrics, and records its duration if it succeeded.
+    /// Counts the outcome, and records the duration of a successful probe.
     pub fn record_result(&self, target_result: &TargetResult) {
         let metrics = self.cluster_metrics(&target_result.spec.key.cluster);
         let index = match target_result.timed.result {
@@ -109,8 +104,7 @@ impl HealthStats {
         metrics.probes[index].increment();
     }
 
-    /// Counts in the metrics that a probed address's health verdict changed to `to`. If `failure` is set,
-    /// also records how long the failed address stayed in DNS responses, which changed at `now`.
+    /// If `failure` is set, also records how long the failed address stayed in DNS responses.
     pub fn record_verdict_change(
         &self,
         spec: &ProbeSpec,
@@ -130,9 +124,8 @@ impl HealthStats {
         }
     }
 
-    /// Records in the metrics how long the failed address that `spec` probes stayed in DNS responses until
-    /// its removal at `now`, and whether that exceeded its health check's deadline. `failure` holds the times
-    /// of its first failed and last successful probes.
+    /// Records how long the failed address stayed in DNS responses, and whether that exceeded its check's
+    /// deadline.
     pub fn record_removal(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
         let elapsed = |time| now.saturating_duration_since(time);
         self.first_failure_to_removal.observe(elapsed(failure.first_failure));
@@ -156,8 +149,6 @@ impl HealthStats {
         clusters.into_iter().map(|(cluster, metrics)| (cluster, totals(&metrics))).collect()
     }
 
-    /// Writes the health probe metrics, such as probe counts and durations by cluster, in the Prometheus text
-    /// format.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let clusters = lock_ignore_poison(&self.clusters).clone();
         let help = "Total number of probe results, by outcome. `late` means that the probe is slow but still \
@@ -203,7 +194,6 @@ impl HealthStats {
             .add_sample(&[], self.deadlines_missed.count());
     }
 
-    /// Returns the health probe metrics of the cluster named `key`, creating them on first use.
     fn cluster_metrics(&self, key: &Arc<str>) -> Arc<ClusterProbeMetrics> {
         let mut clusters = lock_ignore_poison(&self.clusters);
         match clusters.get(key) {

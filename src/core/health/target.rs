@@ -16,24 +16,18 @@ pub struct TargetId(pub u32);
 /// Identifies a target by name, which is stable across reloads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TargetKey {
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The node's key.
     pub node: Arc<str>,
     /// The address used in DNS responses.
     pub address: IpAddr,
-    /// The check's key.
     pub check: Arc<str>,
 }
 
 /// What the prober needs to probe a target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProbeSpec {
-    /// The target's key.
     pub key: TargetKey,
-    /// The probed address and port.
     pub probe_addr: SocketAddr,
-    /// How the target is probed.
     pub check: Arc<HealthCheck>,
     /// Set if clients reach the target by name. Probes then go to an address of that name, on the port of
     /// `probe_addr`.
@@ -43,7 +37,6 @@ pub struct ProbeSpec {
 /// How to resolve a target that clients reach by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedHost {
-    /// The host name.
     pub name: Name,
     /// The resolvers to query. If empty, the system's are used.
     pub resolvers: Arc<[SocketAddr]>,
@@ -53,8 +46,8 @@ pub struct NamedHost {
 }
 
 impl NamedHost {
-    /// Returns whether health probes may be sent to `ip`, an address that this host name resolved to. If the
-    /// name came from a dynamic update, a non-public address must be in one of the allowed private networks.
+    /// If the name came from a dynamic update, a non-public `ip` must be in one of the allowed private
+    /// networks.
     pub fn may_probe(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         let is_listed = |networks: &Arc<[Prefix]>| networks.iter().any(|network| network.contains(ip));
@@ -86,14 +79,14 @@ fn is_public(ip: IpAddr) -> bool {
 }
 
 impl ProbeSpec {
-    /// Returns whether `other` names the same cluster, node, address and health check, and sends the same
-    /// probe. Intervals and thresholds may differ.
+    /// Returns whether `other` has the same key and sends the same probe. Intervals and thresholds may
+    /// differ.
     pub(crate) fn is_same_target(&self, other: &ProbeSpec) -> bool {
         self.key == other.key && self.has_same_probe(other)
     }
 
-    /// Returns whether `other` sends the same kind of health probe to the same address and port, regardless
-    /// of cluster, node and check names. If so, a health verdict on one applies to the other.
+    /// Returns whether `other` sends the same kind of probe to the same address and port, so that a verdict
+    /// on one applies to the other.
     pub(crate) fn has_same_probe(&self, other: &ProbeSpec) -> bool {
         self.probe_addr == other.probe_addr
             && self.check.kind == other.check.kind
@@ -101,12 +94,11 @@ impl ProbeSpec {
             && self.named_host == other.named_host
     }
 
-    /// Formats the node's IP address as used in DNS responses, or its host name if clients reach it by name.
+    /// Formats the address used in DNS responses, or the host name if clients reach the node by name.
     pub fn format_address(&self) -> String {
         self.named_host.as_ref().map_or_else(|| self.key.address.to_string(), |host| host.name.to_string())
     }
 
-    /// Formats the destination of the health probes: an IP address and port, or a host name and port.
     pub fn format_probe_endpoint(&self) -> String {
         let format_named = |host: &Arc<NamedHost>| {
             format!("{}:{}", host.name.to_string().trim_end_matches('.'), self.probe_addr.port())
@@ -118,14 +110,12 @@ impl ProbeSpec {
 /// A probe target: one address of a node under one check.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProbeTarget {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The node's index in [`Cluster::nodes`](crate::topology::cluster::Cluster::nodes).
     pub node: u16,
     /// The address's index among the [`Cluster::members`](crate::topology::cluster::Cluster::members) of its
     /// family, 0..128. This is its bit in masks.
     pub member: u8,
-    /// The check.
     pub check: CheckId,
     /// Whether the node comes from an inventory, and so is not used before its first successful check.
     pub is_discovered: bool,
@@ -141,10 +131,9 @@ impl ProbeTarget {
     }
 }
 
-/// Carries the state of each probe target (an address under one health check) over a reload, and returns the
-/// state that each `new` target inherits, if any. It comes from the `old` target with the same key if that is
-/// probed the same way ([`ProbeSpec::has_same_probe`]), or else from any other that is, since the reload may
-/// have renamed it. Each old state is used at most once.
+/// Returns the state that each `new` target inherits in a reload: that of the `old` target with the same key
+/// if it has the same probe, or else of any other that has, since the reload may have renamed it. Each old
+/// state is used at most once.
 pub(crate) fn carry_over_state<'t, T>(
     old: impl Iterator<Item = (Arc<ProbeSpec>, T)>,
     new: impl Iterator<Item = &'t Arc<ProbeSpec>> + Clone,
@@ -168,9 +157,8 @@ pub(crate) fn carry_over_state<'t, T>(
     states
 }
 
-/// Builds the probe targets (each an address to probe under one health check) for these (cluster, check)
-/// pairs, without duplicates: every address of the cluster under that check, or under its component checks. A
-/// [`CheckId`] is an index into `checks`, the list of all configured health checks.
+/// Builds a target for every address of each cluster under its check or that check's components, without
+/// duplicates.
 pub(crate) fn build_targets(
     inventory: &Inventory,
     checks: &[Arc<HealthCheck>],
@@ -188,8 +176,6 @@ pub(crate) fn build_targets(
         .collect()
 }
 
-/// Builds a probe target (an address to probe under one health check) for every node address of `cluster`
-/// under `check`, which indexes `checks`.
 fn build_cluster_targets(
     inventory: &Inventory,
     checks: &[Arc<HealthCheck>],

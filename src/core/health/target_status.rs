@@ -15,7 +15,6 @@ const MAX_RESTORED_HOLD_DOWN: Duration = Duration::from_secs(24 * 3600);
 /// How stale the reported time of the last probe result may get if nothing else has changed.
 const MAX_RESULT_TIME_LAG: Duration = Duration::from_secs(30);
 
-/// The health status of one target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TargetVerdict {
     /// The verdict from this server's own probes, and the counters that determine the next one.
@@ -28,9 +27,7 @@ pub struct TargetVerdict {
 /// A verdict as stored in the state file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredVerdict {
-    /// The target.
     pub key: TargetKey,
-    /// The probed address and port.
     pub probe_addr: SocketAddr,
     /// The name of the check's kind.
     pub kind: String,
@@ -38,7 +35,6 @@ pub struct StoredVerdict {
     pub is_up: bool,
     /// How long the target had had this verdict.
     pub verdict_age: Duration,
-    /// The age of the last probe result.
     pub last_result_age: Duration,
     /// The last failure: layer and message of its [`FailureCause`].
     pub cause: Option<(String, String)>,
@@ -59,21 +55,18 @@ pub struct StoredVerdict {
 }
 
 impl TargetVerdict {
-    /// Returns the health status of an address that was never probed.
     pub fn unknown(now: Instant) -> TargetVerdict {
         TargetVerdict::from_tracker(VerdictTracker::unknown(now))
     }
 
-    /// Creates a health status in which DNS responses use the verdict of `tracker`, this server's own probe
-    /// state, unchanged.
+    /// Creates a status in which responses use the tracker's verdict unchanged.
     pub fn from_tracker(tracker: VerdictTracker) -> TargetVerdict {
         let effective = tracker.verdict();
         TargetVerdict { tracker, effective }
     }
 
-    /// Returns whether this stored copy of an address's health needs no refresh. It must match `tracker`, the
-    /// current state of its probes, and `effective`, the verdict that DNS responses should use, closely
-    /// enough that responses, displays and the state file would not differ.
+    /// Returns whether this copy matches closely enough that responses, displays and the state file would not
+    /// differ.
     pub(crate) fn is_up_to_date(&self, tracker: &VerdictTracker, effective: Verdict) -> bool {
         let old = &self.tracker;
         let result_time = |tracker: &VerdictTracker| tracker.last_result_at();
@@ -92,14 +85,12 @@ impl TargetVerdict {
             && old.is_unconfirmed() == tracker.is_unconfirmed()
     }
 
-    /// Returns whether the address is still waiting for its first probe result. Returns `false` if this
-    /// server cannot probe it.
+    /// Returns `false` if this server cannot probe the address.
     pub(crate) fn is_awaiting_first_result(&self) -> bool {
         self.tracker.verdict() == Verdict::Unknown && self.tracker.raw_verdict().cause.is_none()
     }
 
-    /// Reduces the health verdict that DNS responses use to up or down, or `None` if it is unknown. Suspect
-    /// (an unconfirmed failure) counts as up.
+    /// Reduces the effective verdict to up or down, or `None` if it is unknown. Suspect counts as up.
     pub fn up_or_down(&self) -> Option<Verdict> {
         match self.effective {
             Verdict::Up | Verdict::Suspect { .. } => Some(Verdict::Up),
@@ -108,9 +99,7 @@ impl TargetVerdict {
         }
     }
 
-    /// Converts the health status of the address that `spec` probes to its form in the state file. Returns
-    /// `None` if it was never probed. A suspect address (one with an unconfirmed failure) is stored as up.
-    /// `has_been_up` says whether the address has ever passed its check.
+    /// Returns `None` if the address was never probed. Suspect is stored as up.
     pub(crate) fn to_stored(
         &self,
         spec: &ProbeSpec,
@@ -144,9 +133,8 @@ impl TargetVerdict {
 }
 
 impl StoredVerdict {
-    /// Creates the health state file's entry for the address that `spec` probes, if it has been up but this
-    /// server has no probe result, for example because other nameservers probe it. The entry's health status
-    /// is marked as expired, so it only records that the address has been up.
+    /// Creates an expired entry that only records that the address has been up, for example because other
+    /// nameservers probe it.
     pub(crate) fn without_result(spec: &ProbeSpec) -> StoredVerdict {
         StoredVerdict {
             key: spec.key.clone(),
@@ -179,10 +167,9 @@ impl StoredVerdict {
         ages_ignored == *other && self.partial_failure_age.is_some() == other.partial_failure_age.is_some()
     }
 
-    /// Restores an address's health verdict from the state file. Returns `None` if its last probe result is
-    /// older than [`MAX_VERDICT_AGE`]. Like any verdict, it changes only after `rise` successes or `fall`
-    /// failures, but responses treat it as unconfirmed until a probe confirms it. See
-    /// [`VerdictTracker::is_unconfirmed`].
+    /// Returns `None` if the last probe result is older than [`MAX_VERDICT_AGE`]. The verdict changes only
+    /// after `rise` successes or `fall` failures, but is [unconfirmed](VerdictTracker::is_unconfirmed) until
+    /// a probe confirms it.
     pub(crate) fn to_target_verdict(&self, now: Instant) -> Option<TargetVerdict> {
         if self.last_result_age > MAX_VERDICT_AGE {
             return None;

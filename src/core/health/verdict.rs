@@ -9,14 +9,11 @@ use crate::base::io_error::REFUSED;
 /// The health status of a target, which is an address under a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Probes succeed.
     Up,
     /// A probe was late or failed, and the target will be marked up or down by `until`. Counts as up.
     Suspect {
-        /// The latest time at which the verdict is resolved.
         until: Instant,
     },
-    /// Probes fail.
     Down,
     /// Never probed, or without a result for [`MAX_VERDICT_AGE`](super::target_status::MAX_VERDICT_AGE). Such
     /// an address is used in responses only if no address on the client's ranked list is up.
@@ -24,8 +21,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Returns the name of this health verdict in files, logs, metrics and responses: `up`, `suspect`, `down`
-    /// or `unknown`.
+    /// Returns the name used in files, logs, metrics and responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Up => "up",
@@ -39,16 +35,14 @@ impl Verdict {
 /// A verdict with its cause and start time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DatedVerdict {
-    /// The verdict.
     pub verdict: Verdict,
     /// When the verdict took effect. For a suspect target, this is when its first probe was late or failed.
     pub since: Instant,
-    /// The last failure, if there was one.
     pub cause: Option<FailureCause>,
 }
 
 impl DatedVerdict {
-    /// Returns the health probe failure that keeps the address from being up, or `None` if it is up.
+    /// Returns `None` if the address is up.
     pub fn current_cause(&self) -> Option<&FailureCause> {
         self.cause.as_ref().filter(|_| self.verdict != Verdict::Up)
     }
@@ -78,7 +72,6 @@ pub struct FailureTimeline {
     pub detected_at: Instant,
 }
 
-/// The result of one probe.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeResult {
     /// Success, with the probe's duration.
@@ -88,7 +81,6 @@ pub enum ProbeResult {
     /// No result after twice the typical duration, and at least 200 ms. The probe continues, and ends with
     /// another result.
     Late,
-    /// The target failed the probe.
     Failed(FailureCause),
     /// This server could not run the probe for lack of a resource (file descriptors, a permission, a
     /// program). This says nothing about the target.
@@ -102,7 +94,6 @@ pub enum ProbeResult {
 }
 
 impl ProbeResult {
-    /// Returns whether the probe succeeded, with or without a duration.
     pub(crate) fn is_success(&self) -> bool {
         matches!(self, ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed)
     }
@@ -111,9 +102,7 @@ impl ProbeResult {
 /// A probe result with its timestamps and decision deadline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TimedProbeResult {
-    /// The result.
     pub result: ProbeResult,
-    /// When the probe started.
     pub started: Instant,
     /// When the result was known.
     pub timestamp: Instant,
@@ -172,20 +161,15 @@ pub struct FailureCause {
 }
 
 impl FailureCause {
-    /// Creates a probe failure other than a refused connection. `layer` names how far the probe got, as one
-    /// of `FAILURE_LAYERS`.
+    /// Creates a failure other than a refused connection.
     pub fn new(layer: &'static str, message: impl Into<Arc<str>>) -> FailureCause {
         FailureCause { layer, message: message.into(), is_refused: false }
     }
 
-    /// Creates the probe failure for a refused connection. `layer` names how far the probe got, as one of
-    /// `FAILURE_LAYERS`.
     pub fn refused(layer: &'static str) -> FailureCause {
         FailureCause { layer, message: REFUSED.into(), is_refused: true }
     }
 
-    /// Restores a probe failure from the state file, which stores only its `layer` (how far the probe got)
-    /// and its error `message`.
     pub(crate) fn from_stored(layer: &'static str, message: &str) -> FailureCause {
         match message {
             REFUSED => FailureCause::refused(layer),
@@ -195,7 +179,6 @@ impl FailureCause {
 }
 
 impl fmt::Display for FailureCause {
-    /// Formats the probe failure as `layer: message`, where the layer says how far the probe got.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.layer, self.message)
     }

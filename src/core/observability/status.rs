@@ -36,15 +36,11 @@ pub struct ServerStatus {
     pub summary: String,
     /// The server's name: its NSID.
     pub server: Option<String>,
-    /// The server's version.
     pub version: String,
-    /// How long the server has been running, in seconds.
     pub uptime_s: u64,
     /// How many seconds ago the active configuration was loaded.
     pub loaded_s_ago: u64,
-    /// The commit of the active configuration.
     pub commit: Option<CommitStatus>,
-    /// The tracked git repository.
     pub repository: Option<RepositoryStatus>,
     /// Whether the server is waiting for its first probe results.
     pub warming: bool,
@@ -56,9 +52,7 @@ pub struct ServerStatus {
     pub doubting_s: Option<u64>,
     /// How many seconds probes and verdicts are delayed, if the delay is significant.
     pub probes_behind_s: Option<f64>,
-    /// The engine that answers UDP queries.
     pub udp: UdpEngineStatus,
-    /// The summary of current problems.
     #[serde(flatten)]
     pub account: ProblemSummary,
     /// All alerts with their stages, including those that are pending, inhibited or ending.
@@ -72,9 +66,7 @@ pub struct ServerStatus {
     pub share_window: Option<QueryShareWindow>,
     /// Recent reports from players; `None` without `[https]`.
     pub players: Option<Vec<PlayerReportStatus>>,
-    /// The zones.
     pub zones: Vec<ZoneStatus>,
-    /// The services.
     pub services: Vec<ServiceStatus>,
     /// The clusters, in configuration order.
     pub clusters: Vec<ClusterStatus>,
@@ -111,7 +103,6 @@ pub struct UdpEngineStatus {
 /// The commit of the active configuration.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CommitStatus {
-    /// The ID of the commit.
     pub id: Arc<str>,
     /// Whether the configuration files differ from the commit.
     pub modified: bool,
@@ -121,7 +112,6 @@ pub struct CommitStatus {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RepositoryStatus {
-    /// The branch.
     pub branch: Arc<str>,
     /// The active commit.
     pub in_force: Arc<str>,
@@ -133,27 +123,22 @@ pub struct RepositoryStatus {
     pub unreached: Option<FetchFailureStatus>,
     /// Why the newest commit was rejected.
     pub refused: Option<RejectedCommitStatus>,
-    /// The commit that an operator has pinned.
     pub pinned: Option<PinnedCommitStatus>,
     /// Previously active commits.
     pub good: Vec<Arc<str>>,
 }
 
-/// Why a repository cannot be fetched.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct FetchFailureStatus {
     /// When fetching started to fail (RFC 3339).
     pub since: String,
     /// How many fetches have failed in a row.
     pub times: u64,
-    /// The reason.
     pub what: Arc<str>,
 }
 
-/// A rejected commit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RejectedCommitStatus {
-    /// The ID of the commit.
     pub commit: Arc<str>,
     /// When the server started rejecting commits (RFC 3339).
     pub since: String,
@@ -163,25 +148,19 @@ pub struct RejectedCommitStatus {
     pub others: usize,
 }
 
-/// A pinned commit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PinnedCommitStatus {
-    /// The ID of the commit.
     pub commit: Arc<str>,
     /// When the commit was pinned (RFC 3339).
     pub since: String,
-    /// The operator who pinned it.
     pub who: Arc<str>,
-    /// The operator's reason.
     pub why: Arc<str>,
 }
 
 /// The number of answers that pointed to one cluster for one reason.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterAnswerCount {
-    /// The cluster.
     pub cluster: String,
-    /// The reason for the choice.
     pub reason: StatusKeyword,
     /// The number of such answers since startup.
     pub answers: u64,
@@ -191,38 +170,29 @@ pub struct ClusterAnswerCount {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlayerReportStatus {
-    /// The cluster.
     pub cluster: Arc<str>,
     /// The country code, if known.
     pub country: Option<String>,
-    /// The number of reports.
     pub reports: u64,
     /// The mean throughput.
     pub bits_per_s: Option<f64>,
 }
 
-/// The status of a zone.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ZoneStatus {
     /// The zone's apex.
     pub zone: String,
-    /// The zone's serial.
     pub serial: u32,
     /// What secondaries get: `health` or `plan`.
     pub export: Option<StatusKeyword>,
-    /// Whether the zone is signed.
     pub signed: bool,
 }
 
-/// The status of a service.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceStatus {
-    /// The service's name.
     pub service: String,
-    /// The service's policy.
     pub policy: Arc<str>,
-    /// The TTL of the service's answers.
     pub ttl_s: u32,
     /// Whether the service has no healthy node in at least one address family.
     pub all_down: bool,
@@ -232,16 +202,13 @@ pub struct ServiceStatus {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OverrideStatus {
-    /// The target of the override.
     pub target: String,
     /// The addresses of the machine from an inventory that the override stays with, if any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<std::net::IpAddr>,
     /// `drain`, `down` or `up`.
     pub verdict: StatusKeyword,
-    /// The operator's reason.
     pub why: Arc<str>,
-    /// The operator.
     pub who: Arc<str>,
     /// How many seconds ago the override was set.
     pub age_s: u64,
@@ -257,7 +224,6 @@ pub struct OverrideStatus {
     pub nodes: Vec<String>,
     /// Which of `nodes` have their own override in the configuration.
     pub in_files: Vec<String>,
-    /// Whether the override has been saved to disk.
     #[serde(rename = "kept", default = "assume_persisted")]
     pub is_persisted: bool,
     /// What remains before the nodes can be stopped. `None` for an `up` override, or if its nodes are gone.
@@ -271,11 +237,9 @@ fn assume_persisted() -> bool {
 /// A file that cannot be written or used.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct FileFaultStatus {
-    /// The name of the file.
     pub file: Arc<str>,
     /// When the fault started (RFC 3339).
     pub since: String,
-    /// The reason.
     pub what: Arc<str>,
 }
 
@@ -297,11 +261,9 @@ pub struct FleetStatus {
     pub servers: Vec<NameserverStatus>,
 }
 
-/// The status of one nameserver in the fleet.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NameserverStatus {
-    /// The nameserver's name.
     pub server: String,
     /// Whether this server is receiving messages from the nameserver.
     pub heard: bool,
@@ -327,7 +289,6 @@ pub struct NameserverStatus {
     pub records: String,
     /// The nameserver's probe region, or an empty string if it has none.
     pub region: String,
-    /// The version of steerdns that the nameserver runs.
     pub version: String,
 }
 
@@ -353,13 +314,11 @@ impl FleetStatus {
 }
 
 impl ServerStatus {
-    /// Parses the `fleet` field. Returns `None` if the server is not in a fleet.
+    /// Returns `None` if the server is not in a fleet.
     pub fn parse_fleet(&self) -> Option<FleetStatus> {
         (!self.fleet.is_null()).then(|| FleetStatus::deserialize(&self.fleet).unwrap_or_default())
     }
 
-    /// Returns the first line of a server's status output: whether end users are being served, and the most
-    /// severe problem.
     pub fn one_line_summary(&self) -> String {
         match self.account.one_line_summary() {
             line if line.is_empty() => {

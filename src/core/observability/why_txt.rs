@@ -13,11 +13,7 @@ use crate::health::quality::PathQualityByFamily;
 use crate::observability::explain::{ExplainContext, explain_name, explain_route};
 use crate::topology::geo::subnet_locations::SubnetLocations;
 
-/// Builds the answer to a `_why` TXT query, which explains the steered answer that the client gets for a
-/// service. Returns `None` if the snapshot has no such service.
-///
-/// `geolocate` reads the geolocation sources for an address, or returns why it cannot. `paths` holds the
-/// latency and loss measured to each cluster. The ECS scope is that of the explained answer.
+/// Returns `None` if the snapshot has no such service. The ECS scope is that of the explained answer.
 pub fn answer_why_query(
     snapshot: &Snapshot,
     query: &[u8],

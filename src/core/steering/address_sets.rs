@@ -33,13 +33,10 @@ pub struct AddressSet<'s> {
 }
 
 impl<'s> AddressSet<'s> {
-    /// Creates the set of addresses for one DNS answer from their concatenated wire-format `bytes`. `ttl_cap`
-    /// lowers the answer's TTL, if it must expire early.
     pub(crate) fn new(bytes: &'s [u8], ttl_cap: Option<&'s TtlCap>) -> AddressSet<'s> {
         AddressSet { bytes, ttl_cap }
     }
 
-    /// Returns the concatenated addresses.
     #[inline]
     pub fn as_bytes(&self) -> &'s [u8] {
         self.bytes
@@ -59,8 +56,7 @@ impl<'s> AddressSet<'s> {
         }
     }
 
-    /// Returns the TTL for a DNS answer with these addresses: the service's `ttl_secs`, or less if their
-    /// [`TtlCap`] requires it, for example because an address may soon leave rotation.
+    /// Returns the service's `ttl_secs`, or less if the [`TtlCap`] requires it.
     #[inline]
     pub(crate) fn effective_ttl_secs(&self, ttl_secs: u32, now: Instant) -> u32 {
         self.ttl_with_reason(ttl_secs, now).0
@@ -77,9 +73,8 @@ impl<'s> AddressSet<'s> {
 }
 
 impl SlotAddressSets {
-    /// Converts to wire format the addresses that `table` selects for each node slot.
-    /// `addresses` are the cluster's addresses by index; empty if clients reach the cluster by
-    /// name. `ttl_cap` returns the limits on the TTL of a set, given as a mask in which bit n is address n.
+    /// `addresses` are the cluster's addresses by index; empty if clients reach it by name. `ttl_cap` returns
+    /// the cap of a set, given as a mask in which bit n is address n.
     pub(crate) fn new(
         table: &SlotTable,
         addresses: &[IpAddr],
@@ -105,7 +100,6 @@ impl SlotAddressSets {
         SlotAddressSets { set_indices: table.set_indices.clone(), sets: sets.into(), bytes: bytes.into() }
     }
 
-    /// Returns whether `address` is in the answer for any clients.
     pub fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(v4) => self.contains_bytes(&v4.octets()),
@@ -113,13 +107,12 @@ impl SlotAddressSets {
         }
     }
 
-    /// Returns whether this address, given in wire format, is in the answer for any clients.
     pub(crate) fn contains_bytes(&self, address: &[u8]) -> bool {
         let set_bytes = |set: &AddressSetSpan| &self.bytes[set.offset as usize..][..usize::from(set.len)];
         self.sets.iter().any(|set| set_bytes(set).chunks_exact(address.len()).any(|entry| entry == address))
     }
 
-    /// Returns each address set that some clients get as their answer, as concatenated wire-format addresses.
+    /// Returns each address set that some clients get, as concatenated wire-format addresses.
     pub fn iter_sets(&self) -> impl Iterator<Item = &[u8]> {
         self.sets.iter().map(|set| &self.bytes[set.offset as usize..][..usize::from(set.len)])
     }
@@ -151,7 +144,6 @@ impl SlotAddressSets {
             ^ self.bytes.first().unwrap_or(&0)
     }
 
-    /// Returns the addresses in the answer for `node_slot`.
     #[inline]
     pub(crate) fn get(&self, node_slot: u16) -> AddressSet<'_> {
         let index = self.set_indices.get(usize::from(node_slot) & self.set_indices.len().wrapping_sub(1));

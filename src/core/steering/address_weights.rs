@@ -14,9 +14,9 @@ use super::compile::PolicyMap;
 use crate::topology::cluster::IpFamily;
 use crate::topology::geo::location_table::LocationTable;
 
-/// Returns the fraction of a family's clients in `ranges` that gets each cluster preference list; the
-/// fractions add up to 1. `runs` yields (first address, list index) in ascending order. Addresses are given
-/// as their leading 64 bits, left-aligned.
+/// Returns the fraction of the clients in `ranges` that gets each ranked list; the fractions add up to 1.
+/// `runs` yields (first address, list index) in ascending order. Addresses are given as their leading 64
+/// bits, left-aligned.
 pub(super) fn list_weights(
     list_count: usize,
     family: IpFamily,
@@ -44,9 +44,8 @@ pub(super) fn list_weights(
     weights
 }
 
-/// Splits the address `ranges` at the map's prefix boundaries, and calls `visit(list, first, last)` for each
-/// part in order, with the index of its cluster preference list. Addresses are given as their leading 64
-/// bits, left-aligned.
+/// Splits `ranges` at the map's prefix boundaries, and calls `visit(list, first, last)` for each part in
+/// order.
 pub(crate) fn for_each_list_range(
     policy_map: &PolicyMap,
     family: IpFamily,
@@ -68,8 +67,8 @@ pub(crate) fn for_each_list_range(
     }
 }
 
-/// Returns the number of clients in `first..=last`: addresses in IPv4, /48s in IPv6. The bounds are the
-/// leading 64 bits of an address, left-aligned.
+/// Counts addresses in IPv4, /48s in IPv6. The inclusive bounds are the leading 64 bits of an address,
+/// left-aligned.
 pub(crate) fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
     let keys = (last - first) as f64 + 1.0;
     match family {
@@ -78,14 +77,13 @@ pub(crate) fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
     }
 }
 
-/// Returns the last address of the network of length `prefix_len` that contains the address `key`. Both
-/// addresses are given as their leading 64 bits, left-aligned.
+/// Both `key` and the result are the leading 64 bits of an address, left-aligned.
 pub(crate) fn last_key_in_prefix(key: u64, prefix_len: u8) -> u64 {
     key | u64::MAX.checked_shr(prefix_len.into()).unwrap_or(0)
 }
 
-/// Returns the inclusive ranges of public addresses that have a location, or all public ranges if none has
-/// one. The bounds are the leading 64 bits of an address, left-aligned.
+/// Returns the inclusive key ranges of public addresses that have a location, or all public ranges if none
+/// has one.
 pub(crate) fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec<(u64, u64)> {
     let public = public_ranges(family);
     let with_location = merge_located_ranges(
@@ -95,8 +93,7 @@ pub(crate) fn located_ranges(family: IpFamily, locations: &LocationTable) -> Vec
     if located.is_empty() { public } else { located }
 }
 
-/// Returns the first address and the location index of each of `family`'s ranges in the location table, in
-/// ascending order. Addresses are given as their leading 64 bits, left-aligned.
+/// Returns the first key and the location index of each of `family`'s ranges, in ascending order.
 pub(crate) fn location_starts(
     family: IpFamily,
     locations: &LocationTable,
@@ -155,8 +152,8 @@ fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, 
     ranges
 }
 
-/// Returns the inclusive ranges of public addresses as keys (their leading 64 bits, left-aligned). Excludes
-/// special-purpose blocks and, in IPv6, 6to4 and Teredo, whose clients count as IPv4.
+/// Returns inclusive key ranges. Excludes special-purpose blocks and, in IPv6, 6to4 and Teredo, whose clients
+/// count as IPv4.
 pub(crate) fn public_ranges(family: IpFamily) -> Vec<(u64, u64)> {
     let special = unroutable_blocks().filter(|block| IpFamily::from_address(block.address()) == family);
     let mut blocks: Vec<_> =

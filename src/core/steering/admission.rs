@@ -41,10 +41,8 @@ impl Default for SlotBounds {
     }
 }
 
-/// Whether a pool's nodes work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PoolCondition {
-    /// Some nodes work.
     #[default]
     Working,
     /// The only nodes that work are in hold-down, and this many others are down. Nodes that overload each
@@ -52,7 +50,6 @@ pub(crate) enum PoolCondition {
     Flapping(usize),
     /// The nodes fail most of their probes.
     MostlyFailing,
-    /// The nodes have failed.
     Failed,
     /// An override decides who gets the nodes, regardless of their health.
     Overridden,

@@ -11,7 +11,6 @@ pub struct PoolAvailability {
     /// outage, while waiting for manual failback, or while the nodes fail most probes and other clusters have
     /// spare capacity.
     pub open_slots: u64,
-    /// How usable the pool is.
     pub status: PoolStatus,
     /// Whether the pool has a [client limit](super::admission).
     pub is_limited: bool,
@@ -29,8 +28,7 @@ impl PoolAvailability {
             .then(|| f64::from(self.open_slots.count_ones()) / f64::from(u64::BITS))
     }
 
-    /// Returns whether this pool (a cluster's addresses in one family) is up and currently takes the clients
-    /// in `slot`, one of 64 equal shares of the clients.
+    /// Returns whether the pool is up and open for `slot`.
     #[inline]
     pub fn accepts_slot(self, slot: u8) -> bool {
         self.status == PoolStatus::Up && self.open_slots >> (slot & 63) & 1 == 1
@@ -59,9 +57,7 @@ pub enum PoolStatus {
 /// Which cluster was chosen, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterChoice {
-    /// The cluster whose addresses go into the answer.
     pub cluster: ClusterId,
-    /// Why that cluster was chosen.
     pub reason: ChoiceReason,
 }
 
@@ -78,8 +74,7 @@ pub enum NoClusterReason {
 }
 
 impl NoClusterReason {
-    /// Returns the name of the response that clients get instead of addresses, `nodata` or `servfail`, as
-    /// shown in `explain`, drills and reports.
+    /// Returns `nodata` or `servfail`, as shown in `explain`, drills and reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             NoClusterReason::FamilyDown => "nodata",
@@ -122,8 +117,7 @@ impl ChoiceReason {
         ChoiceReason::Fallback,
     ];
 
-    /// Returns the keyword for why a cluster was chosen for a client, such as `first`, `load` or `fallback`,
-    /// as shown in `explain`, metrics and logs.
+    /// Returns the keyword shown in `explain`, metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             ChoiceReason::First => "first",
@@ -138,8 +132,7 @@ impl ChoiceReason {
     }
 }
 
-/// Chooses a cluster from `list` (best first) for the clients in `slot`, one of 64 equal shares of the
-/// clients. The search starts at position `start_rank` and wraps around at the end.
+/// Searches `list` (best first) from `start_rank`, wrapping around at the end.
 ///
 /// Takes the first cluster in the best of these categories: up and accepting `slot`; up and accepting other
 /// slots; up but accepting none; below `min_nodes`; never probed; drained. Returns `None` if all are down:
@@ -164,8 +157,8 @@ pub fn choose_cluster(
     choose_alternative(list, start_rank, slot, availability)
 }
 
-/// Searches `list` for the most usable cluster when the one at position `start_rank` is not up or does not
-/// accept `slot` (one of 64 equal shares of the clients). This is the slow path of `choose_cluster`.
+/// The slow path of `choose_cluster`, for when the cluster at `start_rank` is not up or does not accept
+/// `slot`.
 #[inline(never)]
 fn choose_alternative(
     list: &[ClusterId],

@@ -10,7 +10,6 @@ use crate::topology::geo::location::Prefix;
 pub struct SteeringClient {
     /// The address, with any IPv4 address embedded in IPv6 extracted.
     pub address: IpAddr,
-    /// Where the address came from, which determines the ECS scope.
     pub source: AddressSource,
     /// The source address of the query, which locates the client if its subnet has no known location.
     pub peer: IpAddr,
@@ -38,9 +37,8 @@ pub enum AddressSource {
 }
 
 impl SteeringClient {
-    /// Determines the address to steer by for a query from `peer`: that of the ECS `subnet`, or else the
-    /// resolver's. A subnet in a special-purpose block, such as a private network, is used only if the
-    /// operator has given it a location, which `located` records.
+    /// Uses the address of the ECS `subnet`, or else the resolver's. A subnet in a special-purpose block,
+    /// such as a private network, is used only if it is in `located`.
     #[inline(always)]
     pub fn new(subnet: Option<&ClientSubnet>, peer: IpAddr, located: &LocatedNetworks) -> SteeringClient {
         let Some(address) = subnet.and_then(ClientSubnet::address) else {
@@ -96,8 +94,7 @@ pub struct LocatedNetworks {
 }
 
 impl LocatedNetworks {
-    /// Creates the set of private and other special-purpose networks that the operator has given a location.
-    /// Keeps only those `networks` that overlap a special-purpose block (RFC 6890).
+    /// Keeps only the `networks` that overlap a special-purpose block (RFC 6890).
     pub(crate) fn new(networks: impl IntoIterator<Item = Prefix>) -> LocatedNetworks {
         let mut located = LocatedNetworks::default();
         for network in networks.into_iter().filter(overlaps_unroutable) {
@@ -112,14 +109,10 @@ impl LocatedNetworks {
         located
     }
 
-    /// Returns the stored networks in the address family of `address`, each as (first address, last address,
-    /// prefix length).
     fn family_ranges_mut(&mut self, address: IpAddr) -> &mut Vec<(u128, u128, u8)> {
         if address.is_ipv4() { &mut self.v4 } else { &mut self.v6 }
     }
 
-    /// Returns whether `address` is inside or outside these networks, with a prefix length for the ECS scope:
-    /// that of the network that contains it, or else the shortest that excludes all of them.
     pub(crate) fn classify(&self, address: IpAddr) -> NetworkPosition {
         let ranges = if address.is_ipv4() { &self.v4 } else { &self.v6 };
         let key = left_aligned_bits(address);
@@ -161,7 +154,6 @@ pub(crate) fn unwrap_embedded_ipv4(address: IpAddr) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from(v4))
 }
 
-/// Returns the IPv4 address embedded in a 6to4 address (2002::/16), or `None` for any other address.
 #[inline]
 fn extract_6to4(address: IpAddr) -> Option<Ipv4Addr> {
     let IpAddr::V6(v6) = address else { return None };
@@ -205,8 +197,6 @@ pub fn unroutable_prefix_len(address: IpAddr) -> Option<u8> {
     }
 }
 
-/// Returns whether a network overlaps a special-purpose address block that is not globally reachable, such as
-/// a private or multicast range.
 pub fn overlaps_unroutable(network: &Prefix) -> bool {
     unroutable_prefix_len(network.address()).is_some()
         || network.prefix_len() < BLOCK_PREFIX_LEN_MAX
@@ -216,8 +206,7 @@ pub fn overlaps_unroutable(network: &Prefix) -> bool {
 /// The prefix length of the longest special-purpose block. Only shorter networks can contain a block.
 const BLOCK_PREFIX_LEN_MAX: u8 = 32;
 
-/// Returns all special-purpose address blocks that are not globally reachable, such as private and multicast
-/// ranges. Some are nested in others.
+/// Some blocks are nested in others.
 pub(crate) fn unroutable_blocks() -> impl Iterator<Item = Prefix> {
     let v4 = UNROUTABLE_V4.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V4(*net), *len));
     v4.chain(UNROUTABLE_V6.iter().map(|(net, len)| Prefix::new_masked(IpAddr::V6(*net), *len)))

@@ -20,7 +20,6 @@ pub(crate) const LIST_ENTRIES_MAX: usize = 1 << 22;
 /// The clusters for a class of clients, best first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RankedList {
-    /// The clusters.
     pub clusters: Box<[ClusterId]>,
     /// The clusters' costs in ms, averaged over the list's clients; ascending.
     pub costs_ms: Box<[f32]>,
@@ -76,8 +75,6 @@ pub(super) struct SegmentMap {
 }
 
 impl SegmentMap {
-    /// Returns the number, such as a preference list index, that is stored for the address range's
-    /// combination of location and matching policy prefixes.
     #[inline]
     pub(super) fn get(&self, segment: AddressSegment) -> u32 {
         match segment.match_id {
@@ -86,8 +83,7 @@ impl SegmentMap {
         }
     }
 
-    /// Counts how many address ranges of a family have each combination of location and matching policy
-    /// prefixes.
+    /// Counts the segments of a family for each combination of location and prefix match.
     fn count_segments(
         family: IpFamily,
         locations: &LocationTable,
@@ -109,8 +105,6 @@ impl SegmentMap {
 }
 
 impl<'a> ClientProfiles<'a> {
-    /// Collects the kinds of client that a policy can tell apart: one profile for each combination of
-    /// location and matching policy prefixes that occurs in the address space.
     pub(super) fn new(locations: &'a LocationTable, prefix_matches: &PrefixMatchTable) -> ClientProfiles<'a> {
         let count = |family| move || SegmentMap::count_segments(family, locations, prefix_matches);
         let (v4, v6) = join(count(IpFamily::V4), count(IpFamily::V6));
@@ -141,8 +135,6 @@ impl<'a> ClientProfiles<'a> {
         }
     }
 
-    /// Returns a map from each address range to the index of its cluster preference list. `profile_lists`
-    /// gives that index for each profile (a combination of location and matching policy prefixes).
     pub(super) fn into_segment_lists(self, profile_lists: &[u32]) -> SegmentMap {
         let replace_with_list = |profile: &mut u32| {
             *profile = profile_lists.get(*profile as usize).copied().unwrap_or(NO_PROFILE)
@@ -153,10 +145,9 @@ impl<'a> ClientProfiles<'a> {
         map
     }
 
-    /// Computes a cluster preference list for each client profile (a combination of location and matching
-    /// policy prefixes), and returns the lists and each profile's list index. Similar profiles share a list,
-    /// and are told apart as finely as the limit on the number of lists allows. That limit is lower the more
-    /// clusters (`candidate_count`) each list has.
+    /// Returns the ranked lists and each profile's list index. Similar profiles share a list, and are told
+    /// apart as finely as the limit on the number of lists allows. That limit falls as `candidate_count`
+    /// rises.
     pub(super) fn rank_all(
         &self,
         ranker: &ClusterRanker<'_>,
@@ -174,9 +165,7 @@ impl<'a> ClientProfiles<'a> {
         })
     }
 
-    /// Computes a cluster preference list for each kind of client (a combination of location and matching
-    /// policy prefixes). `granularity` says how alike two kinds' best clusters must be for them to share a
-    /// list. Returns `None` if that needs more than `max_lists` lists.
+    /// Returns `None` if `granularity` needs more than `max_lists` lists.
     fn rank_at_granularity(
         &self,
         ranker: &ClusterRanker<'_>,
@@ -221,8 +210,7 @@ impl<'a> ClientProfiles<'a> {
         })
     }
 
-    /// Iterates over the kinds of client that the policy can tell apart, each as a location and the index of
-    /// the set of policy prefixes that contain the client.
+    /// Yields each profile's location and prefix match index.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'a GeoLocation, u32)> {
         self.profiles.iter().map(|&(location, match_id, _)| (&self.locations[location as usize], match_id))
     }
@@ -254,10 +242,9 @@ struct RankedListsBuilder {
 }
 
 impl RankedListsBuilder {
-    /// Groups `profiles` (the kinds of client that a policy can tell apart) into classes that can share a
-    /// cluster preference list, and sums each class's RTTs per cluster. Each profile is (index into
-    /// `locations`, index into `prefix_matches`, number of address ranges). `granularity` says how alike the
-    /// best clusters within a class must be. Returns `None` if there are more than `max_lists` classes.
+    /// Groups `profiles` into classes that can share a ranked list, and sums each class's RTTs per cluster.
+    /// Each profile is (location index, prefix match index, segment count). Returns `None` if there are more
+    /// than `max_lists` classes.
     fn new(
         ranker: &ClusterRanker<'_>,
         prefix_matches: &PrefixMatchTable,
@@ -303,9 +290,8 @@ impl RankedListsBuilder {
         Some(builder)
     }
 
-    /// Adds `client_costs`, the RTTs from one client location to each cluster, to the sums from which the
-    /// mean RTTs of each cluster preference list are computed. `weights` maps a list's index to how many of
-    /// its address ranges have these RTTs, and is drained.
+    /// Adds `client_costs` to the sums of the lists in `weights`, which maps a list's index to how many of
+    /// its segments have these RTTs, and is drained.
     fn flush_costs(
         &mut self,
         ranker: &ClusterRanker<'_>,
@@ -326,9 +312,6 @@ impl RankedListsBuilder {
         }
     }
 
-    /// Returns the index of the cluster preference list for `class`, a set of clients that rank the clusters
-    /// similarly enough to share one list. If the class is new, creates the list with the clusters that
-    /// `order` returns.
     fn get_or_create_list(&mut self, class: &ClientClass, order: impl FnOnce() -> Vec<usize>) -> u32 {
         if let Some(&list) = self.classes.get(class) {
             return list;
@@ -341,8 +324,7 @@ impl RankedListsBuilder {
         list
     }
 
-    /// Merges in the cluster preference lists and latency cost sums of `other`, which was built from the next
-    /// batch of clients (combinations of location and matching policy prefixes).
+    /// `other` was built from the next batch of profiles.
     fn append(&mut self, other: RankedListsBuilder) {
         let lists: Vec<u32> = other
             .sums
@@ -385,8 +367,7 @@ impl ListCostSum {
         }
     }
 
-    /// Converts the accumulated sums into a cluster preference list, in which each cluster's cost in ms is
-    /// the mean over the address ranges that share the list.
+    /// Each cluster's cost is the mean over the segments that share the list.
     fn into_ranked_list(self, ranker: &ClusterRanker<'_>) -> RankedList {
         let mean_path_ms = |total: &CostTotal| {
             if total.path_weight > 0.0 { (total.path_ms / total.path_weight) as f32 } else { f32::INFINITY }

@@ -118,8 +118,6 @@ impl PolicyMap {
     }
 }
 
-/// Reads a cluster preference list: its length, clusters, costs, RTTs, allowed clusters, and whether its clients
-/// have no known location. Returns `None` if the input is truncated.
 fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     let len = reader.read_u16()?;
     let clusters = (0..len).map(|_| reader.read_u16().map(ClusterId)).collect::<Option<_>>()?;
@@ -148,7 +146,6 @@ fn encode_prefix(prefix: Prefix, out: &mut BinaryWriter) {
     }
 }
 
-/// Reads a prefix written by `encode_prefix`. Returns `None` if the input is truncated.
 fn decode_prefix(reader: &mut BinaryReader<'_>) -> Option<Prefix> {
     let prefix_len = reader.read_u8()?;
     let address: IpAddr = match reader.read_u8()? {

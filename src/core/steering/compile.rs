@@ -27,7 +27,6 @@ use crate::topology::geo::prefix_map::PrefixMap;
 /// A policy compiled for one set of candidates: the ranked list of every client. Does not depend on health.
 #[derive(Clone, Debug)]
 pub struct PolicyMap {
-    /// The ranked lists.
     pub lists: Vec<RankedList>,
     /// For each list, the vantage point of its clients: see [`Policy::vantages`]. Empty if there are none.
     pub vantages: Arc<[u8]>,
@@ -84,9 +83,7 @@ pub struct LongPrefix {
 }
 
 impl PolicyMap {
-    /// Creates a client-to-cluster map that sends all clients to `cluster`. `spread` gives the prefix lengths
-    /// by which clients are hashed to the cluster's nodes. `prefix_map` becomes the address lookup table for
-    /// both IP families, and must be [`PrefixMap::new_zeroed`].
+    /// `prefix_map` is used for both families, and must be [`PrefixMap::new_zeroed`].
     pub fn single_cluster(cluster: ClusterId, spread: SpreadPrefixLen, prefix_map: &PrefixMap) -> PolicyMap {
         let list = RankedList {
             clusters: [cluster].into(),
@@ -112,22 +109,19 @@ impl PolicyMap {
         }
     }
 
-    /// Looks up the cluster preference list and the ECS scope prefix length for an IPv4 client.
     #[inline]
     pub(crate) fn lookup_v4(&self, address: u32) -> PolicyMapEntry {
         let (list, prefix_len) = self.v4.get_v4(address);
         PolicyMapEntry { list, prefix_len, scope_len: prefix_len.max(self.spread.ipv4) }
     }
 
-    /// Looks up the cluster preference list and the ECS scope prefix length for an IPv6 client, given the
-    /// upper 64 bits of its address.
+    /// `upper` is the upper 64 bits of the client's address.
     #[inline]
     pub(crate) fn lookup_v6(&self, upper: u64) -> PolicyMapEntry {
         let (list, prefix_len) = self.v6.get_v6(upper);
         PolicyMapEntry { list, prefix_len, scope_len: prefix_len.max(self.spread.ipv6).max(SCOPE_MIN_V6) }
     }
 
-    /// Looks up the cluster preference list and the ECS scope prefix length for a client.
     #[inline(always)]
     pub(crate) fn lookup(&self, address: IpAddr) -> PolicyMapEntry {
         match address {
@@ -136,8 +130,8 @@ impl PolicyMap {
         }
     }
 
-    /// Returns the index of the cluster preference list for a resolver that sent no client subnet. The result
-    /// is exact even for policy prefixes longer than /24 or /56.
+    /// Returns the list index for a resolver that sent no client subnet. It is exact even for policy prefixes
+    /// longer than /24 or /56.
     #[inline]
     pub(crate) fn list_for_resolver(&self, address: IpAddr) -> u32 {
         let exact = if self.exact.is_empty() { None } else { self.exact.lookup(address) };
@@ -147,14 +141,12 @@ impl PolicyMap {
         })
     }
 
-    /// Returns the index of the vantage point (a region from which the fleet measures paths to clusters)
-    /// nearest to the clients of preference list `list`, if they have one.
+    /// Returns the index of the vantage point nearest to the clients of `list`, if they have one.
     #[inline]
     pub(crate) fn vantage_for_list(&self, list: u32) -> Option<u8> {
         self.vantages.get(list as usize).copied().filter(|vantage| *vantage != NO_VANTAGE)
     }
 
-    /// Returns the bytes of memory used by this map's address lookup tables and cluster preference lists.
     pub fn memory_bytes(&self) -> usize {
         let list_bytes = |list_bytes: &RankedList| {
             size_of::<RankedList>()
@@ -166,8 +158,7 @@ impl PolicyMap {
     }
 }
 
-/// Compiles a policy into a map from client address to cluster preference list. `candidates` are the policy's
-/// clusters that have addresses in the answer's family, in policy order.
+/// `candidates` are the policy's clusters that have addresses in the answer's family, in policy order.
 pub(crate) fn compile_policy(
     policy: &Policy,
     candidates: &[ClusterId],
@@ -212,7 +203,6 @@ pub(crate) fn compile_policy(
     map
 }
 
-/// The inputs for building a policy's prefix maps.
 struct FamilyMapBuilder<'a> {
     policy: &'a Policy,
     locations: &'a LocationTable,
@@ -222,9 +212,8 @@ struct FamilyMapBuilder<'a> {
 }
 
 impl FamilyMapBuilder<'_> {
-    /// Builds the lookup tables for the address family that `SHIFT` selects. Returns the map from each /24 or
-    /// /56 to its cluster preference list, the per-address lists in subnets that contain longer policy
-    /// prefixes, and each list's fraction of the clients.
+    /// Returns the map from each /24 or /56 to its list, the exact lists in subnets that contain longer
+    /// policy prefixes, and each list's fraction of the clients.
     fn build<const SHIFT: u32>(&self) -> (PrefixMap, ExactRuns, Arc<[f64]>) {
         let mut subnets = SubnetListBuilder::<SHIFT>::new(self.policy);
         let family = SubnetListBuilder::<SHIFT>::FAMILY;
@@ -247,8 +236,6 @@ impl FamilyMapBuilder<'_> {
     }
 }
 
-/// Collects the policy's prefixes that are longer than the maximum ECS scope (/24 or /56), and notes for each
-/// whether its whole subnet gets the same cluster order as the prefix.
 fn collect_long_prefixes(policy: &Policy, map: &PolicyMap) -> Vec<LongPrefix> {
     let mut long_prefixes: Vec<Prefix> = policy_prefixes(policy)
         .map(|entry| entry.0)
@@ -264,7 +251,6 @@ fn collect_long_prefixes(policy: &Policy, map: &PolicyMap) -> Vec<LongPrefix> {
     described.collect()
 }
 
-/// Returns the maximum ECS scope prefix length for the prefix's address family: 24 or 56.
 fn max_scope_len(prefix: Prefix) -> u8 {
     if prefix.address().is_ipv4() { SCOPE_MAX_V4 } else { SCOPE_MAX_V6 }
 }
@@ -318,7 +304,6 @@ mod tests {
         compile_policy(policy, &policy.clusters, &test_inventory(), locations)
     }
 
-    /// Returns the first cluster of a list.
     fn first_cluster(map: &PolicyMap, list: u32) -> ClusterId {
         map.lists[list as usize].clusters[0]
     }
@@ -385,7 +370,6 @@ mod tests {
             .any(|subnet| subnet.contains(address))
     }
 
-    /// Returns the clusters that `rank_clusters` gives for a single address.
     fn rank_address(locations: &LocationTable, policy: &Policy, address: IpAddr) -> Vec<ClusterId> {
         let location = match address {
             IpAddr::V4(v4) => {

@@ -31,7 +31,6 @@ impl DistanceModel {
         (DistanceModel::GreatCircle.keyword(), DistanceModel::GreatCircle),
     ];
 
-    /// Returns the value of `distance` that selects this model.
     pub const fn keyword(self) -> &'static str {
         match self {
             DistanceModel::GreatCircle => "great-circle",
@@ -142,7 +141,6 @@ impl SiteDistances {
         }
     }
 
-    /// Returns the distance to each site.
     #[inline]
     pub(super) fn distances_km(&self, from: &PathEnd) -> impl Iterator<Item = f64> {
         (0..self.sites.len()).map(move |site| self.distance_km(from, site))

@@ -23,21 +23,15 @@ pub struct ExactLists {
 pub(super) struct ExactRuns(Vec<(u128, u32)>);
 
 impl ExactLists {
-    /// Combines the IPv4 and IPv6 tables that give the cluster preference list of each address in subnets
-    /// that contain a policy prefix longer than /24 or /56.
     pub(super) fn new(v4: ExactRuns, v6: ExactRuns) -> ExactLists {
         ExactLists { v4, v6 }
     }
 
-    /// Serializes, for [`ExactLists::decode`], the IPv4 and IPv6 tables that give the cluster preference list
-    /// of each address in subnets that contain a policy prefix longer than /24 or /56.
     pub(crate) fn encode(&self, out: &mut BinaryWriter) {
         self.v4.encode(out);
         self.v6.encode(out);
     }
 
-    /// Deserializes the IPv4 and IPv6 tables that give the cluster preference list of each address in subnets
-    /// that contain a policy prefix longer than /24 or /56. Returns `None` if the input is truncated.
     pub(crate) fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactLists> {
         Some(ExactLists { v4: ExactRuns::decode(reader)?, v6: ExactRuns::decode(reader)? })
     }
@@ -52,21 +46,16 @@ impl ExactLists {
         }
     }
 
-    /// Returns the number of address ranges that have their own cluster preference list because their /24 or
-    /// /56 contains a longer policy prefix.
     pub fn len(&self) -> usize {
         [&self.v4, &self.v6].iter().flat_map(|runs| &runs.0).filter(|run| run.1 != USE_PREFIX_MAP).count()
     }
 
-    /// Returns whether no address needs a lookup finer than its /24 or /56.
     pub(crate) fn is_empty(&self) -> bool {
         self.v4.0.is_empty() && self.v6.0.is_empty()
     }
 }
 
 impl ExactRuns {
-    /// Serializes the address ranges: their number, then each one's start address and the index of its
-    /// cluster preference list.
     fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.0.len() as u32);
         for &(start, list) in &self.0 {
@@ -75,8 +64,6 @@ impl ExactRuns {
         }
     }
 
-    /// Reads the address ranges and their cluster preference list indices, as written by `encode`. Returns
-    /// `None` if the input is truncated.
     fn decode(reader: &mut BinaryReader<'_>) -> Option<ExactRuns> {
         let count = reader.read_u32()?;
         (0..count)
@@ -94,8 +81,7 @@ impl ExactRuns {
         (*list != USE_PREFIX_MAP).then_some(*list)
     }
 
-    /// Assigns the cluster preference list with index `list` to the addresses `start..=last`, which must come
-    /// after all earlier ranges.
+    /// `start..=last` must come after all earlier ranges.
     pub(super) fn add_range(&mut self, start: u128, last: u128, list: u32) {
         let gap = self.0.pop_if(|run| run.0 == start);
         debug_assert!(gap.is_none_or(|gap| gap.1 == USE_PREFIX_MAP));

@@ -24,25 +24,20 @@ use crate::topology::geo::prefix_map::merge::PrefixMapMerger;
 /// The inputs from which a map is compiled: a policy and the clusters that it may choose.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyMapInput<'a> {
-    /// The policy.
     pub policy: &'a Policy,
     /// The policy's clusters that have addresses of the family, in the policy's order.
     pub candidates: &'a [ClusterId],
-    /// The inventory, which has the clusters' locations.
     pub inventory: &'a Inventory,
 }
 
 impl PolicyMapInput<'_> {
-    /// Returns whether the steering policy gives all clients the same answer, because it has only one cluster
-    /// to choose from and EDNS Client Subnet is off. This is true for a name that always points to one
-    /// cluster.
+    /// Returns whether all clients get the same answer, because there is only one candidate and ECS is off.
     pub(crate) fn is_single_cluster(&self) -> bool {
         self.candidates.len() == 1 && !self.policy.ecs
     }
 
-    /// Hashes everything that `compile_policy` reads except cluster names, so that steering policies that can
-    /// share one compiled client-to-cluster map have equal fingerprints. `geo_fingerprint` identifies the
-    /// GeoIP location table.
+    /// Hashes everything that `compile_policy` reads except cluster names, so that policies that can share a
+    /// map have equal fingerprints. `geo_fingerprint` identifies the location table.
     pub(crate) fn fingerprint(&self, geo_fingerprint: u64) -> u128 {
         let hasher = &mut SipHasher13::new();
         let hash_point = |hash_point: &GeoPoint, hasher: &mut SipHasher13| {
@@ -98,9 +93,7 @@ impl PolicyMapInput<'_> {
         hasher.finish128().as_u128()
     }
 
-    /// Compiles the policy into a map from client address to cluster preference list. The map names each
-    /// cluster by its index among the candidate clusters instead of its ID, so that equivalent policies can
-    /// share it: see [`to_shareable`].
+    /// Compiles a map that names each cluster by its index among the candidates: see [`to_shareable`].
     pub fn compile_shareable(&self, locations: &LocationTable) -> PolicyMap {
         to_shareable(
             &compile_policy(self.policy, self.candidates, self.inventory, locations),
@@ -108,9 +101,8 @@ impl PolicyMapInput<'_> {
         )
     }
 
-    /// Converts a client-to-cluster map that equivalent policies share (see [`to_shareable`]) into this
-    /// policy's own map: replaces the generic cluster indexes with its cluster IDs and applies its percentage
-    /// traffic splits.
+    /// Converts a [shareable](to_shareable) map into this policy's own: substitutes its cluster IDs and
+    /// applies its traffic splits.
     pub(crate) fn instantiate(&self, shareable: &PolicyMap) -> PolicyMap {
         let cluster_id =
             |position: ClusterId| self.candidates.get(usize::from(position.0)).copied().unwrap_or(position);
@@ -133,9 +125,9 @@ pub(crate) fn share_tries(maps: impl Iterator<Item = Option<PolicyMap>>) -> Opti
     Some(collected.into_iter().zip(prefix_maps).map(|(map, (v4, v6))| PolicyMap { v4, v6, ..map }).collect())
 }
 
-/// Returns a copy of a client-to-cluster map with each cluster ID replaced by its index in `candidates`, so
-/// that equivalent policies can reuse it through [`PolicyMapInput::instantiate`]. Removes any percentage
-/// traffic split. The cluster preference lists are copied; the prefix maps are shared with the original.
+/// Replaces each cluster ID by its index in `candidates` and removes any traffic split, so that equivalent
+/// policies can reuse the map through [`PolicyMapInput::instantiate`]. The ranked lists are copied; the
+/// prefix maps are shared.
 pub fn to_shareable(map: &PolicyMap, candidates: &[ClusterId]) -> PolicyMap {
     let id_count = candidates.iter().map(|id| usize::from(id.0) + 1).max().unwrap_or(0);
     let mut positions: Vec<Option<ClusterId>> = vec![None; id_count];
@@ -147,8 +139,6 @@ pub fn to_shareable(map: &PolicyMap, candidates: &[ClusterId]) -> PolicyMap {
     })
 }
 
-/// Returns a copy of a map from client address to cluster preference list, with every cluster ID replaced by
-/// `new_id(id)`.
 fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> PolicyMap {
     let remap_list = |remap_list: &RankedList| RankedList {
         clusters: remap_list.clusters.iter().map(|id| new_id(*id)).collect(),

@@ -69,8 +69,7 @@ pub struct SlotTable {
     pub sets: Vec<u128>,
 }
 
-/// Returns the indices of the set bits in `mask`, in ascending order. Bit n stands for a cluster's nth
-/// address in one family.
+/// Returns the indices of the set bits in ascending order.
 pub(crate) fn member_indices(mask: u128) -> impl Iterator<Item = u8> {
     let rest = std::iter::successors(Some(mask), |rest| Some(rest & rest.wrapping_sub(1)));
     rest.take_while(|rest| *rest != 0).map(|rest| rest.trailing_zeros() as u8)
@@ -285,7 +284,6 @@ mod tests {
         prop::collection::vec((prop_oneof![1..=2u32, 1..=1000u32], 1..=3u8), 2..12)
     }
 
-    /// Returns the answer of each node slot.
     fn answers(assignment: &NodeAssignment, size: AnswerSize, up: u128) -> Vec<u128> {
         let SlotTable { set_indices, sets } = assignment.build_slot_table(size, |_| up);
         let indices = set_indices.iter().cycle().chain(std::iter::repeat(&0));

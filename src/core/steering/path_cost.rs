@@ -18,8 +18,6 @@ pub(crate) struct PathCosts<'a> {
 }
 
 impl<'a> PathCosts<'a> {
-    /// Creates a calculator for the RTT from any client to each cluster in `candidates`. It uses the policy's
-    /// measured RTTs or estimates from distance, and ignores the preferences of the policy's rules.
     pub(crate) fn new(
         policy: &'a Policy,
         candidates: &'a [ClusterId],
@@ -34,9 +32,8 @@ impl<'a> PathCosts<'a> {
         }
     }
 
-    /// Returns an ID for the set of network prefixes in the policy's rules and RTT table that contain a
-    /// client address, for passing to `rtt_ms`. `key` is the address's leading 64 bits (see
-    /// [`super::address_weights`]). Clients with the same location and ID have the same RTTs to all clusters.
+    /// Returns an ID for the policy prefixes that contain `key`, the leading 64 bits of an address. Clients
+    /// with the same location and ID have the same RTTs to all clusters.
     pub(crate) fn prefix_match_id(&self, family: IpFamily, key: u64) -> u32 {
         let Some(table) = &self.prefix_matches else { return 0 };
         let (runs, address) = match family {
@@ -46,10 +43,8 @@ impl<'a> PathCosts<'a> {
         runs[runs.partition_point(|(start, _)| *start <= address) - 1].1
     }
 
-    /// Returns the measured or estimated RTT in ms by which `cluster` is ranked for a client. `match_id`,
-    /// from `prefix_match_id`, identifies the policy prefixes that contain the client. Returns `None` if
-    /// clusters are ranked in configuration order instead, or if the cluster has neither a location nor a
-    /// measurement.
+    /// `match_id` is from `prefix_match_id`. Returns `None` if clusters are ranked in configuration order, or
+    /// if the cluster has neither a location nor a measurement.
     pub(crate) fn rtt_ms(
         &mut self,
         location: &GeoLocation,

@@ -40,9 +40,7 @@ pub struct MemberMasks {
 pub struct PoolHealth {
     /// The index in the cluster of each member's node. The members of a node are consecutive.
     pub nodes: Vec<u16>,
-    /// The results of the health checks.
     pub check_results: MemberMasks,
-    /// The overrides in effect.
     pub overrides: OverrideMasks,
     /// The overrides after each change that cached answers could outlive, earliest first.
     pub(crate) upcoming: Vec<UpcomingOverrides>,
@@ -52,7 +50,6 @@ pub struct PoolHealth {
     pub(crate) bounds: SlotBounds,
     /// The suspect members, as single-bit masks, each with the time at which its verdict is due.
     pub suspects: Vec<(u128, Instant)>,
-    /// The cluster's `min_nodes`.
     pub min_nodes: u16,
     /// When the pool failed, if it requires manual failback.
     pub failed_at: Option<Instant>,
@@ -75,7 +72,6 @@ pub(crate) struct PoolMemberHealth {
 /// The state of a pool for one service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PoolState {
-    /// The slots that the pool accepts, and its status.
     pub availability: PoolAvailability,
     /// When the pool failed, if it is up again but still waiting for manual failback.
     pub awaiting_failback: Option<Instant>,
@@ -93,15 +89,13 @@ pub(crate) struct PoolState {
 }
 
 impl PoolState {
-    /// Marks this cluster as accepting no clients, so that its addresses are served only if no other cluster
-    /// is up.
+    /// Makes the pool accept no clients, so that it is served only if no other cluster is up.
     pub(crate) fn close(&mut self) {
         (self.availability.open_slots, self.accepting) = (0, 0);
     }
 
-    /// Returns whether clients that got the addresses in `answer` (bit n is address n) may have to move when
-    /// the cluster's availability changes from `self` to `next`: one of the addresses is no longer served, or
-    /// the cluster loses clients to other clusters.
+    /// Returns whether clients that got the members in `answer` may have to move when the state changes to
+    /// `next`: one of them is no longer served, or the cluster loses clients to other clusters.
     fn is_answer_invalidated_by(&self, next: &PoolState, answer: u128) -> bool {
         answer & !next.answering != 0
             || next.availability.status > self.availability.status
@@ -111,8 +105,7 @@ impl PoolState {
 }
 
 impl PoolHealth {
-    /// Creates the health state of a cluster with `count` single-address nodes that all pass their checks.
-    /// `overrides` marks the addresses that an operator has drained or forced up or down.
+    /// Creates the health of `count` single-address nodes that all pass their checks.
     pub(crate) fn all_up(count: usize, overrides: OverrideMasks) -> PoolHealth {
         let results = MemberMasks { up: u128::MAX, ..MemberMasks::default() };
         PoolHealth {
@@ -123,15 +116,11 @@ impl PoolHealth {
         }
     }
 
-    /// Computes a cluster's status (such as up, drained or down) and which of its addresses may be served,
-    /// for a service that uses all of the cluster's addresses in this IP family.
     pub(crate) fn state_for_all_members(&self) -> PoolState {
         self.compute_state(&self.overrides, u128::MAX, self.min_nodes.into())
     }
 
-    /// Computes a cluster's status (such as up, drained or down) and which of its addresses may be served,
-    /// for a service that uses only the `selected` addresses (bit n is address n). If these are on fewer
-    /// nodes than the cluster's `min_nodes` setting, all of those nodes must be up.
+    /// If the `selected` members are on fewer nodes than `min_nodes`, all of those nodes must be up.
     pub(crate) fn state_for_members(&self, selected: u128) -> PoolState {
         let mut state = self.compute_state(&self.overrides, selected, self.required_nodes(selected));
         if state.is_mostly_failing {
@@ -140,16 +129,13 @@ impl PoolHealth {
         state
     }
 
-    /// Returns how many of a cluster's nodes must be up for a service that uses only the `selected` addresses
-    /// (bit n is address n): the `min_nodes` setting, capped at the number of nodes that have those
-    /// addresses.
+    /// Returns `min_nodes`, capped at the number of nodes that have the `selected` members.
     fn required_nodes(&self, selected: u128) -> usize {
         self.count_nodes(selected).min(self.min_nodes.into())
     }
 
-    /// Computes a cluster's status (such as up, drained or down) and which addresses may be served, from the
-    /// health check results and the operator `overrides`. Only the `selected` addresses (bit n is address n)
-    /// count, and at least `min_nodes` of their nodes must be up for the cluster to be up.
+    /// Only the `selected` members count, and at least `min_nodes` of their nodes must be up for the pool to
+    /// be up.
     fn compute_state(&self, overrides: &OverrideMasks, selected: u128, min_nodes: usize) -> PoolState {
         let (results, forced) = (&self.check_results, overrides.forced_up);
         let admitted = overrides.eligible_members() & selected;
@@ -205,46 +191,38 @@ impl PoolHealth {
         state
     }
 
-    /// Returns the cluster's addresses (bit n is address n) that may be served to the clients in `slot`, one
-    /// of the 64 slots that client networks are hashed to. These are the addresses that `state` has in
-    /// rotation, without recovered ones whose slow start has not reached this slot yet, unless no others
-    /// remain.
+    /// Returns the members that `state` has in rotation, without those whose slow start has not reached
+    /// `slot`, unless no others remain.
     pub(crate) fn eligible_members(&self, state: &PoolState, slot: u8) -> u128 {
         self.filter_by_slow_start(state.answering, slot)
     }
 
-    /// Returns in how many of the 64 client hash slots the cluster's address with index `member` gets new
-    /// clients: none if `state` says that it accepts no new clients, some during slow start, and otherwise
-    /// all.
+    /// Returns in how many slots `member` gets new clients: none if it accepts none, some during slow start,
+    /// and otherwise all.
     pub(crate) fn slot_count(&self, state: &PoolState, member: usize) -> u8 {
         let bit = state.accepting & (1 << member);
         let slow_start = self.slow_starts.iter().find(|(member_bit, _)| *member_bit == bit);
         if bit == 0 { 0 } else { slow_start.map_or(SLOTS, |(_, slots)| *slots) }
     }
 
-    /// Returns the TTL limit for an answer whose addresses may soon leave rotation because of a pending
-    /// health check decision or an override change, or `None` if there is no limit. Bit n of `answer` is the
-    /// cluster's nth address, and the service must use all of the cluster's addresses in this IP family.
+    /// Like [`PoolHealth::ttl_cap_for_members`], for a service that uses all members.
     pub(crate) fn ttl_cap_for_all_members(&self, answer: u128) -> Option<TtlCap> {
         self.compute_ttl_cap(answer, |overrides| {
             self.compute_state(overrides, u128::MAX, self.min_nodes.into())
         })
     }
 
-    /// Returns the TTL limit for an answer whose addresses may soon leave rotation because of a pending
-    /// health check decision or an override change, or `None` if there is no limit. `answer` holds the
-    /// answer's addresses and `selected` those that the service uses; bit n is the cluster's nth address.
+    /// Returns the cap for an `answer` whose members may soon leave rotation, for a service that uses the
+    /// `selected` members.
     pub(crate) fn ttl_cap_for_members(&self, selected: u128, answer: u128) -> Option<TtlCap> {
         self.compute_ttl_cap(answer, |overrides| {
             self.compute_state(overrides, selected, self.required_nodes(selected))
         })
     }
 
-    /// Limits an answer's TTL so that it expires when a suspect address in it is due to be declared up or
-    /// down, or when a change of operator overrides invalidates it. Returns `None` if neither is pending.
-    ///
-    /// Bit n of `answer` is the cluster's nth address. `state_under` computes the cluster's availability for
-    /// the service under the given overrides.
+    /// Makes `answer` expire when a suspect member's verdict is due, or when a change of overrides
+    /// invalidates it. Returns `None` if neither is pending. `state_under` computes the pool's state for the
+    /// service under the given overrides.
     fn compute_ttl_cap(
         &self,
         answer: u128,
@@ -264,9 +242,9 @@ impl PoolHealth {
         deadlines.min_by_key(|deadline| deadline.instant).map(TtlCap::from_deadline)
     }
 
-    /// Returns the mask (bit n is address n) of the cluster's addresses that are not fully in service: not
-    /// up, draining, excluded by an override, or in slow start. All bits are set if the cluster has a client limit, or failed and
-    /// requires manual failback. A service that uses none of these addresses is up for all clients.
+    /// Returns the members that are not up, draining, excluded by an override, or in slow start. All bits are
+    /// set if the pool has a client limit, or failed and requires manual failback. A service that uses none
+    /// of these members is up for all clients.
     pub(crate) fn impaired_members(&self) -> u128 {
         let slow = self.slow_starts.iter().fold(0, |all, (bit, _)| all | bit);
         let serving =
@@ -274,9 +252,8 @@ impl PoolHealth {
         if self.failed_at.is_some() || self.bounds.max < SLOTS { u128::MAX } else { !serving }
     }
 
-    /// Returns all that is known about the cluster's address with index `member` that can affect a service's
-    /// status. The result of [`PoolHealth::state_for_members`] for nodes with one address each changes only
-    /// if this changes for one of them.
+    /// The result of [`PoolHealth::state_for_members`] for nodes with one address each changes only if this
+    /// changes for one of them.
     pub(crate) fn member_health(&self, member: usize) -> PoolMemberHealth {
         // A new field does not compile until it is considered here. The ignored ones affect only the TTL, or
         // nodes with several addresses.
@@ -314,16 +291,14 @@ impl PoolHealth {
         }
     }
 
-    /// Counts the distinct nodes that have an address in `mask`, in which bit n is the cluster's nth address
-    /// in this IP family.
     pub(crate) fn count_nodes(&self, mask: u128) -> usize {
         let mut last = None;
         let nodes = member_indices(mask).map_while(|member| self.nodes.get(usize::from(member)));
         nodes.filter(|node| last.replace(*node) != Some(*node)).count()
     }
 
-    /// Removes from the address mask `up` the recovering addresses whose slow start has not yet reached
-    /// `slot` (one of 64 equal shares of the clients). Returns all of `up` if none remains.
+    /// Removes from `up` the members whose slow start has not reached `slot`. Returns all of `up` if none
+    /// remains.
     fn filter_by_slow_start(&self, up: u128, slot: u8) -> u128 {
         let closed = self.slow_starts.iter().filter(|(_, slots)| !SlowStart::is_slot_regained(slot, *slots));
         match closed.fold(up, |open, (bit, _)| open & !bit) {

@@ -37,7 +37,6 @@ pub(crate) enum PrefixOwner {
     RttRow(u32),
 }
 
-/// Returns all network prefixes in a policy, each with the rule or RTT table row that lists it.
 pub(crate) fn policy_prefixes(policy: &Policy) -> impl Iterator<Item = (Prefix, PrefixOwner)> {
     let rules = (0..).zip(&policy.rules).flat_map(|(index, rule)| {
         rule.clients.prefixes.iter().map(move |&prefix| (prefix, PrefixOwner::Rule(index)))
@@ -60,8 +59,7 @@ pub(crate) fn prefix_bounds(prefix: Prefix) -> (u128, u128) {
 }
 
 impl PrefixMatch {
-    /// Finds the rules and RTT table rows whose prefixes contain `address`, by scanning all prefixes of the
-    /// policy.
+    /// Scans all prefixes of the policy.
     pub(crate) fn for_address(policy: &Policy, address: IpAddr) -> PrefixMatch {
         let mut entries: Vec<(Prefix, PrefixOwner)> =
             policy_prefixes(policy).filter(|(prefix, _)| prefix.contains(address)).collect();
@@ -73,10 +71,8 @@ impl PrefixMatch {
         prefix_match
     }
 
-    /// Returns the policy rules and RTT table rows that apply inside a longer prefix nested in this one:
-    /// those of `self`, plus `owners`, the rules and rows that list the longer prefix. Its rows replace the
-    /// outer prefix's rows for the same cluster. If two of its rows are for the same cluster, the first one
-    /// wins.
+    /// Returns the match inside a nested prefix that `owners` list. Its rows replace the outer prefix's rows
+    /// for the same cluster. If two of its rows are for the same cluster, the first one wins.
     fn with_nested_prefix(
         &self,
         owners: impl DoubleEndedIterator<Item = PrefixOwner>,
@@ -104,8 +100,6 @@ impl PrefixMatch {
 }
 
 impl PrefixMatchTable {
-    /// Precomputes, for every IP address, which of the policy's rules and RTT table rows (measured RTTs from
-    /// clients to clusters) list a network prefix that contains it.
     pub(crate) fn new(policy: &Policy) -> PrefixMatchTable {
         let mut interner = MatchInterner {
             matches: vec![PrefixMatch::default()],
@@ -135,8 +129,6 @@ struct MatchInterner {
 }
 
 impl MatchInterner {
-    /// Returns the ID of `prefix_match`, the set of policy rules and RTT table rows whose network prefixes
-    /// contain some address. Assigns a new ID if no equal set has one yet.
     fn intern(&mut self, prefix_match: PrefixMatch) -> u32 {
         *self.ids.entry(prefix_match).or_insert_with_key(|prefix_match| {
             self.matches.push(prefix_match.clone());
@@ -144,10 +136,8 @@ impl MatchInterner {
         })
     }
 
-    /// Flattens the sorted network prefixes of a routing policy into disjoint address ranges in one sweep.
-    /// Each entry is a prefix's first address, its last address, and the rule or RTT table row that lists it;
-    /// prefixes may nest but never overlap partially. Returns each range's start and the ID of the set of
-    /// rules and rows that match there.
+    /// Flattens sorted (first address, last address, owner) prefixes, which may nest but never overlap
+    /// partially, into disjoint ranges. Returns each range's start and match ID.
     fn flatten_prefixes(
         &mut self,
         entries: &[(u128, u128, PrefixOwner)],
@@ -179,9 +169,8 @@ impl MatchInterner {
     }
 }
 
-/// Records in `runs` that the addresses from `start` on match the set of policy rules and RTT table rows with
-/// ID `match_id`. Replaces the last entry if it has the same start, and adds nothing if the preceding
-/// addresses already have that ID.
+/// Replaces the last entry if it has the same start, and adds nothing if the preceding addresses already have
+/// `match_id`.
 fn push_run(runs: &mut Vec<(u128, u32)>, start: u128, match_id: u32) {
     runs.pop_if(|run| run.0 == start);
     if runs.last().is_none_or(|run| run.1 != match_id) {
@@ -199,8 +188,8 @@ pub(super) mod tests {
     use crate::steering::distance::DistanceModel;
     use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RuleOrder, SpreadPrefixLen};
 
-    /// Builds a test routing policy over the first `cluster_count` clusters, with no rules or measured RTTs.
-    /// Its RTT margin (by how much a cluster must beat the nearest one to rank first) is 20 ms.
+    /// Builds a policy over the first `cluster_count` clusters, with no rules or measured RTTs, and an RTT
+    /// margin of 20 ms.
     pub(in crate::steering) fn test_policy(cluster_count: u16) -> Policy {
         Policy {
             key: "test".into(),
@@ -219,8 +208,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Builds a test policy rule that gives the clients in `prefixes` the cluster preference `order`. Without
-    /// prefixes, it matches every client.
+    /// Without prefixes, the rule matches every client.
     pub(in crate::steering) fn prefix_rule(prefixes: Vec<Prefix>, order: RuleOrder) -> PolicyRule {
         PolicyRule {
             clients: ClientMatch { prefixes, ..ClientMatch::default() },
@@ -242,8 +230,6 @@ pub(super) mod tests {
 
     proptest! {
         // The sweep agrees with a scan over all prefixes, at both ends of every prefix.
-        /// Checks that the precomputed table of the policy rules and RTT rows that match each address gives
-        /// the same result as scanning all of the policy's prefixes.
         #[test]
         fn match_table_agrees_with_per_address_scan(
             rules in prop::collection::vec(prop::collection::vec(arb_prefix(), 0..6), 0..4),
@@ -275,8 +261,6 @@ pub(super) mod tests {
         }
     }
 
-    /// Checks that each cluster gets its RTT from the RTT table row with the longest prefix that contains the
-    /// client's address.
     #[test]
     fn longest_rtt_prefix_wins_for_each_cluster() {
         let mut policy = test_policy(2);

@@ -29,7 +29,6 @@ pub struct ClientRanking {
 /// One cluster in a client's ranking.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RankedCluster {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The client's distance to the cluster; `None` if either has no coordinates.
     pub distance_km: Option<f64>,
@@ -42,14 +41,11 @@ pub struct RankedCluster {
     pub rtt_row: Option<usize>,
     /// The cluster's cost for the client, in ms; never less than that of the cluster before it.
     pub cost_ms: f64,
-    /// Why the cluster has this rank.
     pub reason: RankReason,
 }
 
-/// Orders the clusters in `candidates` by preference for the client at `address` and `location`, using the
-/// policy's rules, measured RTTs and distance. The candidates are the policy's clusters that have addresses
-/// in the answer's IP family, in configuration order. An IPv4 address embedded in IPv6 must be passed as
-/// IPv4.
+/// `candidates` are the policy's clusters that have addresses in the answer's family, in configuration order.
+/// An IPv4 address embedded in IPv6 must be passed as IPv4.
 pub fn rank_clusters(
     policy: &Policy,
     candidates: &[ClusterId],
@@ -111,12 +107,10 @@ pub(super) mod tests {
         Inventory { clusters: clusters.into() }
     }
 
-    /// Returns the ID of the test cluster named `key`.
     pub(in crate::steering) fn cluster_id(key: &str) -> ClusterId {
         test_inventory().find_id(key).unwrap()
     }
 
-    /// Builds a test client's location from an ISO country code, a continent and coordinates in degrees.
     pub(in crate::steering) fn location_at(
         country: &str,
         continent: Continent,
@@ -131,12 +125,10 @@ pub(super) mod tests {
         }
     }
 
-    /// Returns the location of a test client in Kuala Lumpur.
     fn kuala_lumpur() -> GeoLocation {
         location_at("MY", Continent::Asia, 3.139, 101.687)
     }
 
-    /// Returns the location of a test client in Rio de Janeiro.
     fn rio() -> GeoLocation {
         location_at("BR", Continent::SouthAmerica, -22.91, -43.17)
     }
@@ -154,7 +146,6 @@ pub(super) mod tests {
         keys.join(" ")
     }
 
-    /// Builds a rule that matches the clients in one country, given by its ISO code.
     fn country_rule(country: &str, order: RuleOrder) -> PolicyRule {
         let countries = vec![Country::parse(country).unwrap()];
         PolicyRule {
@@ -165,7 +156,6 @@ pub(super) mod tests {
         }
     }
 
-    /// Checks that without rules or RTT measurements, clients get the geographically nearest cluster first.
     #[test]
     fn kuala_lumpur_goes_to_singapore_and_rio_to_sao_paulo() {
         let ranking = ranking_for(&test_policy(6), &kuala_lumpur());
@@ -179,8 +169,6 @@ pub(super) mod tests {
         assert_eq!(ranking.order[3].reason, RankReason::Proximity);
     }
 
-    /// Checks that the later clusters in a client's preference list are ordered by distance to its top-ranked
-    /// cluster, not to the client.
     #[test]
     fn tail_is_ordered_by_distance_to_first_cluster() {
         // São Paulo is nearer to Sydney than Frankfurt is, but not to Jakarta, which is first in Sydney's
@@ -216,8 +204,6 @@ pub(super) mod tests {
         assert_eq!(&cluster_keys(&ranking_for(&policy, &kuala_lumpur()))[..7], "gru bkk");
     }
 
-    /// Checks that a client with an unknown location gets the clusters in configuration order, after any that
-    /// a rule prefers.
     #[test]
     fn unknown_location_gets_file_order() {
         let mut policy = test_policy(6);
@@ -229,8 +215,6 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking_for(&policy, &GeoLocation::default())), "bkk gru par fra jkt sin");
     }
 
-    /// Checks that a cluster without coordinates ranks last unless a rule prefers it, and takes the RTT of
-    /// its neighbor in the preference list.
     #[test]
     fn cluster_without_location_ranks_last_and_inherits_adjacent_cost() {
         let mut inventory = test_inventory();
@@ -247,7 +231,6 @@ pub(super) mod tests {
         assert_eq!((order[0].cluster, order[0].cost_ms == order[1].cost_ms), (cluster_id("sin"), true));
     }
 
-    /// Checks that only the first policy rule that matches a client determines its cluster order.
     #[test]
     fn the_first_rule_that_matches_decides() {
         let mut policy = test_policy(6);
@@ -261,8 +244,6 @@ pub(super) mod tests {
         assert_eq!(ranking_for(&policy, &rio()).rule, None);
     }
 
-    /// Checks that a `prefer` rule ranks the clusters that it lists first, followed by the others by distance
-    /// to the client.
     #[test]
     fn prefer_puts_listed_clusters_first_and_the_rest_by_distance_to_client() {
         let mut policy = test_policy(6);
@@ -277,7 +258,6 @@ pub(super) mod tests {
         );
     }
 
-    /// Checks that clients that match an `only` rule get no clusters other than those that it lists.
     #[test]
     fn only_rule_excludes_unlisted_clusters() {
         let mut policy = test_policy(6);
@@ -290,8 +270,6 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking), "gru");
     }
 
-    /// Checks that clusters that a policy rule lists together as a group are ranked nearest first, or in
-    /// configuration order if the client has no coordinates.
     #[test]
     fn nested_group_is_ordered_nearest_first() {
         let mut policy = test_policy(6);
@@ -306,7 +284,6 @@ pub(super) mod tests {
         assert_eq!(cluster_keys(&ranking_for(&policy, &kuala_lumpur())), "sin jkt fra par bkk gru");
     }
 
-    /// Checks that a policy rule with both a country and a prefix applies only to clients that match both.
     #[test]
     fn all_rule_conditions_must_match_including_prefixes() {
         let mut policy = test_policy(6);
@@ -336,8 +313,6 @@ pub(super) mod tests {
         policy
     }
 
-    /// Checks that measured RTTs replace the ranking by distance only if another cluster is faster than the
-    /// nearest one by more than the policy's margin.
     #[test]
     fn rtt_table_applies_only_if_another_cluster_beats_nearest_by_margin() {
         let within = ranking_for(&policy_with_rtts(&[("sin", 50.0), ("bkk", 30.0)]), &kuala_lumpur());
@@ -351,8 +326,6 @@ pub(super) mod tests {
         assert_eq!(unmeasured.basis, CostBasis::Estimate, "the nearest cluster has no measured RTT");
     }
 
-    /// Checks that for a client without coordinates, the first configured cluster takes the place of the
-    /// nearest: another must beat its measured RTT by the policy's margin to rank first.
     #[test]
     fn first_cluster_in_file_counts_as_nearest_without_coordinates() {
         let location = GeoLocation { point: None, ..kuala_lumpur() };
@@ -363,8 +336,6 @@ pub(super) mod tests {
         assert_eq!((ranking.basis, &cluster_keys(&ranking)[..7]), (CostBasis::FileOrder, "sin jkt"));
     }
 
-    /// Checks that the cluster that a policy rule prefers ranks first, even if another has a lower measured
-    /// RTT.
     #[test]
     fn rules_override_rtt_table_and_distance() {
         let mut policy = policy_with_rtts(&[("sin", 90.0), ("bkk", 30.0)]);

@@ -62,7 +62,6 @@ pub struct ClassGranularity {
 }
 
 impl ClassGranularity {
-    /// The finest granularity.
     pub(crate) const FINEST: ClassGranularity =
         ClassGranularity { head_len: HEAD_LEN, min_unlisted: 1, compare_gaps: true };
     /// All granularities, from finest to coarsest. The last one yields at most one class per cluster, rule
@@ -97,8 +96,6 @@ pub(super) struct ClientClass {
 }
 
 impl ClientClass {
-    /// Returns why the cluster at position `rank` of these clients' cluster preference list is there: a
-    /// policy rule, its RTT, its distance to the best cluster, or configuration order.
     pub(super) fn rank_reason(&self, rank: usize) -> RankReason {
         match self.tail {
             _ if rank < self.listed_count => RankReason::Rule,
@@ -144,8 +141,8 @@ pub(super) struct ClientCosts {
 }
 
 impl ClientCosts {
-    /// Compares the clusters at indexes `a` and `b` by the client's RTT to them, lower first. Ties go to a
-    /// measured RTT over an estimated one, then to the nearer cluster.
+    /// Compares by the client's RTT, lower first. Ties go to a measured RTT over an estimated one, then to
+    /// the nearer cluster.
     fn compare_candidates(&self, a: usize, b: usize) -> Ordering {
         let is_measured =
             |position: usize| self.basis == CostBasis::Measured && self.rtt_rows[position].is_some();
@@ -157,8 +154,6 @@ impl ClientCosts {
 }
 
 impl Default for ClientCosts {
-    /// Creates empty buffers for a client's distance and RTT to each cluster, with the client marked as
-    /// having no known location.
     fn default() -> ClientCosts {
         let (distance_km, cost_ms, head_ms) = (Vec::new(), Vec::new(), Vec::new());
         let (rows, cheapest) = (Vec::new(), Vec::new());
@@ -182,7 +177,6 @@ impl Default for ClientCosts {
 pub(super) struct ClusterRanker<'a> {
     policy: &'a Policy,
     candidates: &'a [ClusterId],
-    /// The locations of the candidates.
     sites: SiteDistances,
     vantages: SiteDistances,
     /// All candidates sorted by distance: from each candidate, and then from the backbone's hubs.
@@ -200,8 +194,6 @@ pub(super) struct ClusterRanker<'a> {
 }
 
 impl<'a> ClusterRanker<'a> {
-    /// Prepares to order the clusters in `candidates` by preference for any client: indexes the policy's
-    /// rules and RTT table rows, and sorts each cluster's neighbors by distance.
     pub(super) fn new(
         policy: &'a Policy,
         candidates: &'a [ClusterId],
@@ -242,30 +234,22 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Returns the ID of the cluster at index `position` among those being ranked.
     pub(super) fn cluster_at(&self, position: usize) -> ClusterId {
         self.candidates[position]
     }
 
-    /// Returns the conditions, such as countries or prefixes, that a client must meet to match the policy
-    /// rule with index `rule`.
     pub(super) fn rule_clients(&self, rule: usize) -> &ClientMatch {
         &self.policy.rules[rule].clients
     }
 
-    /// Returns the number of rules in the routing policy by which clusters are ranked.
     pub(super) fn rule_count(&self) -> usize {
         self.policy.rules.len()
     }
 
-    /// Returns the index of the first policy rule that matches a client, if any. `prefix_match` lists the
-    /// rules whose network prefixes contain the client's address.
     pub(super) fn find_rule(&self, location: &GeoLocation, prefix_match: &PrefixMatch) -> Option<usize> {
         self.rules.first_match(location, prefix_match)
     }
 
-    /// Computes a client's measured or estimated RTT to each candidate cluster, and stores the result in
-    /// `client_costs`.
     pub(super) fn compute_costs(
         &self,
         location: &GeoLocation,
@@ -325,10 +309,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Computes the key by which clients are grouped to share one cluster preference list, and writes it to
-    /// `class`, reusing its allocation. The key includes the client's best clusters and how the remaining
-    /// ones are ordered. `rule` is the index of the policy rule that matches the client, `client_costs` holds
-    /// its RTT to each cluster, and `granularity` says how many leading clusters the key holds.
+    /// Writes the client's class to `class`, reusing its allocation. `rule` is the index of the rule that
+    /// matches the client.
     pub(super) fn classify(
         &self,
         rule: Option<usize>,
@@ -386,8 +368,8 @@ impl<'a> ClusterRanker<'a> {
         client_costs.origin.map(|origin| self.sites.hub_names(&origin, position)).unwrap_or_default()
     }
 
-    /// Sorts the clusters by a client's RTT to them and caches the order in `client_costs`, unless it is
-    /// already cached. This pays off when several preference lists are built from the same RTTs.
+    /// Caches the order in `client_costs`, unless it is already cached. This pays off when several lists are
+    /// built from the same RTTs.
     pub(super) fn sort_by_cost(&self, client_costs: &mut ClientCosts) {
         if client_costs.sorted_by_cost.is_empty() {
             let mut cheapest: Vec<usize> = (0..client_costs.cost_ms.len()).collect();
@@ -396,12 +378,9 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Appends to `head`, the start of a client's cluster preference list, the clusters listed by the policy
-    /// rule with index `rule`, if any.
-    ///
-    /// A rule can list groups of interchangeable clusters. In the first such group, the
-    /// `granularity.head_len` clusters with the lowest RTT from the client come first. The rest of that group
-    /// and all later groups are sorted like the tail of the list: see [`ClusterRanker::tail_origin`].
+    /// Appends to `head` the clusters that `rule` lists, if any. In its first group of interchangeable
+    /// clusters, the `granularity.head_len` with the lowest RTT come first. The rest of that group and all
+    /// later groups are sorted like the tail: see [`ClusterRanker::tail_origin`].
     fn extend_by_rule(
         &self,
         head: &mut Vec<usize>,
@@ -431,9 +410,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Extends `head`, the start of a client's cluster preference list, to `len` entries by appending the
-    /// lowest-RTT clusters that it lacks. They are taken from `group` if given, or else from all clusters
-    /// being ranked.
+    /// Extends `head` to `len` entries with the lowest-RTT clusters that it lacks, from `group` if given, or
+    /// else from all candidates.
     fn extend_by_cost(
         &self,
         head: &mut Vec<usize>,
@@ -473,9 +451,8 @@ impl<'a> ClusterRanker<'a> {
         }
     }
 
-    /// Returns the complete cluster preference order for `class`, a set of clients that have the same best
-    /// clusters: those clusters, then any others that the clients may use. Each entry is an index among the
-    /// clusters being ranked.
+    /// Returns the head of `class`, then any other clusters that its clients may use, as indices among the
+    /// candidates.
     pub(super) fn candidate_order(&self, class: &ClientClass) -> Vec<usize> {
         let all: &mut dyn Iterator<Item = usize> = match class.tail {
             TailOrder::NearestTo(best) => &mut self.neighbors[best].iter().copied(),
@@ -489,13 +466,12 @@ impl<'a> ClusterRanker<'a> {
         class.head.iter().copied().chain(all.filter(|&position| is_in_tail[position])).collect()
     }
 
-    /// Fills `costs` with a client's RTT to each cluster in `order`, adjusted so that the values never
-    /// decrease along the list. `order` is the client's cluster preference list or only its leading clusters,
-    /// and `class` says which of those a policy rule lists and which were chosen by RTT.
+    /// Fills `costs` with a client's RTT to each cluster in `order`, its ranked list or only the head,
+    /// adjusted so that they never decrease.
     ///
     /// The RTT of a cluster that the rule lists is lowered to at most that of the clusters after it, since
-    /// the rule prefers it. The RTT of a cluster after the leading ones is raised to at least that of the
-    /// clusters before it.
+    /// the rule prefers it. The RTT of a cluster after the head is raised to at least that of the clusters
+    /// before it.
     pub(super) fn fill_ordered_costs(
         &self,
         class: &ClientClass,
@@ -528,8 +504,7 @@ impl<'a> ClusterRanker<'a> {
         is_known.then(|| client_costs.cost_ms[position])
     }
 
-    /// Returns whether the client's cost (measured or estimated RTT) for the cluster at index `position` is
-    /// meaningful. It is not if the cluster has no location and no measurement, unless clusters are ranked in
+    /// Returns `false` if the cluster has no location and no measurement, unless clusters are ranked in
     /// configuration order.
     fn has_known_cost(&self, position: usize, client_costs: &ClientCosts) -> bool {
         let is_measured =
@@ -538,9 +513,8 @@ impl<'a> ClusterRanker<'a> {
     }
 }
 
-/// Describes which clusters the clients that match `rule` may use: all of the policy's for a `prefer` rule,
-/// or just the listed ones for an `only` rule. If an `only` rule lists a cluster that is not being ranked
-/// (not a key of `positions`), the result refers to the rule by its `index` in the policy.
+/// If an `only` rule lists a cluster that is not a candidate (not a key of `positions`), the result refers to
+/// the rule by its `index`.
 fn allowed_clusters(rule: &PolicyRule, index: u32, positions: &HashMap<ClusterId, usize>) -> AllowedClusters {
     match &rule.order {
         RuleOrder::Prefer(_) => AllowedClusters::Policy,
@@ -551,9 +525,8 @@ fn allowed_clusters(rule: &PolicyRule, index: u32, positions: &HashMap<ClusterId
     }
 }
 
-/// Returns the clusters that the policy `rule` lists, each once, in groups that follow the rule's order of
-/// preference. A group is a single cluster, or several equally preferred ones to be sorted by distance.
-/// `positions` maps the clusters being ranked to the indexes that are returned; other clusters are skipped.
+/// Returns the candidates that `rule` lists, each once, in groups in the rule's order. A group is a single
+/// cluster, or several equally preferred ones to be sorted by distance.
 fn listed_groups(rule: &PolicyRule, positions: &HashMap<ClusterId, usize>) -> Vec<Vec<usize>> {
     let (RuleOrder::Prefer(listed) | RuleOrder::Only(listed)) = &rule.order;
     let mut groups: Vec<(Option<usize>, Vec<usize>)> = Vec::with_capacity(listed.len());

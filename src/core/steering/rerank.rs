@@ -42,7 +42,6 @@ pub(crate) struct PathPenalty {
     flaps: u32,
 }
 
-/// A pending change of the penalty.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct PendingPenalty {
     since: Instant,
@@ -51,9 +50,8 @@ struct PendingPenalty {
 }
 
 impl PathPenalty {
-    /// Updates the penalty that demotes a cluster with a degraded network path. `rise_ms` is the path's
-    /// latency above its usual level; `None` means unknown and counts as no rise. The penalty changes only
-    /// once the change has lasted for a while.
+    /// `rise_ms` is the path's latency above its baseline; `None` means unknown and counts as no rise. The
+    /// penalty changes only once the change has lasted for a while.
     pub(crate) fn update(&mut self, rise_ms: Option<f32>, quality: QualityWeight, now: Instant) {
         let latest_ms = undamped_penalty_ms(rise_ms.unwrap_or(0.0), quality);
         let step = (self.ms * PENALTY_STEP_FRACTION).max(PENALTY_STEP_MS);
@@ -78,14 +76,12 @@ impl PathPenalty {
         }
     }
 
-    /// Keeps the current ranking penalty for a degraded network path to a cluster, and discards any increase
-    /// or decrease that is still waiting to take effect. Call while the path cannot be measured.
+    /// Keeps the current penalty, and discards any pending change. Call while the path cannot be measured.
     pub(crate) fn reset_pending(&mut self) {
         (self.pending_increase, self.pending_decrease) = (None, None);
     }
 
-    /// Raises to `ms` the penalty that demotes a cluster with a degraded network path. If the penalty fell
-    /// recently, counts a flap, which makes it slower to fall again.
+    /// If the penalty fell recently, counts a flap, which makes it slower to fall again.
     fn increase_to(&mut self, ms: f32, now: Instant) {
         let is_recent = |fell_at: Instant| now.saturating_duration_since(fell_at) < PENALTY_RELEASE_MAX;
         match self.last_decrease.take() {
@@ -96,16 +92,15 @@ impl PathPenalty {
         (self.ms, self.pending_increase) = (ms, None);
     }
 
-    /// Returns how long a degraded network path to a cluster must be better before the cluster's ranking
-    /// penalty falls. The delay doubles, up to a limit, each time the penalty rises again soon after falling.
+    /// Returns how long the path must be better before the penalty falls. This doubles with each flap, up to
+    /// a limit.
     fn release_delay(&self) -> Duration {
         PENALTY_RELEASE.saturating_mul(1 << self.flaps.min(8)).min(PENALTY_RELEASE_MAX)
     }
 }
 
-/// Returns how many whole ms to add to a cluster's RTT in ranking when the latency of the network path to it
-/// is `rise_ms` above its usual level, before [`PathPenalty::update`] damps the change. `quality` gives the
-/// rise to tolerate and the multiplier for the excess.
+/// Returns the penalty in whole ms for a latency of `rise_ms` above the baseline, before
+/// [`PathPenalty::update`] damps the change.
 pub(crate) fn undamped_penalty_ms(rise_ms: f32, quality: QualityWeight) -> f32 {
     let excess = (rise_ms - quality.tolerate_ms).max(0.0);
     (excess * quality.weight).min(PENALTY_MAX_MS).round()
@@ -122,7 +117,6 @@ pub struct RerankedList {
     pub start_ranks: Option<Arc<StartRanks>>,
 }
 
-/// The reranked lists of one group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RerankedGroup {
     /// The reranked lists by index, with `None` for an unchanged list. Empty if all are unchanged.
@@ -146,27 +140,20 @@ pub struct RankAdjustments {
 }
 
 impl RankAdjustments {
-    /// Returns the cluster preference list with index `list`, as adjusted for degraded network paths and
-    /// load, or `None` if it is unchanged. `group` is the index of the service group (services that are
-    /// steered alike) that uses the list.
+    /// Returns `None` if the list is unchanged. `group` is the index of the service group that uses it.
     #[inline]
     pub(crate) fn reranked_list(&self, group: u16, list: u32) -> Option<&RerankedList> {
         self.groups.get(usize::from(group))?.lists.get(list as usize)?.as_ref()
     }
 
-    /// Returns the ms added to a cluster's RTT in ranking because the network path to it is degraded. `group`
-    /// is the index of a service group (services that are steered alike). `vantage` is the index of the probe
-    /// region (where nameservers measure paths from) nearest to the clients; `None` selects the penalties
-    /// that are not specific to a region.
+    /// Returns the penalty in ms. `vantage` is the region nearest to the clients; `None` selects the
+    /// penalties that are not specific to one.
     pub fn penalty_for(&self, vantage: Option<u8>, group: u16, cluster: ClusterId) -> f32 {
         let group_penalties = self.penalties_for(vantage).get(usize::from(group));
         group_penalties.and_then(|penalties| penalties.get(usize::from(cluster.0))).copied().unwrap_or(0.0)
     }
 
-    /// Returns the ms added to each cluster's RTT in ranking because of degraded network paths, indexed by
-    /// service group (services that are steered alike) and cluster. `vantage` is the index of the probe
-    /// region (where nameservers measure paths from) nearest to the clients; `None` selects the penalties
-    /// that are not specific to a region.
+    /// Returns the penalties in ms, by group and cluster. `vantage` is as for `penalty_for`.
     pub(crate) fn penalties_for(&self, vantage: Option<u8>) -> &[Vec<f32>] {
         vantage
             .and_then(|vantage| self.vantage_penalties.get(usize::from(vantage)))
@@ -174,8 +161,8 @@ impl RankAdjustments {
     }
 }
 
-/// Adds each cluster's penalty to its cost (RTT in ms) in the cluster preference list `list`, and sorts by
-/// the sums. Returns the new order (`None` if unchanged) and the sums in that order.
+/// Adds each cluster's penalty to its cost and sorts by the sums. Returns the new order (`None` if unchanged)
+/// and the sums in that order.
 pub(crate) fn rerank(
     list: &RankedList,
     penalty_ms: impl Fn(ClusterId) -> f32,

@@ -35,8 +35,7 @@ type PointFilter = (Option<u32>, Option<Country>);
 struct MeasuredPoints(Vec<(GeoPoint, Vec<RttRowRef>)>);
 
 impl RttIndex {
-    /// Indexes the rows of the policy's RTT table (measured RTTs from clients to clusters) by the clients'
-    /// ASN, subdivision, country or coordinates. Keeps only the rows whose cluster is among `candidates`.
+    /// Keeps only the rows whose cluster is among `candidates`.
     pub(super) fn new(policy: &Policy, candidates: &[ClusterId]) -> RttIndex {
         let positions: HashMap<ClusterId, usize> =
             candidates.iter().enumerate().map(|(positions, &id)| (id, positions)).collect();
@@ -71,9 +70,9 @@ impl RttIndex {
         index
     }
 
-    /// Fills `rows` with the index of the RTT table row that applies to a client for each cluster being
-    /// ranked, and returns whether any was found. In order of precedence, a row matches by longest prefix,
-    /// nearest measured point within the client's ASN, ASN, subdivision, country, or nearest measured point.
+    /// Fills `rows` with the row that applies to a client for each candidate, and returns whether any was
+    /// found. In order of precedence, a row matches by longest prefix, nearest measured point within the
+    /// client's ASN, ASN, subdivision, country, or nearest measured point.
     pub(super) fn find_rows(
         &self,
         location: &GeoLocation,
@@ -107,9 +106,8 @@ impl RttIndex {
         is_found
     }
 
-    /// Returns the RTT table rows that were measured at coordinates near a client's `location`, grouped by
-    /// coordinates: the rows for the network `asn`, or for `None` those that name no ASN. Rows restricted to
-    /// the client's country come last, so they take precedence.
+    /// Returns the rows measured near `location`, grouped by point: those for `asn`, or for `None` those that
+    /// name no ASN. Rows restricted to the client's country come last, so they take precedence.
     fn nearby_point_rows(
         &self,
         location: &GeoLocation,
@@ -123,8 +121,6 @@ impl RttIndex {
 }
 
 impl MeasuredPoints {
-    /// Groups rows of the RTT table by the coordinates at which they were measured, sorted by latitude and
-    /// then longitude.
     fn new(mut rows: Vec<(GeoPoint, RttRowRef)>) -> MeasuredPoints {
         rows.sort_by(|(a, _), (b, _)| a.lat().total_cmp(&b.lat()).then(a.lon().total_cmp(&b.lon())));
         let by_point = rows.chunk_by(|a, b| a.0 == b.0);

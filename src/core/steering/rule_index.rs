@@ -24,9 +24,6 @@ pub(super) struct RuleIndex<'p> {
 type RulesByValue<T> = HashMap<T, Vec<u32>>;
 
 impl<'p> RuleIndex<'p> {
-    /// Indexes a policy's rules by the ASNs, subdivisions, countries or continents that they match, so that a
-    /// client's first matching rule is found without scanning them all. Rules with network prefixes are not
-    /// indexed.
     pub(super) fn new(rules: &'p [PolicyRule]) -> RuleIndex<'p> {
         let mut index = RuleIndex {
             rules,
@@ -55,8 +52,6 @@ impl<'p> RuleIndex<'p> {
         index
     }
 
-    /// Returns the index of the first policy rule that matches a client, if any. `prefix_match` lists the
-    /// rules whose network prefixes contain the client's address.
     pub(super) fn first_match(&self, location: &GeoLocation, prefix_match: &PrefixMatch) -> Option<usize> {
         let conditions = |rule_index: &u32| &self.rules[*rule_index as usize].clients;
         let mut first = self.catch_all.unwrap_or(u32::MAX);
@@ -84,8 +79,6 @@ impl<'p> RuleIndex<'p> {
     }
 }
 
-/// Adds the policy rule at `rule_index` to the lookup table `rules` under each of `values`, the client
-/// attributes (such as countries or ASNs) that the rule matches.
 fn index_rule<T: Copy + Eq + Hash>(rules: &mut RulesByValue<T>, values: &[T], rule_index: u32) {
     for value in values {
         let indices = rules.entry(*value).or_default();
@@ -95,8 +88,8 @@ fn index_rule<T: Copy + Eq + Hash>(rules: &mut RulesByValue<T>, values: &[T], ru
     }
 }
 
-/// Returns the index of the first policy rule before index `end` that lists `value`, a client attribute such
-/// as its country or ASN. `others_match` checks a rule's remaining conditions.
+/// Returns the first rule before index `end` that lists `value`. `others_match` checks a rule's remaining
+/// conditions.
 fn find_rule_for_value<T: Eq + Hash>(
     rules: &RulesByValue<T>,
     value: Option<T>,

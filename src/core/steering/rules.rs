@@ -72,8 +72,6 @@ pub struct SpreadPrefixLen {
 }
 
 impl Default for SpreadPrefixLen {
-    /// Returns /16 for IPv4 and /40 for IPv6 as the prefix lengths by which clients are hashed to spread them
-    /// over a cluster's nodes. All clients within one such network get the same nodes.
     fn default() -> SpreadPrefixLen {
         SpreadPrefixLen { ipv4: 16, ipv6: 40 }
     }
@@ -82,9 +80,7 @@ impl Default for SpreadPrefixLen {
 /// A rule of a policy: the clients to which it applies, and the clusters that they get.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicyRule {
-    /// The clients to which the rule applies.
     pub clients: ClientMatch,
-    /// The clusters that the rule lists.
     pub order: RuleOrder,
     /// Ranges within `order` whose clusters are sorted by distance to the client:
     /// `only = [["fra", "ams"], "iad"]` has `0..2`.
@@ -94,8 +90,7 @@ pub struct PolicyRule {
 }
 
 impl Policy {
-    /// Returns the percentage traffic split between clusters for clients that match the rule with index
-    /// `rule`: the rule's own, or else the policy's, if any.
+    /// Returns the rule's own split, or else the policy's, if any.
     pub(crate) fn share_for_rule(&self, rule: Option<usize>) -> Option<ShareId> {
         rule.and_then(|rule| self.rules[rule].share).or(self.default_share)
     }
@@ -105,21 +100,16 @@ impl Policy {
 /// every client matches.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub struct ClientMatch {
-    /// The client's continent is one of these.
     pub continents: Vec<Continent>,
-    /// The client's country is one of these.
     pub countries: Vec<Country>,
-    /// The client's subdivision is one of these.
     pub subdivisions: Vec<Subdivision>,
-    /// The client's autonomous system is one of these.
     pub asns: Vec<u32>,
     /// The client's address is in one of these (`prefix` and `prefix_file` together).
     pub prefixes: Vec<Prefix>,
 }
 
 impl ClientMatch {
-    /// Returns whether `location` meets this policy rule's continent, country, subdivision and ASN
-    /// conditions. The rule's network prefixes are checked separately, through the
+    /// The rule's prefixes are checked separately, through the
     /// [`PrefixMatch`](super::prefix_match::PrefixMatch).
     pub(crate) fn matches_location(&self, location: &GeoLocation) -> bool {
         self.matches_country(location)
@@ -127,19 +117,14 @@ impl ClientMatch {
             && matches_any(&self.asns, location.asn)
     }
 
-    /// Returns whether `location` meets this rule's continent and country conditions. A condition that lists
-    /// nothing is always met.
     pub(super) fn matches_country(&self, location: &GeoLocation) -> bool {
         self.matches_continent(location) && matches_any(&self.countries, location.country)
     }
 
-    /// Returns whether `location` is on one of the continents that this rule lists, or the rule lists none.
     pub(super) fn matches_continent(&self, location: &GeoLocation) -> bool {
         matches_any(&self.continents, location.continent)
     }
 
-    /// Returns whether `location` is in one of the subdivisions (states or provinces) that this rule lists,
-    /// or the rule lists none.
     pub(super) fn matches_subdivision(&self, location: &GeoLocation) -> bool {
         matches_any(&self.subdivisions, location.subdivision)
     }
@@ -180,7 +165,6 @@ impl RttTableDate {
 pub struct RttRow {
     /// The clients for which the RTT was measured.
     pub source: RttSource,
-    /// The measured cluster.
     pub cluster: ClusterId,
     /// The RTT in milliseconds; finite and not negative.
     pub ms: f64,
@@ -192,8 +176,6 @@ pub struct RttRow {
 
 #[cfg(test)]
 impl RttRow {
-    /// Creates a test row of an RTT table: the clients in `source` have an RTT of `ms` to `cluster`. The
-    /// optional columns (network count and country filter) are unset.
     pub(crate) fn new(source: RttSource, cluster: ClusterId, ms: f64) -> RttRow {
         RttRow { source, cluster, ms, networks: 0, country_filter: None }
     }
@@ -202,16 +184,13 @@ impl RttRow {
 /// The clients for which a round-trip time was measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RttSource {
-    /// A network.
     Prefix(Prefix),
     /// A carrier near a point. Applies to this autonomous system's locations within 400 km; the nearest point
     /// wins.
     Carrier(u32, GeoPoint),
     /// An autonomous system, worldwide.
     Asn(u32),
-    /// A subdivision.
     Subdivision(Subdivision),
-    /// A country.
     Country(Country),
     /// A point. Applies to locations within 400 km; the nearest point wins.
     Point(GeoPoint),

@@ -22,8 +22,7 @@ pub(super) struct AddressSegment {
     pub(super) match_id: u32,
 }
 
-/// Calls `visit`, in address order, with each range of addresses in `family` that routing treats alike: they
-/// have the same location and are in the same network prefixes of the policy's rules and RTT table.
+/// Visits the segments of `family` in address order.
 pub(super) fn for_each_segment(
     family: IpFamily,
     locations: &LocationTable,
@@ -41,8 +40,7 @@ pub(super) fn for_each_segment(
     }
 }
 
-/// Calls `visit` with each stretch of addresses in which neither the location in `ranges` nor the matching
-/// policy prefixes in `match_runs` change. `to_address` converts the start of a range to an address.
+/// `to_address` converts the start of a range to an address.
 fn merge_into_segments<A: Copy>(
     ranges: &[LocationRange<A>],
     match_runs: &[(u128, u32)],

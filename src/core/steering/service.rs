@@ -44,9 +44,9 @@ pub struct Service {
     pub is_exposed: bool,
 }
 
-/// Returns whether any of a service's `clusters`, or the fallback cluster in `all_down`, is an external
-/// target: a cluster that clients reach through a CNAME to a hostname. Such a service answers every client
-/// and every query type with a CNAME, so that the existence of records never depends on the client.
+/// Returns whether any of `clusters`, or the fallback in `all_down`, is an external target. Such a service
+/// answers every client and every query type with a CNAME, so that the existence of records never depends on
+/// the client.
 pub fn has_external_target(clusters: &[ClusterId], all_down: AllDownAction, inventory: &Inventory) -> bool {
     clusters
         .iter()
@@ -58,9 +58,9 @@ pub fn has_external_target(clusters: &[ClusterId], all_down: AllDownAction, inve
 /// The label below a zone's apex under which steerdns generates names.
 pub const GENERATED_LABEL: &str = "steerdns";
 
-/// Returns the generated name that the CNAME of the service `owner` in the zone `origin` points to when it
-/// selects one of its own clusters, such as `fra.play.steerdns.<zone>` for service `play` and cluster `fra`.
-/// For a wildcard service, `any` replaces the `*`. Returns `None` if the name would be too long.
+/// Returns the name that the service's CNAME points to for one of its own clusters, such as
+/// `fra.play.steerdns.<zone>` for service `play` and cluster `fra`. For a wildcard service, `any` replaces
+/// the `*`. Returns `None` if the name would be too long.
 pub fn generate_cluster_name(owner: &Name, origin: &Name, cluster: &str) -> Option<Name> {
     let relative_labels = owner.label_count() - origin.label_count();
     let mut labels: Vec<&[u8]> = owner.labels().take(relative_labels).collect();
@@ -79,15 +79,12 @@ pub fn generate_cluster_name(owner: &Name, origin: &Name, cluster: &str) -> Opti
 pub enum AllDownAction {
     /// Fail open: answer as if all nodes were up, except those that overrides exclude (default).
     ServeAll,
-    /// SERVFAIL.
     ServFail,
     /// The nodes of this cluster; if they are also down, behaves like `ServeAll`.
     Fallback(ClusterId),
 }
 
 impl AllDownAction {
-    /// Returns the fallback cluster that a service answers with when all of its own clusters are down, or
-    /// `None` if the action is to fail open or to return SERVFAIL instead.
     pub fn fallback_cluster(self) -> Option<ClusterId> {
         match self {
             AllDownAction::Fallback(cluster) => Some(cluster),

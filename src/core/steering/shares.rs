@@ -32,15 +32,12 @@ pub struct TrafficShare {
 pub struct ShareGroup {
     /// The group's name in the file: a cluster, a region, or `own`.
     pub name: Arc<str>,
-    /// The clusters.
     pub clusters: Vec<ClusterId>,
     /// The buckets of those clients.
     pub buckets: Range<u16>,
 }
 
 impl TrafficShare {
-    /// Returns the group of clusters that this percentage split puts first for the clients in `bucket`, one
-    /// of 1000 hash buckets of client networks.
     pub(crate) fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
         self.groups.iter().find(|group| group.buckets.contains(&bucket))
     }
@@ -60,10 +57,8 @@ pub struct ShareSplit {
 }
 
 impl PolicyMap {
-    /// Applies the percentage traffic splits in `shares` to this client-to-cluster map. A split sends a
-    /// percentage of the clients to each of several cluster groups, so each affected cluster preference list
-    /// gets one copy per group, with that group first. The original lists remain, without clients, so that
-    /// [`PolicyMap::without_share_split`] can restore them.
+    /// Gives each affected ranked list one copy per share group, with that group first. The original lists
+    /// remain, without clients, so that [`PolicyMap::without_share_split`] can restore them.
     pub(super) fn split_by_shares(mut self, shares: &[TrafficShare]) -> PolicyMap {
         if shares.is_empty() {
             return self;
@@ -97,8 +92,6 @@ impl PolicyMap {
         self
     }
 
-    /// Returns a copy of this client-to-cluster map with its percentage traffic splits undone, so that all
-    /// clients get their original cluster preference lists.
     pub(super) fn without_share_split(&self) -> PolicyMap {
         let mut map = self.clone();
         if let Some(split) = map.split.take() {
@@ -108,9 +101,8 @@ impl PolicyMap {
         map
     }
 
-    /// Returns the index of a client's cluster preference list after percentage traffic splits, given the
-    /// index `list` from its map entry. `bucket` hashes the client's network to 0..1000, and is called only
-    /// if the map has such splits.
+    /// Returns a client's list index after traffic splits. `bucket` returns 0..1000, and is called only if
+    /// the map has splits.
     #[inline]
     pub(crate) fn list_for_bucket(&self, list: u32, bucket: impl FnOnce() -> u16) -> u32 {
         match &self.split {
@@ -125,8 +117,8 @@ impl PolicyMap {
         }
     }
 
-    /// Returns how percentage traffic splits divide the clients of preference list `list`: each range of
-    /// their 1000 hash buckets, with the index of the list that it gets. Without a split, there is one range.
+    /// Returns each range of buckets of `list`'s clients, with the index of the list that it gets. Without a
+    /// split, there is one range.
     pub(crate) fn bucket_lists(&self, list: u32) -> impl Iterator<Item = (Range<u16>, u32)> {
         let split = self.split.as_ref().map_or(&[][..], |split| &split.lists[list as usize]);
         let unsplit = split.is_empty().then_some((0..SHARE_BUCKETS, list));
@@ -134,15 +126,13 @@ impl PolicyMap {
     }
 }
 
-/// Returns the fraction of all clients, 0..=1, that a range of the 1000 traffic-split hash buckets holds.
 pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {
     f64::from(buckets.end - buckets.start) / f64::from(SHARE_BUCKETS)
 }
 
-/// Returns the cluster preference list `list` with `clusters` moved to the front for a percentage traffic
-/// split; both parts keep their order. A cluster that now precedes one with a lower cost (RTT) gets that
-/// cost, as clusters that a rule prefers do. Otherwise any latency penalty would sort the list again and undo
-/// the split.
+/// Moves `clusters` to the front; both parts keep their order. A cluster that now precedes one with a lower
+/// cost gets that cost, as clusters that a rule prefers do. Otherwise any latency penalty would sort the list
+/// again and undo the split.
 fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     let mut ranks: Vec<usize> = (0..list.clusters.len()).collect();
     ranks.sort_by_key(|rank| !clusters.contains(&list.clusters[*rank]));

@@ -47,8 +47,7 @@ pub(crate) fn slot_of(node_slot: u16) -> u8 {
 /// The number of buckets that shares divide clients into; each is 0.1%.
 pub const SHARE_BUCKETS: u16 = 1000;
 
-/// Hashes the first `prefix_len` bits of an address to a bucket, 0..1000, which decides the client's side of
-/// a percentage traffic split.
+/// Hashes the first `prefix_len` bits of an address to a bucket, 0..1000.
 pub(crate) fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
     let key = match address {
         IpAddr::V4(v4) => mask_to_prefix(u64::from(u32::from(v4)) << 32, prefix_len.min(32)) ^ 4,
@@ -58,8 +57,7 @@ pub(crate) fn share_bucket(address: IpAddr, prefix_len: u8) -> u16 {
     ((u128::from(splitmix64(!key)) * u128::from(SHARE_BUCKETS)) >> 64) as u16
 }
 
-/// Hashes a resolver's network to a bucket, 0..1000, for percentage traffic splits. Used if its query has no
-/// client subnet.
+/// Hashes a resolver's network to a bucket, 0..1000, for a query that has no client subnet.
 pub(crate) fn share_bucket_for_resolver(address: IpAddr) -> u16 {
     share_bucket(address, if address.is_ipv4() { RESOLVER_PREFIX_LEN_V4 } else { RESOLVER_PREFIX_LEN_V6 })
 }

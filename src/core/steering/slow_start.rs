@@ -11,15 +11,11 @@ pub(crate) const INITIAL_SLOTS: u8 = 7;
 /// A slow start, which grows linearly from [`INITIAL_SLOTS`] to all slots over its duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlowStart {
-    /// When the recovery started.
     pub started_at: Instant,
-    /// How long the slow start takes.
     pub duration: Duration,
 }
 
 impl SlowStart {
-    /// Returns how many slots (64 equal shares of the clients) the recovering cluster or node accepts at
-    /// `now`.
     pub(crate) fn slots_at(&self, now: Instant) -> u8 {
         let elapsed = now.saturating_duration_since(self.started_at);
         if elapsed >= self.duration {
@@ -30,8 +26,7 @@ impl SlowStart {
         INITIAL_SLOTS + u8::try_from(gained).unwrap_or(SLOTS - INITIAL_SLOTS)
     }
 
-    /// Returns when the recovering cluster or node starts to accept another 64th of its clients, or `None` if
-    /// it accepts them all.
+    /// Returns when another slot is regained, or `None` if all are.
     pub(crate) fn next_step_at(&self, now: Instant) -> Option<Instant> {
         let gained = u32::from(self.slots_at(now).checked_sub(INITIAL_SLOTS)?);
         let gradual_slots = u32::from(SLOTS - INITIAL_SLOTS);
@@ -44,9 +39,7 @@ impl SlowStart {
         self.started_at.checked_add(Duration::from_nanos(nanos))
     }
 
-    /// Returns whether a recovering cluster or node accepts `slot` (one of 64 equal shares of the clients)
-    /// once it has regained `slot_count` slots. All nameservers use the same evenly spread order: by
-    /// bit-reversed slot number.
+    /// All nameservers regain slots in the same evenly spread order: by bit-reversed slot number.
     pub(crate) fn is_slot_regained(slot: u8, slot_count: u8) -> bool {
         (slot << 2).reverse_bits() & 63 < slot_count
     }

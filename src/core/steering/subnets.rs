@@ -32,11 +32,8 @@ pub(super) struct SubnetListBuilder<const SHIFT: u32> {
 }
 
 impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
-    /// The family that `SHIFT` selects.
     pub(super) const FAMILY: IpFamily = if SHIFT == SUBNET_SHIFT_V4 { IpFamily::V4 } else { IpFamily::V6 };
 
-    /// Creates an empty builder that assigns a cluster preference list to each /24 or /56. Notes which of
-    /// these subnets contain a longer prefix of `policy`, and so may need more than one list.
     pub(super) fn new(policy: &Policy) -> SubnetListBuilder<SHIFT> {
         let prefix_len = match Self::FAMILY {
             IpFamily::V4 => SCOPE_MAX_V4,
@@ -58,8 +55,7 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         }
     }
 
-    /// Assigns the cluster preference list with index `list` to the addresses `start..=last`, which must
-    /// directly follow those of the previous call.
+    /// `start..=last` must directly follow the addresses of the previous call.
     pub(super) fn add_range(&mut self, start: u128, last: u128, list: u32) {
         let subnet_number = |address: u128| (address >> SHIFT) as u64;
         let is_subnet_end =
@@ -84,8 +80,8 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         }
     }
 
-    /// Gives a /24 or /56 the cluster preference list that most of its addresses have, once all its ranges
-    /// were added. Also keeps the per-address lists if a longer policy prefix splits the subnet.
+    /// Gives `subnet` the list that most of its addresses have. Also keeps the exact lists if a longer policy
+    /// prefix splits it.
     fn finish_subnet(&mut self, subnet: u64) {
         let mut counts: Vec<(u32, u128)> = Vec::new();
         for &(first, last, list) in &self.pending_ranges {
@@ -107,8 +103,6 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         self.pending_ranges.clear();
     }
 
-    /// Records that the subnets from `subnet` on get the cluster preference list with index `list`, unless
-    /// the previous subnets already do.
     fn push_run(&mut self, subnet: u64, list: u32) {
         self.map.push(subnet << (64 - self.prefix_len), list);
     }

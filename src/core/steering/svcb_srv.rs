@@ -6,9 +6,7 @@ use super::service::ServiceId;
 /// A service's answer to HTTPS, SVCB or SRV queries.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceBinding {
-    /// The service.
     pub service: ServiceId,
-    /// The record type and its data.
     pub records: BindingRecords,
     /// How many additional clusters the answer lists, in the client's order.
     pub extra_clusters: u8,

@@ -32,7 +32,6 @@ pub(crate) struct TtlDeadline {
 /// The overrides of a pool's members from a future instant on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UpcomingOverrides {
-    /// When the overrides change, and why.
     pub deadline: TtlDeadline,
     /// The overrides that apply then.
     pub masks: OverrideMasks,
@@ -49,22 +48,19 @@ impl TtlCap {
     /// The cap of an answer that fails open, if no override is about to change.
     pub(crate) const FAIL_OPEN: TtlCap = TtlCap { is_fail_open: true, deadline: None };
 
-    /// Creates a TTL limit that makes a DNS answer expire from caches by `deadline`.
     pub(crate) fn from_deadline(deadline: TtlDeadline) -> TtlCap {
         TtlCap { is_fail_open: false, deadline: Some(deadline) }
     }
 
-    /// Creates the TTL limit for an answer that fails open, that is, serves addresses although they are down.
-    /// The TTL also ends when one of the `upcoming` override changes, which are sorted by time, takes an
-    /// address in `answer` (bit n is the cluster's nth address) out of rotation.
+    /// The TTL also ends when one of the `upcoming` changes, which are sorted by time, takes a member of
+    /// `answer` out of rotation.
     pub(crate) fn for_fail_open(answer: u128, upcoming: &[UpcomingOverrides]) -> TtlCap {
         let removal = upcoming.iter().find(|overrides| overrides.masks.withdrawn & answer != 0);
         TtlCap { is_fail_open: true, deadline: removal.map(|overrides| overrides.deadline) }
     }
 
-    /// Lowers the service's `ttl_secs` if the answer fails open (serves addresses that are down) or must
-    /// expire by a deadline, such as an override change. Returns the TTL and, if it was lowered, the reason.
-    /// The time until a deadline is rounded down to whole seconds, but is at least 1.
+    /// Returns the TTL and, if it was lowered, the reason. The time until a deadline is rounded down to whole
+    /// seconds, but is at least 1.
     #[cold]
     pub(crate) fn limit_ttl(&self, ttl_secs: u32, now: Instant) -> (u32, Option<TtlReason>) {
         let mut lowest = (ttl_secs, None);

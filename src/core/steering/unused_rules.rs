@@ -32,10 +32,8 @@ pub enum UnusedRuleReason {
 }
 
 impl UnusedRules {
-    /// Collects the policy rules that apply to no client (false in `is_rule_used`), and determines why, such
-    /// as an earlier rule that shadows them. To find the reason, it tests each rule against `profiles`, all
-    /// distinct kinds of clients: each is a location plus the ID, in `prefix_matches`, of the policy's
-    /// network prefixes that contain the client.
+    /// Collects the rules that are false in `is_rule_used`, and determines why by testing each against all
+    /// client `profiles`.
     pub(super) fn new(
         ranker: &ClusterRanker<'_>,
         profiles: &ClientProfiles<'_>,
@@ -74,9 +72,6 @@ impl UnusedRules {
         }
     }
 
-    /// Serializes the list of policy rules that apply to no client, for `decode`. Writes each rule's index
-    /// and the reason why it is unused, then the number of further unused rules for which no reason was
-    /// determined.
     pub(super) fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.explained.len() as u32);
         for &(rule, reason) in &self.explained {
@@ -93,8 +88,6 @@ impl UnusedRules {
         out.write_u32(self.unexplained_count);
     }
 
-    /// Deserializes the list of policy rules that apply to no client, as written by `encode`. Returns `None`
-    /// if the input is truncated.
     pub(super) fn decode(reader: &mut BinaryReader<'_>) -> Option<UnusedRules> {
         let count = reader.read_u32()?;
         let mut decode_entry = || {

@@ -33,20 +33,15 @@ pub struct AnswerCounterId(pub u16);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CheckId(pub u16);
 
-/// An IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum IpFamily {
-    /// A records.
     V4,
-    /// AAAA records.
     V6,
 }
 
 impl IpFamily {
-    /// Both families.
     pub const ALL: [IpFamily; 2] = [IpFamily::V4, IpFamily::V6];
 
-    /// Returns the family of `address`.
     pub fn from_address(address: IpAddr) -> IpFamily {
         match address {
             IpAddr::V4(_) => IpFamily::V4,
@@ -136,8 +131,7 @@ impl FailbackMode {
     pub const ALL: [(&str, FailbackMode); 2] =
         [("auto", FailbackMode::Auto), ("manual", FailbackMode::Manual)];
 
-    /// Returns the configuration keyword for this mode, which says whether clients return to a recovered
-    /// cluster automatically or only after an operator allows it.
+    /// Returns the configuration keyword.
     pub(crate) fn keyword(self) -> &'static str {
         FailbackMode::ALL[self as usize].0
     }
@@ -149,11 +143,9 @@ pub struct Node {
     /// The node's key, a single LDH label that is unique within the cluster. Identifies the node across
     /// reloads.
     pub key: Arc<str>,
-    /// The node's addresses.
     pub addresses: Vec<NodeAddress>,
     /// The node's weight relative to the other nodes of the cluster, 1..=1000. Defaults to 1.
     pub weight: u32,
-    /// An override from the configuration.
     pub static_override: Option<StaticOverride>,
     /// Whether the node comes from an inventory, and whether that still lists it.
     pub origin: NodeOrigin,
@@ -177,9 +169,7 @@ pub enum NodeOrigin {
 }
 
 impl NodeOrigin {
-    /// Returns whether the node came from an external inventory (service discovery source), which lists it
-    /// now or listed it earlier. Configured nodes and the stand-ins that commands use when they have no list
-    /// do not count.
+    /// Returns whether an inventory lists the node now or listed it earlier.
     pub fn is_discovered(self) -> bool {
         self == NodeOrigin::Listed || self.is_delisted()
     }
@@ -214,7 +204,6 @@ pub struct NodeAddress {
 }
 
 impl NodeAddress {
-    /// Creates a node address that every health check probes at `ip` itself, on the check's own port.
     pub fn new(ip: IpAddr) -> NodeAddress {
         NodeAddress {
             ip,
@@ -226,8 +215,7 @@ impl NodeAddress {
         }
     }
 
-    /// Returns the socket address at which the health check named `check` probes this node address. `port` is
-    /// the check's own port, which applies unless the node overrides it.
+    /// `port` is the check's own port, which applies unless the node overrides it.
     pub(crate) fn probe_endpoint(&self, check: &str, port: u16) -> SocketAddr {
         let endpoint = self.check_endpoints.iter().find(|(key, ..)| **key == *check);
         let (ip, port_override) =
@@ -239,9 +227,7 @@ impl NodeAddress {
 /// A node health override that is set in the configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StaticOverride {
-    /// The forced state.
     pub kind: OverrideKind,
-    /// The operator's reason.
     pub reason: String,
 }
 
@@ -258,16 +244,13 @@ pub enum OverrideKind {
 }
 
 impl OverrideKind {
-    /// All kinds.
     pub const ALL: [OverrideKind; 3] = [OverrideKind::Drain, OverrideKind::Down, OverrideKind::Up];
 
-    /// Parses `drain`, `down` or `up`.
     pub fn parse(keyword: &str) -> Option<OverrideKind> {
         OverrideKind::ALL.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
-    /// Returns this operator override's keyword in the configuration, the CLI and the API: `drain`, `down` or
-    /// `up`.
+    /// Returns the keyword in the configuration, the CLI and the API.
     pub fn keyword(self) -> &'static str {
         match self {
             OverrideKind::Drain => "drain",
@@ -292,8 +275,7 @@ pub struct OverrideMasks {
 }
 
 impl OverrideMasks {
-    /// Appends the cluster's next address to these per-address bit masks, with the override (drain, down or
-    /// up) that an operator set on it, if any. Supports up to [`FAMILY_ADDRESSES_MAX`] addresses.
+    /// Appends the next member, with its override if any. Supports up to [`FAMILY_ADDRESSES_MAX`] members.
     pub fn push(&mut self, kind: Option<OverrideKind>) {
         let bit = 1 << self.member_count;
         self.member_count += 1;
@@ -308,22 +290,19 @@ impl OverrideMasks {
         }
     }
 
-    /// Takes the addresses in `mask` out of rotation, even as a last resort, unless an operator forces them
-    /// up. Bit n is the cluster's nth address in this family.
+    /// Takes the members in `mask` out of rotation, even as a last resort, unless they are forced up.
     pub(crate) fn exclude_unless_forced_up(&mut self, mask: u128) {
         self.withdrawn |= mask & !self.forced_up;
         self.drained &= !mask;
     }
 
-    /// Returns the mask of addresses that no override takes out of rotation: bit n is the cluster's nth
-    /// address in this family.
+    /// Returns the members that no override takes out of rotation.
     pub(crate) fn eligible_members(&self) -> u128 {
         u128::MAX.checked_shr(128 - self.member_count).unwrap_or(0) & !self.withdrawn
     }
 }
 
 impl Node {
-    /// Creates a configured node with the default weight and no override.
     pub fn new(key: &str, addresses: Vec<NodeAddress>) -> Node {
         Node { key: key.into(), addresses, weight: 1, static_override: None, origin: NodeOrigin::Configured }
     }
@@ -333,8 +312,7 @@ impl Node {
         self.addresses.iter().any(|address| addresses.contains(&address.ip))
     }
 
-    /// Creates the single node of an external target: a cluster that clients reach through a CNAME to the
-    /// hostname `target`. The node gets a placeholder IP address.
+    /// Creates the single node of an external target, with a placeholder IP address.
     pub fn from_external_target(target: &Name) -> Node {
         let addresses = vec![NodeAddress::new(placeholder_address(target))];
         Node::new(EXTERNAL_NODE_KEY, addresses)
@@ -367,25 +345,21 @@ pub fn format_address(ip: IpAddr) -> String {
 }
 
 impl Inventory {
-    /// Returns the cluster with this ID.
     pub fn cluster(&self, id: ClusterId) -> &Cluster {
         &self.clusters[usize::from(id.0)]
     }
 
-    /// Iterates over the IDs of all clusters.
     pub fn ids(&self) -> impl Iterator<Item = ClusterId> + use<> {
         (0..self.clusters.len())
             .map(|index| ClusterId(u16::try_from(index).expect("there are at most CLUSTERS_MAX clusters")))
     }
 
-    /// Looks up a cluster's ID by `key`, its name in the configuration.
     pub fn find_id(&self, key: &str) -> Option<ClusterId> {
         self.ids().find(|id| &*self.cluster(*id).key == key)
     }
 }
 
 impl Cluster {
-    /// Creates a cluster with a location and nodes, and defaults for everything else.
     pub fn new(key: &str, location: GeoPoint, nodes: Vec<Node>) -> Cluster {
         let (region, capacity, check, static_override) = (None, None, None, None);
         let (location, target) = (Some(location), None);
@@ -409,15 +383,13 @@ impl Cluster {
         }
     }
 
-    /// Iterates over the cluster's nodes that are listed in the configuration, as opposed to coming from
-    /// service discovery (an external inventory).
     pub fn configured_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured)
     }
 
-    /// Returns the load that the cluster can handle when all of its current nodes are up, or `None` if no
-    /// capacity is configured. With `capacity_per_node`, an empty cluster counts as one node, and one whose
-    /// service discovery list is not available counts as having its maximum number of nodes.
+    /// Returns the capacity with all current nodes up, if one is configured. With `capacity_per_node`, an
+    /// empty cluster counts as one node, and one whose inventory list is not available counts as having its
+    /// maximum number of nodes.
     pub fn total_capacity(&self) -> Option<u64> {
         if self.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder) {
             return self.max_capacity();
@@ -451,26 +423,24 @@ impl Cluster {
         paired + unpaired[0].max(unpaired[1])
     }
 
-    /// Returns the load that the cluster can handle when its external inventory (service discovery source),
-    /// if any, lists the maximum permitted number of nodes. Returns `None` if no capacity is configured.
+    /// Returns the capacity when the inventory, if any, lists the maximum permitted number of nodes, or
+    /// `None` if none is configured.
     pub fn max_capacity(&self) -> Option<u64> {
         let listed = self.discovery.as_ref().map_or(0, |discovery| discovery.nodes_max);
         self.capacity_for_nodes(self.configured_nodes().count() + listed)
     }
 
-    /// Returns the load that the cluster can handle with `count` nodes: its `capacity` setting, or else
-    /// `capacity_per_node` times `count`, where zero nodes count as one. Returns `None` if neither is set.
+    /// Returns `capacity`, or else `capacity_per_node` times `count`, where zero nodes count as one.
     fn capacity_for_nodes(&self, count: usize) -> Option<u64> {
         self.capacity.or_else(|| Some(self.capacity_per_node?.saturating_mul(count.max(1) as u64)))
     }
 
-    /// Returns whether any node has an address of `family`.
     pub fn has_family(&self, family: IpFamily) -> bool {
         self.members(family).next().is_some()
     }
 
-    /// Returns whether any node has an address of `family` (IPv4 or IPv6), or the cluster's service discovery
-    /// settings permit nodes from a network of that family.
+    /// Returns whether any node has an address of `family`, or the discovery settings permit a network of
+    /// that family.
     pub(crate) fn may_have_family(&self, family: IpFamily) -> bool {
         let mut networks = self.discovery.iter().flat_map(|discovery| &discovery.networks);
         self.has_family(family) || networks.any(|network| IpFamily::from_address(network.address()) == family)
@@ -484,7 +454,6 @@ impl Cluster {
         all.filter(move |(_, address)| IpFamily::from_address(address.ip) == family)
     }
 
-    /// Returns whether any two nodes differ in weight.
     pub fn has_unequal_weights(&self) -> bool {
         self.nodes.windows(2).any(|pair| pair[0].weight != pair[1].weight)
     }

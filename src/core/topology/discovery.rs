@@ -13,7 +13,6 @@ use crate::topology::geo::location::Prefix;
 /// The settings of a cluster whose nodes come from an external inventory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeDiscovery {
-    /// Where the list of nodes comes from.
     pub source: DiscoverySource,
     /// The resolvers for a DNS source. If this is empty, the server's default resolvers apply.
     pub resolvers: Vec<SocketAddr>,
@@ -29,7 +28,6 @@ pub struct NodeDiscovery {
     pub probes_listed_port: bool,
 }
 
-/// Where a list of nodes comes from.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DiscoverySource {
     /// An HTTP endpoint in the format of Prometheus's `http_sd`.
@@ -66,8 +64,7 @@ pub(crate) fn is_host_address(address: IpAddr) -> bool {
 }
 
 impl NodeDiscovery {
-    /// Returns whether service discovery (an external inventory) may supply `address` for a node: it must be
-    /// in the configured `networks` and be a valid host address.
+    /// The address must be in the configured `networks` and be a valid host address.
     pub fn is_address_allowed(&self, address: IpAddr) -> bool {
         is_host_address(address) && self.networks.iter().any(|network| network.contains(address))
     }

@@ -106,10 +106,8 @@ impl ClusterMembership {
         self.retained.iter().chain(&self.failed).chain(&self.draining)
     }
 
-    /// Updates the cluster's nodes to a new `list` from its external inventory (service discovery source).
-    /// Call [`ClusterMembership::apply_health`] afterward, to drain the nodes that left.
-    ///
-    /// Nodes are compared by address, so a node that is only renamed does not count as absent.
+    /// Call [`ClusterMembership::apply_health`] afterward, to drain the nodes that left. Nodes are compared
+    /// by address, so a node that is only renamed does not count as absent.
     pub(crate) fn apply_list(&mut self, list: &NodeList, health: &AddressHealth) {
         let addresses: BTreeSet<&IpAddr> =
             list.nodes().iter().flat_map(|node| node.addresses.keys()).collect();
@@ -196,8 +194,7 @@ impl ClusterMembership {
         self.failed.retain(|node| if is_outage { is_wanted(node) } else { is_list_suspect });
     }
 
-    /// Returns all nodes of `cluster`: its configured ones, followed by those from its external inventory
-    /// (service discovery source) in the order of their addresses.
+    /// Returns the configured nodes, followed by the discovered ones in the order of their addresses.
     ///
     /// Skips discovered addresses that the cluster's current settings do not allow, because the settings may
     /// have changed since they were listed. If the cluster has reached its limit of addresses, nodes in

@@ -18,9 +18,7 @@ const NAME_LEN_MAX: usize = 63;
 /// One address as an inventory lists it, before validation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InventoryEntry {
-    /// The address.
     pub ip: IpAddr,
-    /// The port, if the inventory has one.
     pub port: Option<u16>,
     /// The value of [`NAME_LABEL`].
     pub name: Option<String>,
@@ -35,7 +33,6 @@ pub struct ListedNode {
     pub key: String,
     /// The node's addresses, each with the port that was listed for it.
     pub addresses: BTreeMap<IpAddr, Option<u16>>,
-    /// The node's weight.
     pub weight: u32,
 }
 
@@ -55,12 +52,7 @@ pub enum NodeListError {
     /// The cluster does not set `inventory`.
     NoInventory,
     /// The list has more nodes than `max` allows.
-    TooManyNodes {
-        /// The number of listed nodes.
-        count: usize,
-        /// The value of `max`.
-        max: usize,
-    },
+    TooManyNodes { count: usize, max: usize },
     /// The listed and the configured nodes together have more addresses in this family than a cluster can.
     TooManyAddresses(IpFamily),
     /// The list is not empty, but all of its addresses are outside `networks`. Contains the first one.
@@ -78,15 +70,12 @@ pub enum NodeListError {
 }
 
 impl InventoryEntry {
-    /// Creates the record of one node address that service discovery lists, with an optional `port` and
-    /// without a node name or weight label.
     pub fn new(ip: IpAddr, port: Option<u16>) -> InventoryEntry {
         InventoryEntry { ip, port, name: None, weight: None }
     }
 
-    /// Returns the name of the node that service discovery listed with this address: its name label in
-    /// lowercase, or else a name that is derived from the address. An empty label counts as absent, as in
-    /// Prometheus. Fails if the name is not a valid hostname label.
+    /// Returns the name label in lowercase, or else a name derived from the address. An empty label counts as
+    /// absent, as in Prometheus. Fails if the name is not a valid hostname label.
     fn node_key(&self) -> Result<String, NodeListError> {
         let Some(name) = self.name.as_deref().filter(|name| !name.is_empty()) else {
             return Ok(key_for_address(self.ip.to_canonical()));
@@ -98,9 +87,8 @@ impl InventoryEntry {
         if is_label { Ok(name.to_ascii_lowercase()) } else { Err(NodeListError::InvalidName(self.ip)) }
     }
 
-    /// Returns the load balancing weight of the node that service discovery listed with this address: the
-    /// value of its weight label, or 1 if it has none. Fails if the value is not an integer in the permitted
-    /// range.
+    /// Returns the weight label's value, or 1 if there is none. Fails if it is not an integer in the
+    /// permitted range.
     fn node_weight(&self) -> Result<u32, NodeListError> {
         let Some(text) = self.weight.as_deref().filter(|text| !text.is_empty()) else { return Ok(1) };
         let weight = text.parse::<u32>().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
@@ -109,8 +97,7 @@ impl InventoryEntry {
 }
 
 impl ListedNode {
-    /// Returns whether two nodes from service discovery have an IP address in common, and so are the same
-    /// machine.
+    /// Nodes that have an address in common are the same machine.
     pub(crate) fn shares_address_with(&self, other: &ListedNode) -> bool {
         self.addresses.keys().any(|ip| other.addresses.contains_key(ip))
     }
@@ -179,13 +166,13 @@ impl NodeList {
         Ok(NodeList { nodes, ports, rejected, skipped })
     }
 
-    /// Returns the nodes that service discovery lists for the cluster, sorted by name.
+    /// Sorted by name.
     pub fn nodes(&self) -> &[ListedNode] {
         &self.nodes
     }
 
-    /// Returns the addresses from service discovery that were skipped because they are outside the permitted
-    /// `networks` or are not host addresses, in ascending order.
+    /// Returns the addresses that were skipped because they are outside `networks` or are not host addresses,
+    /// in ascending order.
     pub fn rejected_addresses(&self) -> &[IpAddr] {
         &self.rejected
     }
@@ -201,8 +188,7 @@ impl NodeList {
 }
 
 impl fmt::Display for NodeListError {
-    /// Writes why the list of nodes is rejected. Invalid labels are not repeated, because they may be long or
-    /// contain control characters.
+    /// Does not repeat invalid labels, because they may be long or contain control characters.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             NodeListError::NoInventory => f.write_str("the cluster has no `inventory`"),

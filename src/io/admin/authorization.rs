@@ -26,8 +26,7 @@ pub(crate) enum AdminPeer {
 impl FromRequestParts<SharedBackend> for AdminPeer {
     type Rejection = ApiError;
 
-    /// Extracts the remote end of the request's connection: a control socket user or an HTTP client. Fails
-    /// with status 500 if the listener did not record it.
+    /// Fails with status 500 if the listener did not record the peer.
     async fn from_request_parts(parts: &mut Parts, _: &SharedBackend) -> Result<AdminPeer, ApiError> {
         let peer = parts.extensions.get::<ConnectInfo<AdminPeer>>();
         let unknown = || {
@@ -49,23 +48,17 @@ pub(crate) struct StreamingFlag(Arc<AtomicBool>);
 pub(crate) struct StreamingGuard(StreamingFlag);
 
 impl StreamingFlag {
-    /// Marks the admin connection as streaming events, which exempts it from the connection lifetime limit,
-    /// until the returned guard is dropped.
     pub(crate) fn set(&self) -> StreamingGuard {
         self.0.store(true, Ordering::Relaxed);
         StreamingGuard(self.clone())
     }
 
-    /// Returns whether the admin connection is streaming events, which exempts it from the connection
-    /// lifetime limit.
     pub(super) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for StreamingGuard {
-    /// Marks the admin connection as no longer streaming events, so that the connection lifetime limit
-    /// applies again.
     fn drop(&mut self) {
         self.0.0.store(false, Ordering::Relaxed);
     }
@@ -80,7 +73,6 @@ pub(crate) struct ReadAccess(pub AdminPeer);
 impl FromRequestParts<SharedBackend> for ReadAccess {
     type Rejection = ApiError;
 
-    /// Rejects the request unless its sender may read the server's state.
     async fn from_request_parts(parts: &mut Parts, backend: &SharedBackend) -> Result<ReadAccess, ApiError> {
         authorize(parts, backend, AdminRole::Read).await.map(|(peer, _)| ReadAccess(peer))
     }
@@ -97,7 +89,6 @@ pub(crate) struct OperatorAccess {
 impl FromRequestParts<SharedBackend> for OperatorAccess {
     type Rejection = ApiError;
 
-    /// Rejects the request unless its sender may change the server's state.
     async fn from_request_parts(
         parts: &mut Parts,
         backend: &SharedBackend,
@@ -120,8 +111,7 @@ impl OperatorAccess {
         }
     }
 
-    /// Returns the audit log identity of the operator who sent a request: the `name` that the request claims,
-    /// and the IP address or Unix user ID that it came from. The access token's name is always included, so
+    /// Combines the `name` that the request claims with its origin. The token's name is always included, so
     /// that an operator cannot impersonate another.
     pub(crate) fn actor(&self, name: Option<&str>) -> AuditActor {
         let name = name.map(str::trim).filter(|name| !name.is_empty());
@@ -148,8 +138,6 @@ pub(crate) struct SameOriginForm(AdminPeer);
 impl FromRequestParts<SharedBackend> for SameOriginForm {
     type Rejection = ApiError;
 
-    /// Rejects the request unless it addresses the listener by an allowed host name, and the browser states
-    /// that it comes from the same origin.
     async fn from_request_parts(
         parts: &mut Parts,
         backend: &SharedBackend,
@@ -201,9 +189,8 @@ pub(super) fn add_login_prompt(error: ApiError) -> ApiError {
     }
 }
 
-/// Checks that the sender of an admin API request may act in `role`: control socket users always may, and
-/// HTTP clients must pass the Host, cross-site and token checks. Returns the sender, and the name of the
-/// access token if one was required.
+/// Control socket users may act in any `role`; HTTP clients must pass the Host, cross-site and token checks.
+/// Returns the sender, and the name of the token if one was required.
 async fn authorize(
     parts: &mut Parts,
     backend: &SharedBackend,
@@ -264,7 +251,6 @@ fn request_authority(parts: &Parts) -> Option<Authority> {
     parts.uri.authority().cloned().or_else(host)
 }
 
-/// Returns whether `host` is an IP address, `localhost`, or one of `names`.
 fn is_allowed_host(host: &str, names: &[String]) -> bool {
     let unbracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     let name = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();

@@ -34,30 +34,25 @@ pub trait AdminBackend: Send + Sync {
     /// `localhost`.
     fn allowed_hosts(&self) -> &[String];
 
-    /// Returns the authenticator for the tokens sent to the admin listener.
     fn authenticator(&self) -> &TokenAuthenticator;
 
-    /// Returns the log of recent events.
     fn events(&self) -> &Arc<EventLog>;
 
-    /// Collects all metrics.
     fn metrics(&self) -> Exposition;
 
     /// Checks whether the server is ready. The error says why it is not.
     fn check_ready(&self) -> Result<(), AdminError>;
 
-    /// Returns the full server state for `/status`.
     fn status(&self) -> ServerStatus;
 
     /// Returns the overrides that operators set at run time, as in `/status`.
     fn overrides(&self) -> Vec<OverrideStatus>;
 
-    /// Predicts which clients would move if an operator now drained the nodes that `target` selects, or cleared
-    /// their override. Changes nothing, and fails if the change itself would be rejected. May be slow.
+    /// Predicts which clients `action` would move. Changes nothing, and fails if the change itself would be
+    /// rejected. May be slow.
     fn preview_override(&self, action: OverrideAction, target: &str) -> Result<OverridePreview, AdminError>;
 
-    /// Returns the health of each node address under each health check, as in `/status`. If the node selector
-    /// `target` is given, only the nodes that match it are included.
+    /// If the node selector `target` is given, includes only the nodes that match it.
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError>;
 
     /// Returns the active configuration in its compiled form (the plan), as JSON for `GET /plan`.
@@ -69,8 +64,7 @@ pub trait AdminBackend: Send + Sync {
     /// Computes the world map of which cluster serves which locations. May be slow, and reads the disk.
     fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError>;
 
-    /// Returns the recorded traffic and health for the period and clusters that `request` selects. Fails if
-    /// it names a cluster that is not configured and has no data.
+    /// Fails if `request` names a cluster that is not configured and has no data.
     fn series(&self, request: &SeriesRequest) -> Result<SeriesView, AdminError>;
 
     /// Returns the dynamic records that match `query`. There may be hundreds of thousands.
@@ -87,12 +81,12 @@ pub trait AdminBackend: Send + Sync {
     /// Returns a page of the history of this server or of another fleet member.
     async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError>;
 
-    /// Returns the status of the drill (a failover test that makes chosen nodes fail) with this ID, or of the
-    /// latest drill. A drill ends early unless it is polled by ID.
+    /// Returns the status of the drill with this ID, or of the latest drill. A drill ends early unless it is
+    /// polled by ID.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError>;
 
-    /// Returns the node health, operator overrides, manual failback state and inventory nodes that answers
-    /// are currently based on, from which commands such as `drill --live` start their predictions.
+    /// Returns the state that answers are currently based on, from which commands such as `drill --live`
+    /// start their predictions.
     async fn live_state(&self) -> Result<LiveState, AdminError>;
 
     /// Returns the state of the current or latest handover to a new server process (`steerdns replace`).
@@ -116,15 +110,13 @@ pub trait AdminBackend: Send + Sync {
 /// What the audit log records about a change request, in addition to its outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuditContext {
-    /// Who requested the change.
     pub actor: AuditActor,
     /// The parameters as received, including unknown keys. Handlers read the typed request instead.
     pub params: Value,
 }
 
 impl AuditContext {
-    /// Returns the audit log context for a change that the server makes by itself, without an operator's
-    /// request. `origin` names what triggered the change.
+    /// For a change that the server makes by itself. `origin` names what triggered it.
     pub fn system(origin: &str) -> AuditContext {
         AuditContext { actor: AuditActor::system(origin), params: Value::Null }
     }
@@ -166,8 +158,7 @@ impl AuditActor {
         AuditActor { server: Some(server.into()), ..AuditActor::new(name.into(), format!("server {server}")) }
     }
 
-    /// Builds the JSON audit log entry for an `action` that this actor (an operator or the server itself)
-    /// requested with `params` at `unix_time`. `outcome` is the success or error message.
+    /// `outcome` is the success or error message.
     pub fn audit_entry(
         &self,
         unix_time: Duration,

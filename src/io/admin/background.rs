@@ -54,9 +54,8 @@ pub(super) struct ResponseCoalescer {
 }
 
 impl ResponseCoalescer {
-    /// Returns the admin API response body cached under `name`, sharing the work among concurrent requests.
-    /// Reuses another request's result only if its build started after this call, so the body is never stale;
-    /// otherwise runs `build` on a background thread.
+    /// Reuses another request's result for `name` only if its build started after this call, so the body is
+    /// never stale. Otherwise runs `build` on a background thread.
     pub(super) async fn get_or_build(
         self: &Arc<ResponseCoalescer>,
         name: &'static str,
@@ -85,8 +84,7 @@ impl ResponseCoalescer {
         .await
     }
 
-    /// Runs `build` on a background thread to produce an admin API response that is not shared with
-    /// concurrent requests. Waits first until no other response is being built.
+    /// Runs `build` on a background thread, once no other response is being built.
     pub(super) async fn build_unshared<T: Send + 'static>(
         &self,
         build: impl FnOnce() -> T + Send + 'static,
@@ -100,8 +98,7 @@ impl ResponseCoalescer {
         .await
     }
 
-    /// Locks the cache of response bodies that concurrent requests share, ignoring poisoning. It maps a
-    /// response's name to the sequence number of its build and its body.
+    /// Ignores poisoning.
     fn lock_responses(&self) -> MutexGuard<'_, HashMap<&'static str, (u64, Bytes)>> {
         lock_ignore_poison(&self.responses)
     }
@@ -112,8 +109,6 @@ impl ResponseCoalescer {
 struct WaiterGuard<'s>(&'s ResponseCoalescer);
 
 impl WaiterGuard<'_> {
-    /// Counts an admin API request as waiting for a shared response until the guard is dropped. Cached
-    /// responses are kept only while a request is waiting.
     fn new(coalescer: &ResponseCoalescer) -> WaiterGuard<'_> {
         coalescer.waiting.fetch_add(1, Ordering::SeqCst);
         WaiterGuard(coalescer)
@@ -121,8 +116,6 @@ impl WaiterGuard<'_> {
 }
 
 impl Drop for WaiterGuard<'_> {
-    /// Stops counting an admin API request as waiting for a response that concurrent requests share, and
-    /// clears the cached responses if it was the last one waiting.
     fn drop(&mut self) {
         if self.0.waiting.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.lock_responses().clear();

@@ -36,7 +36,6 @@ struct ConnectionHandle {
 }
 
 impl LimitedListener {
-    /// Wraps `listener` to allow `max_connections` concurrent connections, each open for at most `lifetime`.
     pub(super) fn new(listener: TcpListener, max_connections: usize, lifetime: Duration) -> LimitedListener {
         LimitedListener {
             listener,
@@ -60,8 +59,8 @@ impl Listener for LimitedListener {
     type Io = LimitedStream;
     type Addr = SocketAddr;
 
-    /// Accepts a TCP connection and starts its lifetime timer. At the connection limit, closes the oldest
-    /// connection that is not streaming events and waits until there is room.
+    /// At the connection limit, closes the oldest connection that is not streaming events and waits until
+    /// there is room.
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
         self.evict_oldest_if_full();
@@ -86,7 +85,6 @@ impl Listener for LimitedListener {
         )
     }
 
-    /// Returns the address that the underlying TCP listener is bound to.
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
@@ -106,8 +104,8 @@ pub(super) struct LimitedStream {
 }
 
 impl LimitedStream {
-    /// Returns whether the admin connection has exceeded its lifetime or was evicted to make room for a new
-    /// one, and registers the waker otherwise. Extends the deadline while the connection is streaming events.
+    /// Returns whether the connection has expired or was evicted, and registers the waker otherwise.
+    /// Streaming extends the deadline.
     fn should_close(&mut self, cx: &mut Context) -> bool {
         if let Some(eviction) = &mut self.eviction
             && let Poll::Ready(signal) = Pin::new(eviction).poll(cx)
@@ -130,16 +128,12 @@ impl LimitedStream {
 }
 
 impl Connected<IncomingStream<'_, LimitedListener>> for AdminPeer {
-    /// Identifies an HTTP client of the admin API by its address, and attaches the flag that says whether its
-    /// connection is streaming events.
     fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> AdminPeer {
         AdminPeer::Http(*stream.remote_addr(), stream.io().streaming.clone())
     }
 }
 
 impl AsyncRead for LimitedStream {
-    /// Reads from the connection, or reports end of file once it has exceeded its lifetime or was evicted to
-    /// make room for a new one.
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context, buf: &mut ReadBuf) -> Poll<io::Result<()>> {
         if self.should_close(cx) {
             return Poll::Ready(Ok(()));
@@ -149,8 +143,6 @@ impl AsyncRead for LimitedStream {
 }
 
 impl AsyncWrite for LimitedStream {
-    /// Writes to the connection, or fails with `TimedOut` once it has exceeded its lifetime or was evicted to
-    /// make room for a new one.
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context, buf: &[u8]) -> Poll<io::Result<usize>> {
         if self.should_close(cx) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
@@ -158,12 +150,10 @@ impl AsyncWrite for LimitedStream {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
-    /// Flushes the underlying stream.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Shuts down the write side of the underlying stream.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }

@@ -24,7 +24,6 @@ use steerdns_core::observability::legacy;
 /// The socket's file name in the state directory.
 pub const SOCKET_FILE: &str = "control.sock";
 
-/// Returns the path of the control socket in a state directory.
 pub fn socket_path(state_dir: &Path) -> PathBuf {
     state_dir.join(SOCKET_FILE)
 }
@@ -47,9 +46,6 @@ pub enum ControlBindError {
 
 /// Binds the control socket, replacing a stale one. Creates the directory with owner-only permissions if it
 /// is missing.
-///
-/// # Errors
-/// Fails if the socket cannot be created. The variant says whether the server may start anyway.
 pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let dir_name = directory.display();
@@ -114,7 +110,6 @@ pub async fn serve(
 }
 
 impl Connected<IncomingStream<'_, UnixListener>> for AdminPeer {
-    /// Identifies a client of the control socket by its Unix user ID, if the system reports one.
     fn connect_info(stream: IncomingStream<'_, UnixListener>) -> AdminPeer {
         AdminPeer::ControlSocket(stream.io().peer_cred().ok().map(|credentials| credentials.uid()))
     }
@@ -132,16 +127,12 @@ pub enum CallError {
 }
 
 impl From<io::Error> for CallError {
-    /// Wraps an I/O error from a request over the control socket.
     fn from(error: io::Error) -> CallError {
         CallError::Io(error)
     }
 }
 
 /// Sends a request to the server at the socket `path` and returns the response body.
-///
-/// # Errors
-/// Fails if the server cannot be reached or rejects the request.
 pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> Result<String, CallError> {
     let response = send_request(path, method, uri, "application/json", body).await?;
     if response.status().is_success() {
@@ -154,11 +145,9 @@ pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> 
     })
 }
 
-/// Requests the server's event stream at `uri` over the control socket at `path`, and passes each event to
-/// `on_event` as JSON, until the server stops or `on_event` returns `false`.
-///
-/// # Errors
-/// Fails if the server cannot be reached, it rejects another subscriber, or the connection breaks.
+/// Passes each event of the stream at `uri` to `on_event` as JSON, until the server stops or `on_event`
+/// returns `false`. Fails if the server cannot be reached, it rejects another subscriber, or the connection
+/// breaks.
 pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str) -> bool) -> io::Result<()> {
     let response = send_request(path, "GET", uri, "text/event-stream", String::new()).await?;
     if !response.status().is_success() {
@@ -184,13 +173,11 @@ async fn read_problem(response: hyper::Response<Incoming>) -> io::Result<Receive
     Ok(serde_json::from_str(&body).unwrap_or(ReceivedProblem { detail: body, needs_confirmation: false }))
 }
 
-/// Reads the whole response body, replacing invalid UTF-8.
 async fn read_body_text(response: hyper::Response<Incoming>) -> io::Result<String> {
     let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-/// Sends an HTTP request over the socket at `path`. `accept` is the value of the Accept header.
 async fn send_request(
     path: &Path,
     method: &str,

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-/// Why an admin request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminError {
     /// The cause, from which the route derives the HTTP status.
@@ -11,7 +10,6 @@ pub struct AdminError {
     pub message: String,
 }
 
-/// The cause of an [`AdminError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminErrorKind {
     /// A parameter is missing or invalid.
@@ -31,19 +29,14 @@ pub enum AdminErrorKind {
 }
 
 impl AdminError {
-    /// Creates an admin API error for a missing or invalid request parameter.
     pub fn invalid(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Invalid, message: message.into() }
     }
 
-    /// Creates an admin API error for a request that names something that does not exist, such as a node,
-    /// service or commit.
     pub fn not_found(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::NotFound, message: message.into() }
     }
 
-    /// Creates an admin API error for a request that the server's current state or configuration does not
-    /// allow.
     pub fn conflict(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Conflict, message: message.into() }
     }
@@ -53,27 +46,20 @@ impl AdminError {
         AdminError { kind: AdminErrorKind::Unconfirmed, message: message.into() }
     }
 
-    /// Creates an admin API error for a temporary condition: the server is starting or shutting down, or a
-    /// peer did not respond. A retry may succeed.
     pub fn unavailable(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Unavailable, message: message.into() }
     }
 
-    /// Creates an admin API error for a failure to read or write the server's disk. The requested change may
-    /// be active without being persisted.
     pub fn storage(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Storage, message: message.into() }
     }
 
-    /// Creates an admin API error for a server failure that has no more specific kind, such as a thread that
-    /// cannot be started.
     pub fn internal(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Internal, message: message.into() }
     }
 }
 
 impl fmt::Display for AdminError {
-    /// Writes the error's message, without its kind.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }

@@ -61,7 +61,6 @@ struct EventTap(Box<EventTapFn>);
 type EventTapFn = dyn Fn(&EventPayload) + Send + Sync;
 
 impl std::fmt::Debug for EventTap {
-    /// Writes only the type's name, because the callback cannot be formatted.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EventTap").finish_non_exhaustive()
     }
@@ -155,14 +154,12 @@ impl EventLog {
         self.head.send_modify(|head| head.is_closed = true);
     }
 
-    /// Locks the ring buffer of recent events, ignoring poisoning.
     fn lock_ring(&self) -> std::sync::MutexGuard<'_, EventRing> {
         lock_ignore_poison(&self.ring)
     }
 }
 
-/// Returns the lowest ID that the event log can assign to an event at `unix_time`. IDs are derived from the
-/// clock, so this is that time in milliseconds.
+/// Returns the lowest ID that an event at `unix_time` can get, which is that time in milliseconds.
 fn id_from_time(unix_time: Duration) -> u64 {
     u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX / 2)
 }

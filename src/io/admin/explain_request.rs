@@ -17,22 +17,16 @@ use steerdns_core::topology::geo::subnet_locations::SubnetLocations;
 pub struct ExplainRequest {
     /// The absolute query name.
     pub name: Name,
-    /// The address family: A or AAAA.
     pub family: IpFamily,
     /// The client subnet of the query: address and prefix length.
     pub client: Option<(IpAddr, u8)>,
-    /// The resolver's address.
     pub resolver: IpAddr,
     /// Whether to format the result as JSON instead of text.
     pub json: bool,
 }
 
 impl ExplainRequest {
-    /// Parses the query string of `GET /explain`, which asks why a client gets its DNS answer. This is the
-    /// inverse of [`ExplainRequest::to_query_string`].
-    ///
-    /// # Errors
-    /// Returns a message that names the missing or invalid parameter.
+    /// The inverse of [`ExplainRequest::to_query_string`].
     pub fn from_query_string(query: &str) -> Result<ExplainRequest, String> {
         let param = |key: &str| {
             let pairs = form_urlencoded::parse(query.as_bytes());
@@ -59,8 +53,6 @@ impl ExplainRequest {
         })
     }
 
-    /// Encodes this request to explain a DNS answer as the query string of `GET /explain`: the name, record
-    /// type, resolver, output format and client subnet, if any.
     pub fn to_query_string(&self) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         query.append_pair("name", &self.name.to_string()).append_pair("type", self.family.rtype());
@@ -72,13 +64,8 @@ impl ExplainRequest {
         query.finish()
     }
 
-    /// Explains which DNS answer the query in this request gets and why. `locate` returns the GeoIP data
-    /// around an address, or why the GeoIP sources are unusable. `paths` holds the measured quality of the
-    /// network paths to the clusters, in cluster order, and is empty if there are no measurements.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the name is not a steered service.
+    /// `locate` returns the GeoIP data around an address, or why the sources are unusable. `paths` is in
+    /// cluster order, and empty if there are no measurements. Fails if the name is not a steered service.
     pub fn explain(
         &self,
         snapshot: &Snapshot,
@@ -95,8 +82,6 @@ impl ExplainRequest {
         Ok(AnswerExplanation { location_error: location.err().unwrap_or_default(), ..explanation })
     }
 
-    /// Formats the explanation of why a client gets its DNS answer: as JSON if this request asks for it, and
-    /// otherwise as text.
     pub fn format_explanation(&self, explanation: &AnswerExplanation) -> String {
         if self.json {
             serde_json::to_string_pretty(explanation).unwrap_or_default() + "\n"

@@ -23,7 +23,6 @@ impl OverrideAction {
         }
     }
 
-    /// Parses `drain` or `clear`. Returns `None` for any other text.
     pub(crate) fn parse(keyword: &str) -> Option<OverrideAction> {
         [OverrideAction::Drain, OverrideAction::Clear].into_iter().find(|action| action.keyword() == keyword)
     }

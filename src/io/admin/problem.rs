@@ -7,14 +7,12 @@ use serde_json::json;
 
 use super::error::{AdminError, AdminErrorKind};
 
-/// The media type of a [`ApiError`] response.
 pub(super) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
 /// An error response of the admin API, sent as RFC 9457 problem details.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ApiError {
     pub(super) status: StatusCode,
-    /// The human-readable error message.
     pub(super) detail: String,
     needs_confirmation: bool,
     /// An additional response header.
@@ -22,12 +20,11 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    /// Creates an error with an HTTP status and a human-readable message.
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> ApiError {
         ApiError { status, detail: detail.into(), needs_confirmation: false, header: None }
     }
 
-    /// Sets the one extra HTTP header that is sent with this error response, replacing any set earlier.
+    /// Replaces any header set earlier.
     pub(crate) fn with_header(self, name: header::HeaderName, value: &'static str) -> ApiError {
         ApiError { header: Some((name, value)), ..self }
     }
@@ -36,8 +33,6 @@ impl ApiError {
 /// The default status of each error. Clients rely on 422 for every failure except that of the server's disk.
 /// `/readyz`, `GET /drill` and the load routes have their own statuses.
 impl From<AdminError> for ApiError {
-    /// Converts a backend error to an HTTP error with the same message: status 500 for a storage failure, and
-    /// 422 for all other kinds.
     fn from(AdminError { kind, message }: AdminError) -> ApiError {
         let status = match kind {
             AdminErrorKind::Storage => StatusCode::INTERNAL_SERVER_ERROR,
@@ -53,8 +48,6 @@ impl From<AdminError> for ApiError {
 }
 
 impl IntoResponse for ApiError {
-    /// Builds an HTTP response with the error's status, its additional header, if any, and a problem details
-    /// JSON body (RFC 9457).
     fn into_response(self) -> Response {
         let ApiError { status, detail, needs_confirmation, header } = self;
         let title = status.canonical_reason().unwrap_or("Error");

@@ -12,15 +12,12 @@ use steerdns_core::observability::history::period::ReportPeriod;
 /// A change requested by an operator.
 #[derive(Clone, Debug)]
 pub enum ChangeRequest {
-    /// Reload the configuration.
     Reload(ReloadRequest),
     /// Hand over to a new server process.
     Replace(ReplaceRequest),
-    /// Set or clear an override.
     Override(OverrideRequest),
     /// Publish or remove an ACME challenge.
     Challenge(ChallengeRequest),
-    /// Delete dynamic records.
     DeleteRecords(RecordQuery),
     /// Pin an earlier commit, or resume following the branch.
     Rollback(RollbackRequest),
@@ -28,11 +25,8 @@ pub enum ChangeRequest {
     Withdraw(WithdrawalRequest),
     /// Undo a withdrawal.
     Announce(WithdrawalRequest),
-    /// Start a drill.
     StartDrill(DrillRequest),
-    /// Stop a drill.
     StopDrill(StopDrillRequest),
-    /// Remove a server from the fleet.
     RemoveServer(RemoveServerRequest),
 }
 
@@ -46,10 +40,8 @@ pub struct ReloadRequest {
     /// Whether to restore the last good configuration instead of reading the files on disk.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
     pub last_good: bool,
-    /// The operator's name.
     #[serde(deserialize_with = "or_default")]
     pub who: String,
-    /// The operator's reason, for the audit log.
     #[serde(deserialize_with = "or_default")]
     pub why: String,
 }
@@ -62,9 +54,7 @@ pub struct ReplaceRequest {
     /// How long the new process may take to load the configuration, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// The operator's name.
     pub who: String,
-    /// The operator's reason, for the audit log.
     pub why: String,
 }
 
@@ -79,7 +69,6 @@ pub struct OverrideRequest {
     /// The operator's reason. Required except for `clear`.
     #[serde(default)]
     pub why: String,
-    /// The operator's name.
     #[serde(default)]
     pub who: String,
     /// How long the override lasts, in configuration file syntax. If empty, it lasts until cleared.
@@ -101,14 +90,11 @@ pub struct OverrideRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClearOverrideRequest {
-    /// The target of the override.
     pub target: String,
     /// Whether to clear only an override that applies to this nameserver alone.
     #[serde(deserialize_with = "query_flag")]
     pub here: bool,
-    /// The operator's name.
     pub who: String,
-    /// The operator's reason, for the audit log.
     pub why: String,
 }
 
@@ -125,10 +111,8 @@ pub struct ChallengeRequest {
     /// implies it.
     #[serde(default = "default_publish", rename = "stands", skip_serializing)]
     pub publish: bool,
-    /// The operator's name.
     #[serde(default)]
     pub who: String,
-    /// The operator's reason, for the audit log.
     #[serde(default)]
     pub why: String,
 }
@@ -142,7 +126,6 @@ pub struct RecordQuery {
     /// Whether names below `name` also match.
     #[serde(deserialize_with = "query_flag", skip_serializing_if = "std::ops::Not::not")]
     pub below: bool,
-    /// The record type.
     #[serde(rename = "type")]
     pub rtype: Option<String>,
     /// The writer: a cluster, `keys` or `acme`.
@@ -161,10 +144,8 @@ pub struct RollbackRequest {
     /// Resume following the branch instead of pinning a commit.
     #[serde(default)]
     pub resume: bool,
-    /// The operator's reason.
     #[serde(default)]
     pub why: String,
-    /// The operator's name.
     #[serde(default)]
     pub who: String,
     /// Whether the rollback applies only to this nameserver instead of the whole fleet.
@@ -180,7 +161,6 @@ pub struct RollbackRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WithdrawalRequest {
-    /// The operator's name.
     pub who: String,
     /// The operator's reason. Required to withdraw the nameserver.
     pub why: String,
@@ -196,10 +176,8 @@ pub struct DrillRequest {
     /// [`MAX_DRILL_DURATION`](steerdns_core::health::drill::MAX_DRILL_DURATION).
     #[serde(rename = "for")]
     pub length: String,
-    /// The operator's name.
     #[serde(default)]
     pub who: String,
-    /// The operator's reason, for the audit log.
     #[serde(default)]
     pub why: String,
     /// Start even if clients of a service would get no answer. Defaults to false.
@@ -217,9 +195,7 @@ pub struct StopDrillRequest {
     /// The drill's ID, or `None` if it is missing or not a number.
     #[serde(deserialize_with = "query_number")]
     pub id: Option<u64>,
-    /// The operator's name.
     pub who: String,
-    /// The operator's reason, for the audit log.
     pub why: String,
 }
 
@@ -227,13 +203,10 @@ pub struct StopDrillRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoveServerRequest {
-    /// The name of the server to remove.
     #[serde(deserialize_with = "or_default")]
     pub server: String,
-    /// The operator's name.
     #[serde(deserialize_with = "or_default")]
     pub who: String,
-    /// The operator's reason, for the audit log.
     #[serde(deserialize_with = "or_default")]
     pub why: String,
 }
@@ -252,7 +225,6 @@ pub struct MapRequest {
 pub struct HistoryRequest {
     /// The name of a fleet member, or `None` for this server.
     pub server: Option<String>,
-    /// The period that the report covers.
     pub period: ReportPeriod,
     /// Where the page starts: 0, or the previous page's `next`.
     pub cursor: u64,
@@ -261,7 +233,6 @@ pub struct HistoryRequest {
 /// A load report pushed by a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PushedLoad {
-    /// The reporting node.
     pub reporter: LoadReporter,
     /// The fraction of the node's capacity that is in use.
     pub utilization: f64,
@@ -271,12 +242,7 @@ pub struct PushedLoad {
 #[derive(Clone, Debug, PartialEq)]
 pub enum LoadReporter {
     /// By cluster key and node key.
-    Node {
-        /// The cluster's key.
-        cluster: String,
-        /// The node's key.
-        node: String,
-    },
+    Node { cluster: String, node: String },
     /// By the device ID and IP address in an SRS heartbeat. The ID is matched as a node key, with or without
     /// the cluster key; failing that, the address is matched.
     SrsDevice(String, String),
@@ -315,7 +281,6 @@ fn query_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64
     Ok(String::deserialize(deserializer)?.parse().ok())
 }
 
-/// Returns the serde default for an ACME challenge request: publish the challenge rather than remove it.
 fn default_publish() -> bool {
     true
 }

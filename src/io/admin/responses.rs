@@ -19,7 +19,6 @@ pub enum ChangeResponse {
     Replace(ReplaceStatus),
 }
 
-/// The stage of a handover to a new server process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReplaceState {
@@ -40,7 +39,6 @@ pub enum ReplaceState {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplaceStatus {
-    /// The stage of the current or latest handover.
     pub state: ReplaceState,
     /// The message for the operator. Empty until the handover has ended.
     pub outcome: String,
@@ -48,7 +46,6 @@ pub struct ReplaceStatus {
     pub pid: u32,
 }
 
-/// The result of a successful change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChangeOutcome {
@@ -85,7 +82,6 @@ pub struct ResolvedParameters {
 pub struct ListedRecord {
     /// The owner name.
     pub name: String,
-    /// The record type.
     #[serde(rename = "type")]
     pub rtype: String,
     /// The TTL as the client set it, in seconds. Steered answers use the TTL of `[dynamic.service]`.
@@ -108,7 +104,6 @@ pub struct ListedRecord {
     pub at: String,
 }
 
-/// The stage of a drill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DrillState {
@@ -117,7 +112,6 @@ pub enum DrillState {
     Dry,
     /// The probes of the drilled nodes are failing.
     Running,
-    /// The drill has ended.
     Over,
 }
 
@@ -125,7 +119,6 @@ pub enum DrillState {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrillDescription {
-    /// Whether the drill is running or was a dry run.
     pub state: DrillState,
     /// The ID with which to poll and stop the drill. `None` in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,7 +132,6 @@ pub struct DrillDescription {
     /// The other addresses, which the drill cannot measure, as `cluster/node address`.
     #[serde(rename = "not_in_answers")]
     pub not_in_rotation: Vec<String>,
-    /// The requested duration.
     #[serde(rename = "for_s")]
     pub duration_secs: f64,
     /// The services that use these nodes.
@@ -170,7 +162,6 @@ pub struct DrillService {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrillTestQuery {
-    /// The query name.
     pub name: String,
     /// `A` or `AAAA`.
     #[serde(rename = "type")]
@@ -186,7 +177,6 @@ pub struct DrillTestQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrillStatus {
-    /// Whether the drill is running or over.
     pub state: DrillState,
     /// When this status was taken.
     #[serde(rename = "elapsed_s")]
@@ -194,7 +184,6 @@ pub struct DrillStatus {
     /// When the drill ended.
     #[serde(rename = "ended_s")]
     pub ended_secs: Option<f64>,
-    /// Why the drill ended.
     #[serde(rename = "why")]
     pub end_reason: Option<String>,
     /// The probe targets that are expected to fail.
@@ -207,13 +196,9 @@ pub struct DrillStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrillTargetTimes {
-    /// The cluster's key.
     pub cluster: String,
-    /// The node's key.
     pub node: String,
-    /// The probed address.
     pub address: String,
-    /// The health check's key.
     pub check: String,
     /// When the target became suspect.
     #[serde(rename = "suspect_s")]
@@ -230,7 +215,6 @@ pub struct DrillTargetTimes {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrillAddressTimes {
-    /// The address.
     pub address: String,
     /// When it was removed from DNS responses.
     #[serde(rename = "removed_s")]

@@ -40,7 +40,6 @@ pub struct AuthFailureReport {
     pub is_rate_limited: bool,
 }
 
-/// Checks the tokens of admin requests.
 pub struct TokenAuthenticator {
     access: Box<dyn Fn() -> Arc<AdminAccess> + Send + Sync>,
     on_failure: Box<dyn Fn(AuthFailureReport) + Send + Sync>,
@@ -60,9 +59,8 @@ struct AuthFailureLimiter {
 }
 
 impl TokenAuthenticator {
-    /// Creates the checker of admin API access tokens, which also rate-limits clients that send invalid ones.
-    /// `access` returns the tokens of the active configuration, and `on_failure` receives reports of invalid
-    /// tokens. Both run on the request's task and must not block.
+    /// `access` returns the tokens of the active configuration. It and `on_failure` run on the request's task
+    /// and must not block.
     pub fn new(
         access: impl Fn() -> Arc<AdminAccess> + Send + Sync + 'static,
         on_failure: impl Fn(AuthFailureReport) + Send + Sync + 'static,
@@ -74,8 +72,6 @@ impl TokenAuthenticator {
         }
     }
 
-    /// Returns whether the active configuration has an admin API token with the `operate` role, which may
-    /// make changes such as draining nodes.
     pub(crate) fn has_operate_token(&self) -> bool {
         (self.access)().has_token_for(AdminRole::Operate)
     }
@@ -139,15 +135,12 @@ impl TokenAuthenticator {
         }
     }
 
-    /// Locks the per-client rate limiter for invalid tokens, ignoring poisoning.
     fn lock_limiter(&self) -> std::sync::MutexGuard<'_, AuthFailureLimiter> {
         lock_ignore_poison(&self.limiter)
     }
 }
 
 impl AuthFailureLimiter {
-    /// Returns whether `client_ip` has sent so many invalid admin API tokens recently that it has used up its
-    /// attempts.
     fn is_rate_limited(&self, client_ip: IpAddr, now: Instant) -> bool {
         let replenished_at = self.replenished_at.get(&self.client_key(client_ip));
         replenished_at.is_some_and(|replenished_at| {
@@ -155,9 +148,8 @@ impl AuthFailureLimiter {
         })
     }
 
-    /// Counts a request with an invalid token against the client's rate limit. Failures are reported only at
-    /// intervals: if a report is due, returns the number of failures since the previous one and whether this
-    /// client is now rate-limited, and otherwise `None`.
+    /// If a report is due, returns the number of failures since the previous one and whether this client is
+    /// now rate-limited.
     fn record_failure(&mut self, client_ip: IpAddr, now: Instant) -> Option<(u64, bool)> {
         if self.replenished_at.len() >= MAX_TRACKED_CLIENTS {
             self.replenished_at.retain(|_, replenished_at| *replenished_at > now);

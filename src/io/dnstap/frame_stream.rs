@@ -17,7 +17,6 @@ use tokio::time::timeout;
 use super::queue::{DnstapCounters, FrameBatch, FrameQueue};
 use steerdns_config::server::logs::DnstapEndpoint;
 
-/// The content type of the frames.
 const CONTENT_TYPE: &[u8] = b"protobuf:dnstap.Dnstap";
 /// The ID of the content type field in control frames.
 const CONTENT_TYPE_FIELD: u32 = 1;
@@ -59,8 +58,7 @@ trait ReaderStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl ReaderStream for UnixStream {}
 impl ReaderStream for TcpStream {}
 
-/// Sends queued frames to the dnstap reader until the queue is closed. Reconnects whenever the connection
-/// fails.
+/// Runs until the queue is closed, and reconnects whenever the connection fails.
 pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters: Arc<DnstapCounters>) {
     // Counts of consecutive failed and short-lived connections.
     let (mut failures, mut short_lived) = (0, 0);
@@ -97,8 +95,8 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
     }
 }
 
-/// Discards queued dnstap frames and counts them as dropped, until the queue is closed. Runs while no dnstap
-/// collector is connected, so that the next one gets current messages rather than stale ones.
+/// Counts queued frames as dropped while no reader is connected, so that the next one gets current messages
+/// rather than stale ones.
 async fn discard_frames(queue: &FrameQueue, counters: &DnstapCounters) {
     let mut discarded = FrameBatch::default();
     while !discarded.is_last {
@@ -107,13 +105,10 @@ async fn discard_frames(queue: &FrameQueue, counters: &DnstapCounters) {
     }
 }
 
-/// Returns the timeout error for a dnstap reader that has stopped reading.
 fn stalled_reader_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the reader")
 }
 
-/// Connects to the dnstap collector at `reader` and performs the Frame Streams handshake, which negotiates
-/// the content type.
 async fn connect_and_handshake(reader: &DnstapEndpoint) -> io::Result<Box<dyn ReaderStream>> {
     let mut stream: Box<dyn ReaderStream> = match reader {
         DnstapEndpoint::Unix(path) => Box::new(UnixStream::connect(path).await?),
@@ -128,7 +123,6 @@ async fn connect_and_handshake(reader: &DnstapEndpoint) -> io::Result<Box<dyn Re
     Ok(stream)
 }
 
-/// Sends queued dnstap frames to the collector on `stream` until the queue is closed or the connection fails.
 async fn send_frames(
     stream: &mut dyn ReaderStream,
     queue: &FrameQueue,
@@ -173,8 +167,7 @@ async fn write_all_unless_stalled(stream: &mut dyn ReaderStream, mut bytes: &[u8
     Ok(())
 }
 
-/// Encodes a control frame of Frame Streams, the dnstap transport: a zero escape in place of the data length,
-/// followed by length, type and fields.
+/// A control frame has a zero escape in place of the data length, followed by length, type and fields.
 fn encode_control_frame(frame_type: ControlFrameType) -> Vec<u8> {
     let mut frame = (frame_type as u32).to_be_bytes().to_vec();
     if frame_type != ControlFrameType::Stop {
@@ -185,8 +178,7 @@ fn encode_control_frame(frame_type: ControlFrameType) -> Vec<u8> {
     [&[0; 4], &(frame.len() as u32).to_be_bytes(), &frame[..]].concat()
 }
 
-/// Reads a Frame Streams control frame from the dnstap collector and returns its encoded fields. Fails unless
-/// it has the `expected` type.
+/// Returns the frame's encoded fields. Fails unless it has the `expected` type.
 async fn read_control_frame(
     stream: &mut dyn ReaderStream,
     expected: ControlFrameType,
@@ -202,8 +194,7 @@ async fn read_control_frame(
     if type_code == expected as u32 { Ok(fields) } else { Err(protocol_error()) }
 }
 
-/// Returns whether the `fields` of a dnstap collector's Frame Streams ACCEPT frame allow the dnstap content
-/// type. A collector that lists no types accepts all.
+/// `fields` are those of an ACCEPT frame. A reader that lists no types accepts all.
 fn accepts_content_type(mut fields: &[u8]) -> bool {
     let mut has_content_types = false;
     while let Some((head, rest)) = fields.split_first_chunk::<8>() {

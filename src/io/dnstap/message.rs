@@ -72,8 +72,6 @@ pub struct DnstapSender {
 }
 
 impl DnstapSender {
-    /// Creates a sender that encodes DNS queries and responses as dnstap messages and appends them to
-    /// `queue`. `name` and `version` identify this server in the messages.
     pub fn new(
         name: &str,
         version: &'static str,
@@ -84,13 +82,11 @@ impl DnstapSender {
         DnstapSender { identity, version: Bytes::from_static(version.as_bytes()), queue, counters }
     }
 
-    /// Returns the queue in which this sender's encoded dnstap frames wait to be written to the collector.
     pub fn queue(&self) -> &FrameQueue {
         &self.queue
     }
 
-    /// Queues dnstap messages for a DNS query and for its response, if there was one. `to_unix_time` converts
-    /// instants to wall-clock time.
+    /// Queues messages for a query and for its response, if there was one.
     pub fn send_exchange(&self, exchange: &TappedExchange<'_>, to_unix_time: impl Fn(Instant) -> Duration) {
         let endpoints = &exchange.endpoints;
         let (query_time, response_time) =
@@ -146,7 +142,6 @@ impl DnstapSender {
     }
 }
 
-/// Returns the 4 or 16 bytes of `address` in network byte order.
 fn ip_to_bytes(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(v4) => v4.octets().into(),

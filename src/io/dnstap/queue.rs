@@ -22,7 +22,6 @@ pub struct DnstapCounters {
     pub dropped: Counter,
 }
 
-/// A bounded queue of frames waiting to be written to the dnstap reader.
 #[derive(Debug, Default)]
 pub struct FrameQueue {
     pending: Mutex<FrameBatch>,
@@ -39,8 +38,7 @@ pub(super) struct FrameBatch {
 }
 
 impl FrameQueue {
-    /// Calls `write` to append one dnstap frame to the queue's buffer. Returns `false`, without calling it,
-    /// if the queue is full.
+    /// Calls `write` to append one frame. Returns `false`, without calling it, if the queue is full.
     pub(super) fn try_push(&self, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut pending = self.lock_pending();
         let has_capacity = pending.bytes.len() < MAX_QUEUED_BYTES;
@@ -51,22 +49,21 @@ impl FrameQueue {
         has_capacity
     }
 
-    /// Wakes the task that sends dnstap frames to the collector, if any frames are queued. Call it once per
-    /// batch of frames.
+    /// Wakes the writer task, if any frames are queued. Call it once per batch of frames.
     pub fn flush(&self) {
         if !self.lock_pending().bytes.is_empty() {
             self.wakeup.notify_one();
         }
     }
 
-    /// Closes the dnstap frame queue. The stream to the collector ends after the queued frames are written.
+    /// The stream ends after the queued frames are written.
     pub fn close(&self) {
         self.lock_pending().is_last = true;
         self.wakeup.notify_one();
     }
 
-    /// Waits until dnstap frames are queued or the queue is closed, then takes all frames. `spare_buf` is
-    /// reused as the queue's next buffer.
+    /// Waits until frames are queued or the queue is closed, then takes all. `spare_buf` is reused as the
+    /// queue's next buffer.
     pub(super) async fn take_batch(&self, mut spare_buf: Vec<u8>) -> FrameBatch {
         loop {
             {
@@ -82,12 +79,10 @@ impl FrameQueue {
         }
     }
 
-    /// Returns whether the queue has been closed.
     pub(super) fn is_closed(&self) -> bool {
         self.lock_pending().is_last
     }
 
-    /// Locks the dnstap frames that are waiting to be sent, ignoring poisoning.
     fn lock_pending(&self) -> MutexGuard<'_, FrameBatch> {
         lock_ignore_poison(&self.pending)
     }

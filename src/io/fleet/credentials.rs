@@ -30,7 +30,6 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use steerdns_core::base::cert_expiry;
 use steerdns_core::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 
-/// The validity period of a certificate.
 pub(crate) const CERT_VALIDITY: Duration = Duration::from_secs(365 * SECS_PER_DAY);
 /// A certificate is renewed once it has at most this much time left. This gives the CA's server half a year
 /// to come back from an outage.
@@ -49,16 +48,13 @@ const SPKI_PREFIX_LEN: usize = 26;
 /// The credentials of one fleet server, as stored in the state directory.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetCredentials {
-    /// The server's name.
     pub name: Arc<str>,
     /// The CA certificate.
     pub authority: Base64Bytes,
     /// The CA's private key. Present only on the server that created the fleet, unless all servers share it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority_key: Option<Base64Bytes>,
-    /// The server's certificate.
     pub certificate: Base64Bytes,
-    /// The server's private key.
     pub key: Base64Bytes,
     /// An address of the server that added this one, for steerdns.toml.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,25 +71,18 @@ impl std::fmt::Debug for FleetCredentials {
     }
 }
 
-/// A message that explains why credentials cannot be created or used.
 type CredentialsError = String;
 
 impl FleetCredentials {
     /// Creates a new fleet CA and the credentials of its first server, `name`.
-    ///
-    /// # Errors
-    /// Fails if the system's random number generator is unavailable.
     pub fn create_fleet(name: &str) -> Result<FleetCredentials, CredentialsError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
         FleetCredentials::from_ca_key(name, &key)
     }
 
-    /// Returns the credentials of the server `name` in the fleet whose members all have the CA key `pem`, an
-    /// ECDSA P-256 key in PKCS #8 PEM format. Returns `stored`, the credentials of the previous run, if they
-    /// are for the same name and CA key, and otherwise issues new ones.
-    ///
-    /// # Errors
-    /// Fails if `pem` is not such a key, or `name` is not a valid server name.
+    /// For a fleet whose members all have the CA key `pem`, an ECDSA P-256 key in PKCS #8 PEM format. Returns
+    /// `stored`, the credentials of the previous run, if they are for the same name and CA key, and otherwise
+    /// issues new ones.
     pub fn from_shared_ca_key(
         name: &str,
         pem: &str,
@@ -110,8 +99,7 @@ impl FleetCredentials {
         Ok(stored.filter(is_reusable).cloned().unwrap_or(issued))
     }
 
-    /// Creates the certificate of a fleet CA with the private `key`, and issues credentials for the server
-    /// `name` that include that key. CA certificates for the same key are interchangeable.
+    /// The credentials include the CA's private `key`. CA certificates for the same key are interchangeable.
     fn from_ca_key(name: &str, key: &KeyPair) -> Result<FleetCredentials, CredentialsError> {
         let authority = ca_params()?.self_signed(key).map_err(|error| error.to_string())?;
         let founder = FleetCredentials {
@@ -127,10 +115,8 @@ impl FleetCredentials {
         Ok(FleetCredentials { authority_key, ..founder.issue_credentials(name)? })
     }
 
-    /// Generates a key and certificate for a new server called `name`.
-    ///
-    /// # Errors
-    /// Fails if this server does not have the CA key, or `name` is not a valid server name.
+    /// Generates a key and certificate for a new server. Fails if this server does not have the CA key, or
+    /// `name` is invalid.
     pub fn issue_credentials(&self, name: &str) -> Result<FleetCredentials, CredentialsError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
         let certificate = self.issue_certificate(name, &key)?;
@@ -146,8 +132,7 @@ impl FleetCredentials {
         })
     }
 
-    /// Signs a certificate for server `name` and its public `key` with the CA key. Fails if this server does
-    /// not have the CA key.
+    /// Fails if this server does not have the CA key.
     fn issue_certificate(
         &self,
         name: &str,
@@ -203,7 +188,6 @@ impl FleetCredentials {
         expires_later
     }
 
-    /// Returns the time until this server's certificate expires.
     pub fn remaining_validity(&self) -> Duration {
         cert_expiry::remaining_validity(&self.certificate.0, std::time::SystemTime::now()).unwrap_or_default()
     }
@@ -220,9 +204,8 @@ impl FleetCredentials {
         self.verify_member_at(certificate, None).map(|member| member.key.0)
     }
 
-    /// Verifies `certificate` against the fleet CA as of `time`, and returns its owner's name and key, or
-    /// `None` if it is invalid. If `time` is `None`, expiry is ignored. Unlike
-    /// [`FleetCredentials::verify_member`], it accepts servers that were removed from the fleet.
+    /// If `time` is `None`, expiry is ignored. Unlike [`FleetCredentials::verify_member`], accepts servers
+    /// that were removed from the fleet.
     fn verify_member_at(&self, certificate: &Base64Bytes, time: Option<UnixTime>) -> Option<MemberIdentity> {
         let (authority, der) =
             (CertificateDer::from(&*self.authority.0), CertificateDer::from(&*certificate.0));
@@ -244,19 +227,12 @@ impl FleetCredentials {
     }
 
     /// Returns the signer for this server's gossip values and commands.
-    ///
-    /// # Errors
-    /// Fails if the private key is corrupt.
     pub fn signer(&self) -> Result<FleetSigner, CredentialsError> {
         let key = provider::sign::any_ecdsa_type(&to_private_key_der(&self.key))
             .map_err(|error| error.to_string())?;
         Ok(FleetSigner { name: Arc::clone(&self.name), key })
     }
 
-    /// Builds the mutual TLS configuration for both ends of a connection.
-    ///
-    /// # Errors
-    /// Fails if a certificate or key is corrupt.
     pub(crate) fn build_tls_config(&self) -> Result<FleetTlsConfig, CredentialsError> {
         let stringify = |error: rustls::Error| error.to_string();
         let mut roots = RootCertStore::empty();
@@ -282,11 +258,7 @@ impl FleetCredentials {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 
-    /// Decodes a new server's fleet credentials (certificates and keys) from the one-line join token that
-    /// [`FleetCredentials::to_join_token`] produces, ignoring any whitespace in it.
-    ///
-    /// # Errors
-    /// Fails if `token` is not a join token or is incomplete.
+    /// The inverse of [`FleetCredentials::to_join_token`]. Ignores any whitespace in `token`.
     pub fn parse_join_token(token: &str) -> Result<FleetCredentials, CredentialsError> {
         let invalid =
             || "invalid or incomplete join token; copy the whole line from `steerdns fleet add`".to_owned();
@@ -326,7 +298,6 @@ impl MemberVerifier for FleetCredentials {
 /// The identity of the server that a certificate was issued to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberIdentity {
-    /// The server's name.
     pub name: Arc<str>,
     key: MemberPublicKey,
 }
@@ -335,23 +306,18 @@ pub struct MemberIdentity {
 struct MemberPublicKey(Base64Bytes);
 
 impl PublicKeyData for MemberPublicKey {
-    /// Returns the raw bytes of a fleet server's public key, for issuing its certificate.
     fn der_bytes(&self) -> &[u8] {
         &self.0.0
     }
 
-    /// Returns ECDSA P-256 with SHA-256, the algorithm of every fleet server's key.
     fn algorithm(&self) -> &'static SignatureAlgorithm {
         &PKCS_ECDSA_P256_SHA256
     }
 }
 
-/// The mutual TLS configuration for fleet connections.
 #[derive(Clone)]
 pub(crate) struct FleetTlsConfig {
-    /// The configuration for inbound connections.
     pub server: Arc<ServerConfig>,
-    /// The configuration for outbound connections.
     pub client: Arc<ClientConfig>,
     /// The name that the peer's certificate must contain.
     pub server_name: ServerName<'static>,
@@ -360,7 +326,6 @@ pub(crate) struct FleetTlsConfig {
 /// Signs messages with a server's private key.
 #[derive(Clone, Debug)]
 pub struct FleetSigner {
-    /// The server's name.
     pub name: Arc<str>,
     key: Arc<dyn SigningKey>,
 }

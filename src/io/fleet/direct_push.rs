@@ -20,15 +20,12 @@ pub(super) struct PushFrameBuilder {
 }
 
 impl PushFrameBuilder {
-    /// Creates an empty builder for frames that send urgent values straight to peers, bypassing gossip.
     /// `generation` identifies the current run of this server's gossip engine; see [`GossipEntry`].
     pub(super) fn new(generation: u64) -> PushFrameBuilder {
         PushFrameBuilder { generation, frames: Vec::new() }
     }
 
-    /// Appends an urgent key and value to the frames that are sent directly to the other nameservers,
-    /// bypassing gossip. Together they must not exceed [`MAX_ENTRY_LEN`], so that two entries fit into a
-    /// frame.
+    /// Together, `key` and `value` must not exceed [`MAX_ENTRY_LEN`], so that two entries fit into a frame.
     pub(super) fn push_entry(&mut self, key: &str, value: &str) {
         if self.frames.last().is_none_or(|last| last.len() >= MAX_ENTRY_LEN) {
             self.frames.push([PUSH_MAGIC, &self.generation.serialize_to_vec()].concat());
@@ -39,15 +36,12 @@ impl PushFrameBuilder {
         }
     }
 
-    /// Returns the encoded frames, which carry urgent keys and values directly to the other nameservers,
-    /// bypassing gossip.
     pub(super) fn into_frames(self) -> Vec<Vec<u8>> {
         self.frames
     }
 }
 
-/// Parses a frame of key-value entries that server `owner` sent directly, bypassing gossip. Stops at the
-/// first malformed entry. Returns `None` for any other kind of frame.
+/// Stops at the first malformed entry. Returns `None` for any other kind of frame.
 pub(super) fn parse_push_frame(owner: &Arc<str>, frame: &[u8]) -> Option<Vec<GossipEntry>> {
     let mut rest = frame.strip_prefix(PUSH_MAGIC)?;
     let (mut entries, generation) = (Vec::new(), u64::deserialize(&mut rest).ok()?);

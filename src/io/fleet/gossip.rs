@@ -70,12 +70,8 @@ pub struct GossipTransport {
     pub inbox: mpsc::Receiver<PeerMessage>,
 }
 
-/// Sends a message to the named server, or drops it; see [`GossipTransport::send`].
 pub type SendFn = Box<dyn Fn(&str, Vec<u8>) + Send + Sync>;
-/// Sends a message to all connected servers, and returns those that it could not be sent to; see
-/// [`GossipTransport::broadcast`].
 pub type BroadcastFn = Box<dyn Fn(Vec<u8>) -> Vec<Arc<str>> + Send + Sync>;
-/// Closes the connection to the named server, with a reason; see [`GossipTransport::disconnect`].
 pub type DisconnectFn = Box<dyn Fn(&str, &str) + Send + Sync>;
 
 /// The channels that receive other servers' values. A value sent to `direct` may arrive again on `gossip`.
@@ -87,7 +83,6 @@ pub struct GossipSinks {
     pub gossip: mpsc::UnboundedSender<GossipEntry>,
 }
 
-/// A request to the engine.
 #[derive(Debug)]
 enum EngineRequest {
     Publish { key: String, value: String, priority: GossipPriority },
@@ -104,9 +99,7 @@ pub struct GossipHandle {
 }
 
 impl GossipHandle {
-    /// Starts exchanging key-value state with the other nameservers through gossip, as the server `name`, and
-    /// sends their values to the channels in `sinks`. `generation` identifies this run of the server and must
-    /// be higher than in any previous run.
+    /// `generation` identifies this run of the server and must be higher than in any previous run.
     pub fn start(
         name: Arc<str>,
         generation: u64,
@@ -132,14 +125,13 @@ impl GossipHandle {
         let _ = self.requests.send(EngineRequest::SyncWith(Arc::clone(name)));
     }
 
-    /// Returns the number that identifies the current run of the gossip engine to the other nameservers.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Relaxed)
     }
 
-    /// Restarts the gossip engine with a generation (the number that identifies one run) above `clock`, and
-    /// publishes all values again, signed by `signer` with version numbers from `first_stamp`. Peers then
-    /// accept the values even if they ignored them as outdated before.
+    /// Restarts the engine with a generation above `clock`, and publishes all values again, signed by
+    /// `signer` with version numbers from `first_stamp`. Peers then accept the values even if they ignored
+    /// them as outdated before.
     pub fn restart_ahead(&self, signer: FleetSigner, first_stamp: u64, clock: u64) {
         let _ = self.requests.send(EngineRequest::Restart { signer, first_stamp, clock });
     }
@@ -152,9 +144,8 @@ fn synthetic_address(name: &str) -> SocketAddr {
     SocketAddr::new(Ipv6Addr::new(0xfd00, 0, 0, 0, a, b, c, d).into(), 1)
 }
 
-/// Runs the gossip engine (the chitchat library), which exchanges state with the other nameservers, until all
-/// handles are dropped. Restarts it on request, if it fails or if its state grows too large, each time with a
-/// higher generation, the number that identifies one run of the engine, which it stores in `last_generation`.
+/// Runs the engine until all handles are dropped. Restarts it on request, if it fails or if its state grows
+/// too large, each time with a higher generation, which it stores in `last_generation`.
 async fn supervise_engine(
     name: Arc<str>,
     last_generation: Arc<AtomicU64>,
@@ -225,8 +216,7 @@ async fn supervise_engine(
     }
 }
 
-/// Completes once the gossip keys and values that `engine` holds for all servers exceed `MAX_STATE_BYTES`.
-/// Checks periodically.
+/// Completes once the values of all servers exceed `MAX_STATE_BYTES`. Checks periodically.
 async fn wait_for_size_limit(engine: &ChitchatHandle) {
     loop {
         tokio::time::sleep(SIZE_CHECK_INTERVAL).await;
@@ -248,8 +238,8 @@ struct LocalValues {
 }
 
 impl LocalValues {
-    /// Returns whether `key` and `value` together are small enough to publish through gossip. Logs an error
-    /// if not, but only for the first of consecutive rejections for a key.
+    /// Returns whether the entry is small enough to publish. Logs only the first of consecutive rejections
+    /// for a key.
     fn check_entry_size(&mut self, key: &str, value: &str) -> bool {
         let len = key.len() + value.len();
         if len <= MAX_ENTRY_LEN {
@@ -266,9 +256,8 @@ impl LocalValues {
     }
 }
 
-/// Runs the loop that handles requests to the gossip `engine`: to publish a value to the other nameservers,
-/// or to start a gossip round with one of them. Returns the clock value that the next generation must exceed
-/// if a restart is requested, or `None` when the last [`GossipHandle`] is dropped.
+/// Returns the clock value that the next generation must exceed if a restart is requested, or `None` when the
+/// last [`GossipHandle`] is dropped.
 async fn handle_requests(
     engine: &ChitchatHandle,
     request_rx: &mut mpsc::UnboundedReceiver<EngineRequest>,
@@ -332,9 +321,7 @@ async fn handle_requests(
     None
 }
 
-/// Builds the configuration of the chitchat gossip library for the server `name`, with no seed nodes and a
-/// synthetic address, since messages are routed by name. `generation` identifies this run of the gossip
-/// engine.
+/// Uses no seed nodes and a synthetic address, since messages are routed by name.
 fn chitchat_config(name: &Arc<str>, generation: u64) -> ChitchatConfig {
     ChitchatConfig {
         chitchat_id: ChitchatId::new(Arc::clone(name), generation, synthetic_address(name)),
@@ -369,21 +356,19 @@ struct TransportState {
 }
 
 impl TransportState {
-    /// Records the nameserver `name` as a gossip peer, and returns the synthetic socket address that
-    /// identifies it to the chitchat gossip library.
+    /// Returns the peer's synthetic address.
     fn register_peer(&self, name: &Arc<str>) -> SocketAddr {
         let address = synthetic_address(name);
         lock_ignore_poison(&self.names).entry(address).or_insert_with(|| Arc::clone(name));
         address
     }
 
-    /// Returns the names of the servers that have been registered as gossip peers.
     fn known_peers(&self) -> Vec<Arc<str>> {
         lock_ignore_poison(&self.names).values().cloned().collect()
     }
 
-    /// Works around a value of server `from` that is too long to gossip and therefore blocks its later
-    /// values. If the received `message` reveals one, skips it and requests the values after it.
+    /// If `message` reveals that a value of `from` is too long to gossip and blocks its later values, skips
+    /// it and requests those.
     fn skip_oversized_value(&self, from: &Arc<str>, message: &ChitchatMessage) {
         let engine = lock_ignore_poison(&self.engine).clone();
         // If the engine is busy, the next message will do.
@@ -400,8 +385,7 @@ struct ChitchatSocket(Arc<TransportState>);
 
 #[async_trait]
 impl Transport for ChitchatTransport {
-    /// Returns the socket through which the chitchat gossip library exchanges messages with the other
-    /// nameservers. Ignores the address, since no port is bound: messages are routed by server name.
+    /// Ignores the address, since no port is bound: messages are routed by server name.
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         Ok(Box::new(ChitchatSocket(Arc::clone(&self.0))))
     }
@@ -409,8 +393,7 @@ impl Transport for ChitchatTransport {
 
 #[async_trait]
 impl Socket for ChitchatSocket {
-    /// Sends a gossip message to the nameserver that the synthetic address `to` stands for. Drops the message
-    /// if no known server has that address.
+    /// Drops the message if no known server has the synthetic address `to`.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let name = lock_ignore_poison(&self.0.names).get(&to).cloned();
         if let Some(name) = name {
@@ -419,9 +402,8 @@ impl Socket for ChitchatSocket {
         Ok(())
     }
 
-    /// Waits for the next gossip message from another nameserver, and returns it with the synthetic address
-    /// that identifies the sender. Forwards directly pushed values instead of returning them, and disconnects
-    /// a server that sends a malformed message.
+    /// Forwards directly pushed values instead of returning them, and disconnects a server that sends a
+    /// malformed message.
     ///
     /// Cancel-safe: chitchat may drop this future at any time without losing a received message.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {

@@ -111,7 +111,6 @@ pub struct FleetMesh {
     last_logged: Mutex<HashMap<IpAddr, Instant>>,
     /// The addresses that have a dialer task, each with the server last found there.
     dialed: Mutex<HashMap<String, Option<DialedPeer>>>,
-    /// Called with a server's name when a link to it is established.
     on_connect: OnConnectFn,
     /// Requests to and from individual servers.
     pub rpc: RpcDispatcher,
@@ -120,19 +119,13 @@ pub struct FleetMesh {
 }
 
 impl std::fmt::Debug for FleetMesh {
-    /// Writes only the type's name and this server's name.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("FleetMesh").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
 impl FleetMesh {
-    /// Creates the manager of this server's TLS connections to the other nameservers, with no connections
-    /// yet, and the channel of incoming messages. `port` is this server's listening port, if any.
-    /// `on_connect` is called with a server's name whenever a connection to it is established.
-    ///
-    /// # Errors
-    /// Returns a message if the credentials are corrupt.
+    /// Also returns the channel of incoming messages. `port` is this server's listening port, if any.
     pub fn new(
         credentials: Arc<FleetCredentials>,
         port: Option<u16>,
@@ -157,9 +150,6 @@ impl FleetMesh {
     }
 
     /// Switches to renewed credentials for all future connections.
-    ///
-    /// # Errors
-    /// Returns a message if the credentials are corrupt.
     pub fn update_credentials(&self, credentials: Arc<FleetCredentials>) -> Result<(), String> {
         let tls = credentials.build_tls_config()?;
         *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = (credentials, tls);
@@ -174,8 +164,8 @@ impl FleetMesh {
         }
     }
 
-    /// Sends a frame of urgent values directly to all connected servers, bypassing gossip. Returns the
-    /// servers that it could not be sent to, because their queue is full or they run an older release.
+    /// Returns the servers that the frame could not be sent to, because their queue is full or they run an
+    /// older release.
     pub fn broadcast_push(&self, message: Vec<u8>) -> Vec<Arc<str>> {
         let (message, links) = (Arc::<[u8]>::from(message), lock_ignore_poison(&self.links));
         let try_send =
@@ -183,10 +173,6 @@ impl FleetMesh {
         links.iter().filter(|(_, link)| !try_send(link)).map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Sends an RPC request to server `to` and waits for the reply.
-    ///
-    /// # Errors
-    /// Returns a message that explains why there is no reply.
     pub async fn call_peer(&self, to: &str, request: &[u8]) -> Result<Vec<u8>, String> {
         let link = lock_ignore_poison(&self.links)
             .get(to)
@@ -216,7 +202,6 @@ impl FleetMesh {
         result.await.map_err(timeout_error)?.ok_or_else(|| "the connection to the peer was closed".into())
     }
 
-    /// Closes the connection to server `from` because it sent invalid data, and logs `reason`.
     pub fn disconnect_peer(&self, from: &str, reason: &str) {
         let Some(link) = lock_ignore_poison(&self.links).remove(from) else { return };
         let address = link.address.map_or(IpAddr::from([0, 0, 0, 0]), |address| address.ip());
@@ -373,7 +358,6 @@ impl FleetMesh {
         Ok(())
     }
 
-    /// Returns the TLS configuration for the current credentials.
     fn tls_config(&self) -> FleetTlsConfig {
         self.credentials.read().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
@@ -385,7 +369,6 @@ impl FleetMesh {
         credentials.verify_member(&Base64Bytes(leaf.to_vec())).map(|member| member.name)
     }
 
-    /// Authenticates the peer, registers its link, and exchanges messages until the connection closes.
     /// `is_outbound` is whether this server dialed.
     async fn run_connection(
         self: &Arc<FleetMesh>,
@@ -480,9 +463,8 @@ impl FleetMesh {
         }
     }
 
-    /// Registers `link` as the connection to the nameserver `peer`, replacing any existing one. If both
-    /// servers dial at once, the connection dialed by the server with the lower name wins; returns `false` if
-    /// `link` loses for that reason.
+    /// Replaces any existing link to `peer`. If both servers dial at once, the connection dialed by the
+    /// server with the lower name wins; returns `false` if `link` loses for that reason.
     fn register_link(&self, peer: &Arc<str>, link: PeerLink) -> bool {
         let mut links = lock_ignore_poison(&self.links);
         let is_accepted = links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
@@ -514,7 +496,6 @@ impl FleetMesh {
     }
 }
 
-/// Writes `message` as a length-prefixed frame and flushes it.
 async fn write_frame(writer: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> std::io::Result<()> {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     writer.write_all(&length.to_be_bytes()).await?;

@@ -34,13 +34,10 @@ struct LastReply {
 }
 
 impl OversizedSkipper {
-    /// Detects that gossip from the nameserver `from` is stuck on a value too long to transmit, because
-    /// repeated replies such as `message` bring no progress. If so, marks that value's version as received,
-    /// so that later values can arrive. Returns whether it did, in which case an immediate new gossip round
-    /// is worthwhile.
+    /// If repeated replies such as `message` bring no progress, marks the blocking version as received.
+    /// Returns whether it did, in which case an immediate new gossip round is worthwhile.
     ///
-    /// Call it before the gossip `engine` processes this message, and after it has processed all earlier
-    /// ones.
+    /// Call it before `engine` processes this message, and after it has processed all earlier ones.
     pub(super) fn skip_if_blocked(
         &mut self,
         from: &Arc<str>,
@@ -88,8 +85,8 @@ fn parse_sender_version(server: &str, digest: &[u8]) -> Option<(ChitchatId, Vers
     newest
 }
 
-/// Marks the next version of server `id`'s gossip values as already received, so that a value too long to
-/// transmit no longer blocks later ones. Returns `false` if the engine does not know the server.
+/// Marks the next version of server `id` as already received. Returns `false` if the engine does not know the
+/// server.
 fn skip_version(engine: &mut Chitchat, id: &ChitchatId) -> bool {
     let Some(state) = engine.node_state(id) else { return false };
     let (max_version, gc_version) = (state.max_version(), state.last_gc_version());

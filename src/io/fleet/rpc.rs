@@ -23,15 +23,12 @@ const MAX_QUEUED_REQUESTS: usize = 256;
 /// A request from another server.
 #[derive(Debug)]
 pub struct RpcRequest {
-    /// The name of the requesting server.
     pub from: Arc<str>,
-    /// The request body.
     pub payload: Vec<u8>,
     id: u64,
 }
 
 impl RpcRequest {
-    /// Encodes the frame that replies to this request with `payload`.
     pub fn encode_reply(&self, payload: &[u8]) -> Vec<u8> {
         [REPLY_MAGIC, &self.id.to_be_bytes(), payload].concat()
     }
@@ -49,8 +46,7 @@ pub struct RpcDispatcher {
 }
 
 impl RpcDispatcher {
-    /// Returns a channel that receives the RPC requests that other nameservers send to this one. Only the
-    /// channel of the first call receives any.
+    /// Only the channel of the first call receives any requests.
     pub fn subscribe_requests(&self) -> mpsc::Receiver<RpcRequest> {
         let (incoming, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let _ = self.incoming.set(incoming);

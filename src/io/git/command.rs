@@ -38,38 +38,31 @@ const ALLOWED_ENV_PREFIXES: [&str; 6] =
 /// The timeout and cancellation flag of a git command.
 #[derive(Clone, Copy, Debug)]
 pub struct GitLimits<'a> {
-    /// The maximum run time.
     pub timeout: Duration,
     /// Set by another thread to cancel the command, for example for a rollback.
     pub cancel: &'a AtomicBool,
 }
 
-/// Why a git command failed.
 #[derive(Debug)]
 pub enum GitError {
-    /// `git` is not installed.
     NotInstalled,
     /// Git exceeded this timeout and was killed.
     TimedOut(Duration),
     /// Git was canceled through [`GitLimits::cancel`].
     Canceled,
-    /// Git exited unsuccessfully.
     Exited {
         /// The most relevant line of git's standard error, or `None` if git printed nothing.
         stderr: Option<String>,
-        /// Git's exit status.
         status: ExitStatus,
     },
     /// A commit ID is malformed, unknown or ambiguous. Holds the message.
     InvalidCommitId(String),
     /// A commit's signature is missing, untrusted or cannot be verified. Holds the message.
     UnverifiedSignature(String),
-    /// An I/O error prevented git from running.
     Io(io::Error),
 }
 
 impl std::fmt::Display for GitError {
-    /// Writes why the git operation failed, as a message for the operator.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             GitError::NotInstalled => f.write_str("`git` is not installed or not in PATH"),
@@ -89,15 +82,12 @@ impl std::error::Error for GitError {}
 /// The user that git runs as: the one that the server switches to when it drops root privileges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GitUser {
-    /// The user ID.
     pub uid: u32,
-    /// The group ID.
     pub gid: u32,
     /// The home directory, which holds the user's git settings and keys.
     pub home: PathBuf,
 }
 
-/// A builder for a git command.
 #[derive(Debug)]
 pub struct GitCommand(Command);
 
@@ -129,7 +119,6 @@ impl GitCommand {
         GitCommand(command)
     }
 
-    /// Runs git as another user, if one is given.
     pub(crate) fn with_user(mut self, user: Option<&GitUser>) -> GitCommand {
         if let Some(GitUser { uid, gid, home }) = user {
             self.0.uid(*uid).gid(*gid).env("HOME", home).env_remove("XDG_CONFIG_HOME");
@@ -137,23 +126,17 @@ impl GitCommand {
         self
     }
 
-    /// Makes git use the file at `path` as its index (staging area) instead of the repository's own, by
-    /// setting `GIT_INDEX_FILE`.
     pub(crate) fn with_index_file(mut self, path: &Path) -> GitCommand {
         self.0.env("GIT_INDEX_FILE", path);
         self
     }
 
-    /// Appends `args` to git's command line.
     pub fn args(mut self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> GitCommand {
         self.0.args(args);
         self
     }
 
     /// Runs git to completion and returns its standard output.
-    ///
-    /// # Errors
-    /// Fails if git fails, times out or is canceled.
     pub fn run(mut self, limits: GitLimits<'_>) -> Result<Vec<u8>, GitError> {
         // Use a separate process group, so that git's children (ssh, helpers) are killed with it.
         self.0.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -177,10 +160,7 @@ impl GitCommand {
         }
     }
 
-    /// Spawns git with stdin and stdout piped. Dropping the [`GitProcess`] kills it.
-    ///
-    /// # Errors
-    /// Fails if git cannot be started.
+    /// Dropping the [`GitProcess`] kills git.
     pub fn spawn_piped(mut self) -> Result<GitProcess, GitError> {
         self.0.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = self.0.spawn().map_err(classify_spawn_error)?;
@@ -190,10 +170,7 @@ impl GitCommand {
         Ok(GitProcess { stdin, stdout: BufReader::new(stdout), child, group: Some(group) })
     }
 
-    /// Runs git and returns its standard output as text, without trailing whitespace.
-    ///
-    /// # Errors
-    /// Same as [`run`](GitCommand::run).
+    /// Returns git's standard output as text, without trailing whitespace.
     pub(crate) fn run_for_line(self, limits: GitLimits<'_>) -> Result<String, GitError> {
         self.run(limits).map(|output| String::from_utf8_lossy(&output).trim_end().to_owned())
     }
@@ -210,9 +187,7 @@ fn classify_spawn_error(error: io::Error) -> GitError {
 /// A running git process with stdin and stdout piped.
 #[derive(Debug)]
 pub struct GitProcess {
-    /// Git's standard input.
     pub stdin: ChildStdin,
-    /// Git's standard output.
     pub stdout: BufReader<ChildStdout>,
     child: Child,
     group: Option<ProcessGroupGuard>,

@@ -39,8 +39,7 @@ pub struct GitMirror {
 }
 
 impl GitMirror {
-    /// Creates a handle to the local mirror of the configuration's Git repository, as described by
-    /// `settings`. If `user` is given, git runs as that user, who then owns the directories.
+    /// If `user` is given, git runs as that user, who then owns the directories.
     pub fn new(settings: GitConfig, user: Option<GitUser>) -> GitMirror {
         // Git runs in the mirror's directory, where relative paths would resolve differently.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -54,27 +53,22 @@ impl GitMirror {
         GitMirror { settings: GitConfig { repository, allowed_signers, directory, ..settings }, user }
     }
 
-    /// Returns the mirror's settings, with absolute paths.
     pub fn settings(&self) -> &GitConfig {
         &self.settings
     }
 
-    /// Returns the path of the bare Git repository, `mirror.git` in the mirror's directory.
     fn bare_repo_dir(&self) -> PathBuf {
         self.settings.directory.join("mirror.git")
     }
 
-    /// Returns the directory that holds the checked-out working copies, one per commit.
     fn working_copies_dir(&self) -> PathBuf {
         self.settings.directory.join("trees")
     }
 
-    /// Returns the path of a commit's working copy, whether or not it exists.
     pub fn working_copy_path(&self, commit_id: &str) -> PathBuf {
         self.working_copies_dir().join(commit_id)
     }
 
-    /// Returns a git command that operates on the bare mirror.
     fn git_command(&self) -> GitCommand {
         let bare = self.bare_repo_dir();
         GitCommand::new_trusted(&bare, &bare).with_user(self.user.as_ref()).args(["--git-dir", "."])
@@ -112,10 +106,8 @@ impl GitMirror {
         self.user.as_ref().map_or(Ok(()), |user| lchown(directory, Some(user.uid), Some(user.gid)))
     }
 
-    /// Fetches the branch and returns the ID of its newest commit.
-    ///
-    /// # Errors
-    /// Fails if the fetch fails. A corrupt mirror is deleted, so that the next fetch recreates it.
+    /// Returns the ID of the branch's newest commit. A corrupt mirror is deleted, so that the next fetch
+    /// recreates it.
     pub fn fetch(&self, limits: GitLimits<'_>) -> Result<String, GitError> {
         self.create_directories().map_err(GitError::Io)?;
         let GitConfig { repository, branch, .. } = &self.settings;
@@ -142,9 +134,6 @@ impl GitMirror {
     }
 
     /// Returns the ID of the branch's newest commit as of the last fetch.
-    ///
-    /// # Errors
-    /// Fails if the mirror has no such commit or git fails.
     pub fn branch_tip(&self, limits: GitLimits<'_>) -> Result<String, GitError> {
         self.git_command()
             .args(["rev-parse", "--verify", &format!("{BRANCH_REF}^{{commit}}")])
@@ -159,10 +148,7 @@ impl GitMirror {
         )
     }
 
-    /// Resolves a full or abbreviated commit ID to the full ID.
-    ///
-    /// # Errors
-    /// Fails unless exactly one commit matches.
+    /// Resolves a full or abbreviated commit ID to the full ID. Fails unless exactly one commit matches.
     pub fn resolve_commit(&self, id_prefix: &str, limits: GitLimits<'_>) -> Result<String, GitError> {
         let is_id = id_prefix.len() >= 4 && id_prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !is_id {
@@ -184,10 +170,7 @@ impl GitMirror {
         })
     }
 
-    /// Verifies a commit's signature, if the settings require one.
-    ///
-    /// # Errors
-    /// Fails if the commit has no trusted signature or the signature cannot be checked.
+    /// If the settings require a signature, fails unless the commit has a trusted one.
     pub fn verify_signature(&self, commit_id: &str, limits: GitLimits<'_>) -> Result<(), GitError> {
         if !self.settings.require_signature {
             return Ok(());
@@ -224,9 +207,6 @@ impl GitMirror {
     }
 
     /// Returns whether `commit_id` is `ancestor` or one of its descendants.
-    ///
-    /// # Errors
-    /// Fails if git cannot determine the ancestry.
     pub fn is_descendant(
         &self,
         commit_id: &str,
@@ -241,9 +221,6 @@ impl GitMirror {
     }
 
     /// Returns the path of a commit's complete working copy, checking it out first if it is missing.
-    ///
-    /// # Errors
-    /// Fails if the working copy cannot be created.
     pub fn check_out(&self, commit_id: &str, limits: GitLimits<'_>) -> Result<PathBuf, GitError> {
         let tree = self.working_copy_path(commit_id);
         if tree.is_dir() {
@@ -290,9 +267,6 @@ impl GitMirror {
 
     /// Marks a commit as the one to serve at the next start, by atomically replacing the `current` symlink.
     /// Its working copy must exist.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
     pub fn set_active_commit(&self, commit_id: &str) -> io::Result<()> {
         let (link, temp_path) =
             (self.settings.directory.join(CURRENT_LINK), self.settings.directory.join("current.new"));

@@ -9,12 +9,8 @@ use std::path::{Path, PathBuf};
 use super::command::{GitCommand, GitError, GitLimits, GitUser};
 use steerdns_core::authority::plan::input::GitCommit;
 
-/// Returns the commit that is checked out in the git working tree that contains `directory`, or `None` if
-/// there is no working tree or commit. Git runs as `user`. The commit counts as modified if a tracked file
-/// has changed or if one of `loaded_files` is untracked.
-///
-/// # Errors
-/// Returns a message if git cannot read the working tree.
+/// Returns `None` if `directory` is in no working tree, or that has no commit. The commit counts as modified
+/// if a tracked file has changed or if one of `loaded_files` is untracked.
 pub fn head_commit<'r>(
     directory: &Path,
     loaded_files: impl Iterator<Item = &'r Path>,
@@ -45,7 +41,6 @@ pub fn head_commit<'r>(
     Ok(Some(GitCommit { id: id.into(), is_modified }))
 }
 
-/// Returns the root of the git working tree that contains `directory`, or `None` if there is none.
 pub fn find_root(directory: &Path) -> Option<PathBuf> {
     let canonical = fs::canonicalize(directory).ok()?;
     canonical.ancestors().find(|ancestor| ancestor.join(".git").exists()).map(Path::to_owned)

@@ -33,7 +33,6 @@ struct SrvTarget {
     addresses: BTreeSet<IpAddr>,
 }
 
-/// The result of a query that the resolver answered.
 enum LookupOutcome {
     Found(Box<Lookup>),
     /// The name or the records do not exist.
@@ -218,7 +217,6 @@ async fn complete_targets(
     Ok(())
 }
 
-/// Converts the SRV `targets`, keyed by hostname, to a list of discovered node addresses, each with its port.
 /// The first label of a target's hostname becomes its node's name, unless it is not a valid name or another
 /// target has the same label or address.
 fn targets_to_entries(targets: &BTreeMap<String, SrvTarget>) -> Vec<InventoryEntry> {
@@ -242,7 +240,6 @@ fn targets_to_entries(targets: &BTreeMap<String, SrvTarget>) -> Vec<InventoryEnt
     entries
 }
 
-/// Returns the part of a hostname before its first dot.
 fn first_label(host: &str) -> &str {
     host.split('.').next().unwrap_or_default()
 }

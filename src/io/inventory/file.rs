@@ -13,13 +13,10 @@ use crate::detached::detach_blocking;
 /// limit each refresh would block another thread.
 const MAX_CONCURRENT_READS: usize = 16;
 
-/// Has one permit for each read that may start.
 static READ_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_READS);
 
-/// Reads a list of nodes or a token on a blocking thread.
-///
-/// # Errors
-/// Returns a message if the file is missing, unreadable or larger than [`MAX_LIST_BYTES`].
+/// Reads a list of nodes or a token on a blocking thread. Fails if the file is larger than
+/// [`MAX_LIST_BYTES`].
 pub(super) async fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let (path, permit) = (path.to_owned(), READ_PERMITS.acquire().await);
     let read = move || {

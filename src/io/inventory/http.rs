@@ -15,14 +15,8 @@ use crate::notifier::tls;
 use steerdns_config::read::secrets::parse_bearer_token;
 use steerdns_core::topology::discovery::DiscoveryEndpoint;
 
-/// Downloads a cluster's list of nodes with a GET request to a service discovery `endpoint` on a new
-/// connection, and returns the response body. `interval` is the time between two requests, which Prometheus's
-/// protocol passes to the endpoint.
-///
-/// Does not follow redirects, which could send the request's credentials to another host.
-///
-/// # Errors
-/// Returns a message that contains neither the URL nor the response body, because both may contain secrets.
+/// Uses a new connection. Does not follow redirects, which could send the request's credentials to another
+/// host. An error contains neither the URL nor the response body, because both may contain secrets.
 pub(super) async fn download_list(
     endpoint: &DiscoveryEndpoint,
     interval: Duration,
@@ -73,9 +67,8 @@ async fn send_request(
     response.await.map_err(|error| error.to_string())?
 }
 
-/// Builds the GET request that fetches a cluster's list of nodes from the service discovery `url`. The
-/// configured `headers` replace default headers of the same name. `interval` is the time between two
-/// requests, which is sent in a Prometheus header.
+/// The configured `headers` replace default headers of the same name. `interval`, the time between two
+/// requests, is sent in a Prometheus header.
 fn build_request(
     url: &Url,
     headers: &[(String, String)],

@@ -22,13 +22,9 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a list, which allows 4 KiB of labels for each address of a full cluster.
 const MAX_LIST_BYTES: usize = 1 << 20;
 
-/// Fetches the node addresses that a cluster's service discovery source (a URL, a file or DNS records)
-/// currently lists, without checking them against the cluster's limits, such as its permitted networks. DNS
-/// queries go to the resolvers in `discovery`, or else to `default_resolvers`, or else to the system's
-/// resolvers.
-///
-/// # Errors
-/// Returns a message without secrets if the list is unreachable, oversized or invalid.
+/// Does not check the addresses against the cluster's limits, such as its permitted networks. DNS queries go
+/// to the resolvers in `discovery`, or else to `default_resolvers`, or else to the system's. An error
+/// contains no secrets.
 pub async fn fetch_inventory(
     discovery: &NodeDiscovery,
     default_resolvers: &[SocketAddr],
@@ -57,14 +53,12 @@ pub async fn fetch_inventory(
     result.unwrap_or_else(|_| Err(format!("timed out after {}s", FETCH_TIMEOUT.as_secs())))
 }
 
-/// Parses a service discovery list in Prometheus's target group format (JSON or YAML, per `syntax`) into node
-/// addresses. Runs on a blocking thread, so that a large list delays no other task.
+/// Parses Prometheus's target groups on a blocking thread, so that a large list delays no other task.
 async fn parse_list(bytes: Vec<u8>, syntax: TargetListSyntax) -> Result<TargetList, String> {
     let parsed = tokio::task::spawn_blocking(move || parse_target_groups(&bytes, syntax)).await;
     parsed.map_err(|error| format!("cannot parse the list: {error}"))?
 }
 
-/// Returns the error message for a service discovery list of nodes that exceeds [`MAX_LIST_BYTES`].
 fn oversized_message() -> String {
     format!("the list is larger than {} MiB", MAX_LIST_BYTES >> 20)
 }

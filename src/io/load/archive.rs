@@ -16,8 +16,8 @@ const MAX_UNPACKED_BYTES: u64 = 1 << 30;
 /// How many names are listed in the error about an archive with several databases.
 const MAX_LISTED_NAMES: usize = 5;
 
-/// Unpacks the .mmdb GeoIP database from `bytes`, the contents of the gzip or tar file `name`. Returns
-/// `bytes` unchanged if they are not an archive, and fails if they are recognizably another kind of file.
+/// Unpacks the .mmdb file from gzip or tar. Returns `bytes` unchanged if they are not an archive, and fails
+/// if they are recognizably another kind of file.
 pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, DatabaseError> {
     let invalid = |cause: String| DatabaseError::Corrupt { name: name.into(), cause };
     let corrupt_archive = |error: io::Error| {
@@ -72,7 +72,6 @@ fn gunzip(bytes: &[u8], max_bytes: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// A file in a tar archive.
 struct TarMember {
     path: String,
     offset: u64,

@@ -8,8 +8,6 @@ use std::path::Path;
 use steerdns_config::read::FileSystem;
 use steerdns_config::text::file_kind::{MMDB_MARKER_WINDOW_BYTES, has_mmdb_marker};
 
-/// Returns the functions through which the configuration loader reads files and lists directories on the
-/// local disk.
 pub fn local_file_system() -> FileSystem<'static> {
     FileSystem { read_file: &read_file, list_dir: &list_directory }
 }
@@ -19,11 +17,8 @@ const MAX_FILE_BYTES: u64 = 128 << 20;
 /// The maximum size of a GeoIP database. Real ones are smaller.
 pub(super) const MAX_DATABASE_BYTES: u64 = 4 << 30;
 
-/// Reads an entire file.
-///
-/// # Errors
-/// Fails if the file cannot be read, is larger than 128 MiB (4 GiB for a GeoIP database), or is not a regular
-/// file. A pipe could block the reader, and a device may never end.
+/// Fails if the file is larger than 128 MiB (4 GiB for a GeoIP database), or is not a regular file. A pipe
+/// could block the reader, and a device may never end.
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = open_regular_file(path)?;
     let len = file.metadata()?.len();
@@ -68,9 +63,6 @@ pub(super) fn open_regular_file(path: &Path) -> io::Result<File> {
 }
 
 /// Returns the names of the files in a directory, following symlinks.
-///
-/// # Errors
-/// Fails if the directory cannot be read.
 pub fn list_files(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = list_entries(directory)?;
     names.retain(|name| directory.join(name).is_file());
@@ -87,11 +79,8 @@ fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(directory)?.map(|entry| entry.map(entry_name)).collect()
 }
 
-/// Returns the names of all entries in a directory, except names that are not UTF-8. Includes subdirectories,
-/// which the importer needs because other nameservers may split a zone across a directory.
-///
-/// # Errors
-/// Fails if the directory cannot be read.
+/// Omits names that are not UTF-8. Includes subdirectories, which the importer needs because other
+/// nameservers may split a zone across a directory.
 pub fn list_entries(directory: &Path) -> io::Result<Vec<String>> {
     let entry_name =
         |entry: io::Result<fs::DirEntry>| entry.map(|entry| entry.file_name().into_string().ok());

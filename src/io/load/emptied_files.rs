@@ -16,8 +16,7 @@ use steerdns_config::text::wording::format_value;
 pub struct FileEmptiness(BTreeMap<PathBuf, bool>);
 
 impl FileEmptiness {
-    /// Calls the closure `result` with a wrapper around `file_system` that records whether each file read is
-    /// empty. Returns the closure's value and that record.
+    /// Calls `result` with a wrapper around `file_system` that records whether each file read is empty.
     pub(super) fn record_reads<T>(
         file_system: FileSystem<'_>,
         result: impl FnOnce(FileSystem<'_>) -> T,
@@ -32,10 +31,9 @@ impl FileEmptiness {
         (result, FileEmptiness(had_content.into_inner()))
     }
 
-    /// Prepares this record of which configuration files are empty for comparison across commits, by making
-    /// the paths inside the git checkout `working_copy` relative to it. Also drops generated files (GeoIP
-    /// databases, geofeeds, RTT tables) that `diagnostics` report as unusable, because a running server keeps
-    /// using their last good contents.
+    /// Makes the paths inside `working_copy` relative to it, so that commits can be compared. Also drops
+    /// generated files (GeoIP databases, geofeeds, RTT tables) that `diagnostics` report as unusable, because
+    /// a running server keeps using their last good contents.
     pub(super) fn normalize_paths(
         mut self,
         working_copy: Option<&Path>,
@@ -53,14 +51,13 @@ impl FileEmptiness {
         FileEmptiness(self.0.into_iter().map(|(path, has_content)| (relative(path), has_content)).collect())
     }
 
-    /// Returns whether the file at `path` had any content when the configuration was loaded. Returns `false`
-    /// if the file was not recorded.
+    /// Returns `false` if the file was not recorded.
     pub fn has_content(&self, path: &Path) -> bool {
         self.0.get(path).is_some_and(|has_content| *has_content)
     }
 
-    /// Returns an error for each configuration file that is now empty although `had_content` says that it was
-    /// not before, as may happen after a failed copy.
+    /// Returns an error for each file that is now empty although it `had_content`, as may happen after a
+    /// failed copy.
     pub(super) fn report_emptied_files(&self, had_content: impl Fn(&Path) -> bool) -> Vec<Diagnostic> {
         let emptied = self.0.iter().filter(|(path, has_content)| !**has_content && had_content(path));
         let emptied = emptied.map(|(path, _)| {

@@ -10,7 +10,6 @@ use steerdns_core::observability::expectation::evaluate::{ExpectationResult, eva
 use steerdns_core::observability::expectation::spec::Expectation;
 use steerdns_core::topology::geo::location_table::LocationTable;
 
-/// The results of evaluating all expectations.
 #[derive(Debug, Default)]
 pub struct ExpectationResults {
     /// How many expectations are met.
@@ -19,9 +18,7 @@ pub struct ExpectationResults {
     pub failures: Vec<Diagnostic>,
 }
 
-/// Tests the operator's `[[expect]]` assertions (which clients must get which clusters) against the compiled
-/// configuration `plan`, and returns the number that passed and the failures. Adds a warning to `diagnostics`
-/// for each one that cannot be evaluated.
+/// Adds a warning to `diagnostics` for each expectation that cannot be evaluated.
 pub(super) fn check_expectations(
     plan: &Arc<Plan>,
     raw: &[RawExpectation],

@@ -39,7 +39,6 @@ struct FileStamp {
 }
 
 impl FileStamp {
-    /// Reads the file's size and timestamps, following symlinks. Returns `None` if they cannot be read.
     fn from_path(path: &Path) -> Option<FileStamp> {
         fs::metadata(path).ok().map(|metadata| FileStamp {
             size_bytes: metadata.len(),
@@ -50,8 +49,7 @@ impl FileStamp {
 }
 
 impl FileStamps {
-    /// Records a file's size and timestamps before it is read, so that later changes can be detected. If the
-    /// file is read twice, the first record is retained.
+    /// Call before the file is read. If it is read twice, the first record is retained.
     pub(super) fn record_file(&mut self, path: &Path) {
         if !self.files.contains_key(path) {
             self.files.insert(path.to_owned(), FileStamp::from_path(path));
@@ -65,8 +63,8 @@ impl FileStamps {
         self.directories.entry(path.to_owned()).or_insert(names);
     }
 
-    /// Records the size and timestamps of the files in which git tracks the current commit, for each working
-    /// tree that contains the recorded files, so that a new commit can be detected.
+    /// Records the [`GIT_HEAD_FILES`] of each working tree that contains recorded files, so that a new commit
+    /// can be detected.
     pub(super) fn record_git_heads(&mut self) {
         let files = self
             .git_directories()
@@ -75,14 +73,12 @@ impl FileStamps {
         self.git_heads = files.map(|path| (path.clone(), FileStamp::from_path(&path))).collect();
     }
 
-    /// Returns the paths of the recorded configuration files, except those whose size and timestamps could
-    /// not be read.
+    /// Returns the recorded files, except those whose metadata could not be read.
     pub fn readable_files(&self) -> impl Iterator<Item = &Path> {
         self.files.iter().filter(|(_, stamp)| stamp.is_some()).map(|(path, _)| &**path)
     }
 
-    /// Returns the current sizes and timestamps of the recorded files and the current listings of the
-    /// recorded directories, for comparison with `self`.
+    /// Returns the current state of the recorded files and directories, for comparison with `self`.
     pub fn rescan(&self) -> FileStamps {
         let mut stamps = FileStamps::default();
         for path in self.files.keys() {
@@ -95,13 +91,11 @@ impl FileStamps {
         stamps
     }
 
-    /// Returns the first recorded file or directory whose size, timestamps or listing differ from `earlier`,
-    /// if any. Ignores changes of a git working tree's commit.
+    /// Ignores changes of a git working tree's commit.
     pub fn first_changed_path(&self, earlier: &FileStamps) -> Option<&Path> {
         self.changed_paths(earlier).next()
     }
 
-    /// Returns all recorded files and directories whose size, timestamps or listing differ from `earlier`.
     pub fn changed_paths(&self, earlier: &FileStamps) -> impl Iterator<Item = &Path> {
         let files = self.files.iter().filter(|(path, stamp)| earlier.files.get(*path) != Some(stamp));
         let directories =
@@ -109,8 +103,7 @@ impl FileStamps {
         files.map(|(path, _)| &**path).chain(directories.map(|(path, _)| &**path))
     }
 
-    /// Returns whether git is currently modifying a working tree that contains the recorded configuration
-    /// files, judging by a recent lock file.
+    /// Returns whether a working tree that contains recorded files has a recent git lock file.
     pub fn is_git_busy(&self, now: SystemTime) -> bool {
         self.git_directories().iter().any(|git_dir| {
             let lock_mtime =
@@ -119,7 +112,6 @@ impl FileStamps {
         })
     }
 
-    /// Returns the git directories of the working trees that contain the recorded configuration files.
     fn git_directories(&self) -> BTreeSet<PathBuf> {
         let parents = self.files.keys().filter_map(|path| path.parent());
         let directories: BTreeSet<&Path> =
@@ -128,7 +120,6 @@ impl FileStamps {
     }
 }
 
-/// Returns the git directory of the working tree that contains `directory`.
 fn find_git_directory(directory: &Path) -> Option<PathBuf> {
     let canonical = fs::canonicalize(directory).ok()?;
     canonical.ancestors().find_map(|ancestor| {

@@ -42,7 +42,6 @@ pub struct GeoData {
     pub databases: Vec<GeoDatabase>,
     /// The built-in table, if in use. It is consulted after the databases.
     pub builtin: Option<BuiltinTable>,
-    /// The configured geofeeds.
     pub geofeeds: Vec<Arc<LoadedGeofeed>>,
     /// The database files, including those that this load did not need to read.
     pub(super) database_files: Vec<CachedDatabaseInfo>,
@@ -54,7 +53,6 @@ pub struct GeoData {
 #[derive(Debug)]
 pub struct LoadedGeofeed {
     pub(super) file: FileChecksum,
-    /// The entries of the geofeed.
     pub packed: CompactGeofeed,
     /// The geofeed's prefixes that overlap special-purpose networks.
     pub(super) special_prefixes: Vec<Prefix>,
@@ -83,10 +81,8 @@ struct ActiveDatabase {
     last_check: Mutex<Option<(FileSignature, bool)>>,
 }
 
-/// A file's path and a checksum of its contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileChecksum {
-    /// The file's path.
     pub path: PathBuf,
     /// The CRC-32 of the file's contents (upper 32 bits) and their length (lower 32 bits).
     #[serde(rename = "number")]
@@ -94,14 +90,13 @@ pub struct FileChecksum {
 }
 
 impl GeoData {
-    /// Creates the container for the data that locates client addresses, and records only which built-in
-    /// GeoIP table `geoip` selects. The GeoIP databases and geofeeds are read into it later.
+    /// Records only which built-in table `geoip` selects. Databases and geofeeds are read later.
     pub(super) fn new(geoip: &GeoipConfig) -> GeoData {
         GeoData { builtin: geoip.active_builtin_table(), ..GeoData::default() }
     }
 
-    /// Returns the locations within the /24 or /56 that contains `address`, and what each GeoIP database and
-    /// geofeed says about them. `locations` is the [merged table](GeoData::build_location_table).
+    /// Looks up the /24 or /56 of `address`. `locations` is the [merged
+    /// table](GeoData::build_location_table).
     pub fn lookup_vicinity(&self, address: IpAddr, locations: &LocationTable) -> SubnetLocations {
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
@@ -111,8 +106,6 @@ impl GeoData {
         })
     }
 
-    /// Merges the GeoIP databases, the built-in table and the geofeeds into one table from IP address to
-    /// location.
     pub fn build_location_table(&self) -> LocationTable {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
         let builtin = self.builtin.map(BuiltinTable::load_database);
@@ -128,9 +121,8 @@ impl GeoData {
         LocationTable::from_tables(databases.chain(builtin), &geofeeds)
     }
 
-    /// Reads and parses the GeoIP databases that `geoip` lists into `self`, and adds failures to
-    /// `diagnostics`. Returns each one's checksum, file metadata and build time, so that a later load can
-    /// tell whether it has changed.
+    /// Adds failures to `diagnostics`. Returns what a later load needs to tell whether each database has
+    /// changed.
     pub(super) fn read_databases(
         &mut self,
         geoip: &GeoipConfig,
@@ -179,8 +171,7 @@ impl GeoData {
         records
     }
 
-    /// Reads and parses the geofeed files (RFC 8805) that `geoip` lists into `self`, and adds their errors
-    /// and warnings to `diagnostics`. Reuses those in `cached` whose files are unchanged.
+    /// Reuses the geofeeds in `cached` whose files are unchanged.
     pub(super) fn read_geofeeds(
         &mut self,
         geoip: &GeoipConfig,
@@ -212,7 +203,6 @@ impl GeoData {
 }
 
 impl LoadedGeofeed {
-    /// Parses the contents of a geofeed file, and adds its warnings to `diagnostics`.
     fn parse(file: FileChecksum, bytes: Vec<u8>, diagnostics: &mut Vec<Diagnostic>) -> LoadedGeofeed {
         let source = SourceFile { path: file.path.to_string_lossy().into(), text: csv::decode_text(bytes) };
         let (feed, warnings) = steerdns_config::tables::geofeed::parse_geofeed(&Arc::new(source));
@@ -243,8 +233,7 @@ impl LoadedGeofeed {
 }
 
 impl ActiveGeoSources {
-    /// Retains the geolocation sources of a loaded configuration, for explaining answers later. Keeps the
-    /// geofeeds in memory, but only the paths and checksums of the GeoIP databases.
+    /// Keeps the geofeeds in memory, but only the paths and checksums of the databases.
     pub fn new(
         GeoData { geofeeds, database_files, builtin, request_tables, .. }: GeoData,
     ) -> ActiveGeoSources {
@@ -299,7 +288,6 @@ impl ActiveGeoSources {
         self.builtin == Some(BuiltinTable::Countries)
     }
 
-    /// Returns which GeoIP table built into the program (countries or regions) is in use, if any.
     pub fn builtin(&self) -> Option<BuiltinTable> {
         self.builtin
     }
@@ -357,7 +345,6 @@ impl ActiveGeoSources {
 }
 
 impl FileChecksum {
-    /// Computes the checksum of `bytes`, the contents of `path`, from their CRC-32 and length.
     fn new(path: &Path, bytes: &[u8]) -> FileChecksum {
         FileChecksum {
             path: path.to_owned(),
@@ -365,7 +352,6 @@ impl FileChecksum {
         }
     }
 
-    /// Packs a CRC-32 and a file length into one checksum.
     pub(super) fn pack_checksum(crc: u32, len: usize) -> u64 {
         u64::from(crc) << 32 | len as u64 & u64::from(u32::MAX)
     }

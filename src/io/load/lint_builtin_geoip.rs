@@ -9,9 +9,8 @@ use steerdns_core::topology::geo::database::GeoDatabase;
 /// A table older than this gets a note, because address blocks are sold and moved.
 const MAX_TABLE_AGE: Duration = Duration::from_secs(365 * 86_400);
 
-/// Returns notes for the operator if the GeoIP table built into the program locates clients only by country
-/// because `geoip` does not choose a table, or if that table is over a year old. Returns none if one of the
-/// configured `databases` has coordinates. `now` is the Unix time.
+/// Notes if the built-in table locates clients only by country because `geoip` does not choose a table, or if
+/// it is over a year old. Returns nothing if one of the `databases` has coordinates. `now` is Unix time.
 pub fn lint_builtin_table(geoip: &GeoipConfig, databases: &[GeoDatabase], now: Duration) -> Vec<Diagnostic> {
     // With a City database in front of it, the built-in table locates almost no clients.
     let has_points = |database: &GeoDatabase| {

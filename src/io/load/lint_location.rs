@@ -28,8 +28,7 @@ pub(super) enum GeolocationBasis {
 }
 
 /// Adds a note for each cluster whose configured location is far from every country in which GeoIP places its
-/// public addresses, unless that location already has a diagnostic. `basis` says whether the GeoIP table
-/// `locations` gives the country where an address is registered or where it is used.
+/// public addresses, unless that location already has a diagnostic.
 pub(super) fn lint_cluster_locations(
     inventory: &Inventory,
     spans: &DefinitionSpans,
@@ -69,7 +68,6 @@ pub(super) fn lint_cluster_locations(
     }
 }
 
-/// Returns the countries of a cluster's public addresses.
 fn address_countries(cluster: &Cluster, locations: &LocationTable) -> BTreeSet<Country> {
     let addresses = cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip);
     let public =
@@ -77,9 +75,8 @@ fn address_countries(cluster: &Cluster, locations: &LocationTable) -> BTreeSet<C
     public.filter_map(|ip| locations.lookup(ip).country).collect()
 }
 
-/// Returns whether configuration validation has already complained about a cluster's coordinates `location`,
-/// so that a second diagnostic would be redundant. That is the case if they are [0, 0], or if one of
-/// `diagnostics` points at `span`, where they are configured.
+/// Returns whether validation has already complained about `location`: it is [0, 0], or one of `diagnostics`
+/// points at `span`.
 fn is_already_reported(location: GeoPoint, span: &SourceSpan, diagnostics: &[Diagnostic]) -> bool {
     let is_same_span =
         |other: &SourceSpan| other.range == span.range && other.source.path == span.source.path;

@@ -20,9 +20,8 @@ use steerdns_core::topology::geo::countries::subdivision_point;
 /// more `answers`.
 const MAX_WEIGHT_SUGGESTIONS: usize = 20;
 
-/// Warns about settings in the compiled configuration `plan` that have no effect: steering policy rules that
-/// match no client, node weights that are not followed, and services whose nodes are all forced down by
-/// configured overrides.
+/// Warns about rules that match no client, node weights that are not followed, and services whose nodes are
+/// all forced down.
 pub(super) fn lint_ineffective_settings(
     plan: &Arc<Plan>,
     spans: &DefinitionSpans,
@@ -33,7 +32,6 @@ pub(super) fn lint_ineffective_settings(
     warn_services_forced_down(plan, spans, diagnostics);
 }
 
-/// Warns about policy rules that match no client.
 fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut reported = HashSet::new();
     for route in &plan.routes {
@@ -96,15 +94,12 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
     }
 }
 
-/// Returns whether a policy rule matches clients by country subdivision (such as a state or province), and
-/// all subdivisions that it lists are missing from the built-in region table.
+/// Returns whether a rule lists subdivisions, and all of them are missing from the built-in region table.
 fn has_only_unknown_subdivisions(client_match: &ClientMatch) -> bool {
     !client_match.subdivisions.is_empty()
         && client_match.subdivisions.iter().all(|code| subdivision_point(*code).is_none())
 }
 
-/// Returns whether the steering policy's rule at index `rule` has no conditions on the client, and so matches
-/// all clients.
 fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
     policy.rules[rule as usize].clients == ClientMatch::default()
 }
@@ -203,9 +198,7 @@ fn note_diluted_weights(cluster: &Cluster, kind: &PoolKind, node_spans: &[Source
     })
 }
 
-/// Returns the lowest load-balancing weight that the cluster's node at index `node` would need to appear in
-/// some DNS answer, or `None` if no weight is enough. `kind` gives the IP family and the number of addresses
-/// per answer.
+/// Returns the lowest weight with which `node` would appear in some answer, or `None` if no weight is enough.
 fn min_effective_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Option<u32> {
     let mut trial = cluster.clone();
     let mut is_in_rotation = |weight: u32| {

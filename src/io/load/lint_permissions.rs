@@ -35,7 +35,6 @@ pub fn lint_secret_permissions(server: &ServerConfig) -> Vec<Diagnostic> {
     inline.chain(files).filter_map(|(span, path)| check_world_readable(span, path)).collect()
 }
 
-/// Returns a note if the secret file at `path` is world-readable.
 fn check_world_readable(span: &SourceSpan, path: &Path) -> Option<Diagnostic> {
     let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
     let path = format_value(&path.to_string_lossy());

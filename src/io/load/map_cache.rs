@@ -107,9 +107,8 @@ struct MapCacheState {
 }
 
 impl MapCache {
-    /// Returns the cached checksums and build times of the GeoIP databases at `paths`, or `None` unless all
-    /// are cached and their files look unchanged by size, modification time and last 4 KiB. With
-    /// `assume_unchanged`, does not look at the files.
+    /// Returns `None` unless all databases at `paths` are cached and look unchanged by size, modification
+    /// time and last 4 KiB. With `assume_unchanged`, does not look at the files.
     pub(super) fn unchanged_databases(
         &self,
         state_dir: &Path,
@@ -150,22 +149,18 @@ impl MapCache {
         active.filter(|tables| tables.paths == paths).or_else(|| RequestTables::open(paths).map(Arc::new))
     }
 
-    /// Returns the parsed geofeeds of the configuration being served, so that a reload can reuse unchanged
-    /// ones.
+    /// Returns the active geofeeds, so that a reload can reuse unchanged ones.
     pub(super) fn geofeeds(&self) -> Vec<Arc<LoadedGeofeed>> {
         lock_ignore_poison(&self.state).geofeeds.clone()
     }
 
-    /// Returns the cached preference orders of each cluster's nodes in the configuration being served. Client
-    /// addresses are hashed into equal groups, and each group has its own order, which decides the nodes in
-    /// its DNS answers. A reload reuses these orders for clusters whose nodes are unchanged.
+    /// Returns the active node assignments, which a reload reuses for clusters whose nodes are unchanged.
     pub(super) fn node_orders(&self) -> AssignmentCache {
         lock_ignore_poison(&self.state).orders.clone()
     }
 
-    /// Caches, for reuse by the next reload, the expensive parts of the compiled configuration `plan`: the
-    /// maps from client addresses to clusters, and the order in which clients prefer each cluster's nodes.
-    /// Also caches the GeoIP databases' metadata and the geofeeds that they were compiled from.
+    /// Caches for the next reload the maps and node assignments of `plan`, and the database metadata and
+    /// geofeeds that they came from.
     pub(super) fn set_active(&self, plan: &Plan, geo_data: &GeoData) {
         let mut cache = lock_ignore_poison(&self.state);
         cache.geofeeds.clone_from(&geo_data.geofeeds);
@@ -178,8 +173,7 @@ impl MapCache {
         cache.databases = Some(geo_data.database_files.clone());
     }
 
-    /// Drops the cached checksum and build time of the GeoIP database at `path`, whose contents turned out to
-    /// have changed.
+    /// Drops what is cached about the database at `path`, whose contents turned out to have changed.
     fn invalidate_database(&self, path: &Path) {
         if let Some(databases) = &mut lock_ignore_poison(&self.state).databases {
             databases.retain(|info| info.read.path != path);
@@ -187,8 +181,7 @@ impl MapCache {
     }
 }
 
-/// Reads the cached checksums and build times of the GeoIP databases from `databases.json`. Returns `None` if
-/// the file is missing or invalid.
+/// Returns `None` if `databases.json` is missing or invalid.
 fn read_database_index(state_dir: &Path) -> Option<Vec<CachedDatabaseInfo>> {
     serde_json::from_slice(&read_cache_file(&state_dir.join(CACHE_DIR).join(DATABASES_FILE)).ok()?).ok()
 }
@@ -226,8 +219,6 @@ impl FileSignature {
         (self.size_bytes, self.tail_crc) != (other.size_bytes, other.tail_crc)
     }
 
-    /// Reads the size and modification time of the file at `path`, and checksums its last 4 KiB, so that a
-    /// change can be detected without reading the whole file.
     pub(super) fn from_path(path: &Path) -> io::Result<FileSignature> {
         let mut file = open_regular_file(path)?;
         let metadata = file.metadata()?;
@@ -240,7 +231,6 @@ impl FileSignature {
 }
 
 impl CachedDatabaseInfo {
-    /// Returns the GeoIP database's file path and the time at which its vendor built it.
     pub(super) fn build_info(&self) -> DatabaseBuildDate {
         DatabaseBuildDate {
             name: self.read.path.to_string_lossy().into(),
@@ -254,8 +244,8 @@ impl CachedDatabaseInfo {
     }
 }
 
-/// Returns a hash of all geolocation sources. It is the cache key of the merged address-to-location table,
-/// and part of the key of each compiled client-to-cluster map.
+/// Hashes all geolocation sources. This is the cache key of the location table, and part of the key of each
+/// map.
 pub(super) fn geo_fingerprint(databases: &[CachedDatabaseInfo], geo_data: &GeoData) -> u64 {
     let mut hasher = SipHasher13::new();
     let builtin = geo_data.builtin.map(BuiltinTable::fingerprint);
@@ -265,8 +255,7 @@ pub(super) fn geo_fingerprint(databases: &[CachedDatabaseInfo], geo_data: &GeoDa
     hasher.finish()
 }
 
-/// Reads the address-to-location table from the disk cache. `geo_fingerprint` is the hash of the GeoIP
-/// databases and geofeeds that it must have been built from.
+/// `geo_fingerprint` identifies the sources that the table must have been built from.
 pub(super) fn read_cached_locations(state_dir: &Path, geo_fingerprint: u64) -> Option<LocationTable> {
     read_checksummed(
         &cache_file_path(state_dir, geo_fingerprint.into(), LOCATIONS_EXTENSION),
@@ -293,7 +282,6 @@ pub struct MapCacheUpdate {
     pub(super) needs_verification: bool,
 }
 
-/// Why [`MapCacheUpdate::run`] failed.
 #[derive(Debug)]
 pub enum MapCacheError {
     /// A database has changed although its size, modification time and last bytes have not. The configuration
@@ -304,18 +292,12 @@ pub enum MapCacheError {
 }
 
 impl MapCacheUpdate {
-    /// Returns the lock that keeps concurrent configuration loads from writing their results, such as cache
-    /// files, to the state directory at the same time.
     pub fn write_lock(&self) -> Arc<Mutex<()>> {
         Arc::clone(&self.cache.write_lock)
     }
 
-    /// Updates the disk cache after a configuration load. Verifies the GeoIP databases that were assumed to
-    /// be unchanged, writes the served client-to-cluster maps and the address-to-location table, and deletes
-    /// stale cache files.
-    ///
-    /// # Errors
-    /// Fails if a database has changed or a file cannot be written.
+    /// Verifies the databases that were assumed to be unchanged, writes the maps and the location table, and
+    /// deletes stale cache files.
     pub fn run(self) -> Result<(), MapCacheError> {
         if self.needs_verification {
             let changed = self.databases.iter().find(|database| !database.verify_checksum().unwrap_or(false));

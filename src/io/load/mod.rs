@@ -68,9 +68,7 @@ use steerdns_core::topology::geo::prefix_map::PrefixMap;
 /// A loaded and compiled configuration.
 #[derive(Debug)]
 pub struct LoadedConfig {
-    /// The settings in steerdns.toml.
     pub server: ServerConfig,
-    /// The plan compiled from all files.
     pub plan: Plan,
     /// The geolocation data. Its databases are large and only needed to explain answers, so a server stores
     /// [`ActiveGeoSources`](geo_data::ActiveGeoSources) instead. The databases are absent if
@@ -80,7 +78,6 @@ pub struct LoadedConfig {
     pub diagnostics: Vec<Diagnostic>,
     /// The results of evaluating the operator's expectations.
     pub expectations: ExpectationResults,
-    /// How long the load took.
     pub timings: LoadTimings,
     /// Who receives alerts, and when.
     pub alerts: AlertingConfig,
@@ -101,11 +98,7 @@ pub struct LoadedConfig {
 }
 
 impl LoadedConfig {
-    /// Rejects the configuration unless all of the operator's `[[expect]]` assertions (which clients must get
-    /// which clusters) hold.
-    ///
-    /// # Errors
-    /// Returns the failed expectations and all warnings.
+    /// The error holds the failed expectations and all warnings.
     pub fn require_expectations_met(mut self) -> Result<LoadedConfig, Vec<Diagnostic>> {
         if self.expectations.failures.is_empty() {
             return Ok(self);
@@ -114,11 +107,8 @@ impl LoadedConfig {
         Err(self.diagnostics)
     }
 
-    /// Rejects the configuration if one of its files is now empty although `had_content` says that it was not
-    /// before, as may happen after a failed copy.
-    ///
-    /// # Errors
-    /// Returns an error for each emptied file, and all warnings.
+    /// Rejects the configuration if a file is now empty although it `had_content`. The error also holds all
+    /// warnings.
     pub fn reject_emptied_files(
         mut self,
         had_content: impl Fn(&Path) -> bool,
@@ -132,7 +122,6 @@ impl LoadedConfig {
     }
 }
 
-/// How long each phase of a load took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadTimings {
     /// Reading and linking the configuration and zone files.
@@ -147,13 +136,11 @@ pub struct LoadTimings {
 /// ..ConfigLoader::new(config_path) }.load()`.
 #[derive(Clone, Copy)]
 pub struct ConfigLoader<'a> {
-    /// The path of steerdns.toml.
     pub config_path: &'a Path,
     /// The working copy to read repository files from, or `None` for the active one.
     pub working_copy: Option<&'a Path>,
     /// Finds the active working copy.
     pub find_active_copy: &'a dyn Fn(&GitConfig) -> Option<PathBuf>,
-    /// The file system to read from.
     pub file_system: FileSystem<'a>,
     /// Opens the GeoIP databases, if they are on the local disk. With `None`, each is read into memory in full
     /// from `file_system`.
@@ -184,9 +171,8 @@ pub struct TrackedLoad {
 const MAX_LOAD_ATTEMPTS: usize = 3;
 
 impl<'a> ConfigLoader<'a> {
-    /// Creates a loader for the server configuration whose main file, steerdns.toml, is at `config_path` on
-    /// the local file system. If zones come from a git repository, it reads them from the checkout of the
-    /// commit being served.
+    /// Reads from the local file system. If zones come from a git repository, reads them from the working
+    /// copy of the active commit.
     pub fn new(config_path: &'a Path) -> ConfigLoader<'a> {
         ConfigLoader {
             find_active_copy: &resolve_active_copy,
@@ -195,8 +181,8 @@ impl<'a> ConfigLoader<'a> {
         }
     }
 
-    /// Creates a loader for the server configuration whose main file is at `config_path`. It reads all files
-    /// through `file_system`, and does not look for a checkout of the configured git repository.
+    /// Reads all files through `file_system`, and does not look for a working copy of the configured git
+    /// repository.
     pub fn from_file_system(file_system: FileSystem<'a>, config_path: &'a Path) -> ConfigLoader<'a> {
         let (find_active_copy, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
         ConfigLoader {
@@ -212,10 +198,7 @@ impl<'a> ConfigLoader<'a> {
         }
     }
 
-    /// Reads and compiles the configuration.
-    ///
-    /// # Errors
-    /// Returns all errors and warnings.
+    /// Reads and compiles the configuration. The error holds all errors and warnings.
     pub fn load(self) -> Result<LoadedConfig, Vec<Diagnostic>> {
         let ConfigLoader { file_system, open_database, map_cache: cache, .. } = self;
         let started_at = Instant::now();
@@ -371,8 +354,7 @@ impl<'a> ConfigLoader<'a> {
         })
     }
 
-    /// Reads and compiles the configuration. Returns the outcome together with a record of the files and
-    /// directories that were read, so that later changes to them can be detected.
+    /// Like [`ConfigLoader::load`], but also records the files and directories that were read.
     pub fn load_tracked(self) -> TrackedLoad {
         let (result, mut stamps) = self.track_reads(|loader| loader.load());
         // Include the databases that did not need to be read.
@@ -382,9 +364,8 @@ impl<'a> ConfigLoader<'a> {
         TrackedLoad { result, stamps }
     }
 
-    /// Reads and compiles the configuration and records which files were read, like
-    /// [`ConfigLoader::load_tracked`]. Retries if files change during the load and fails if they keep
-    /// changing, so that it never mixes versions.
+    /// Like [`ConfigLoader::load_tracked`], but retries if files change during the load and fails if they
+    /// keep changing, so that it never mixes versions.
     pub fn load_consistent(self) -> TrackedLoad {
         let is_unchanged = |attempt: &TrackedLoad| attempt.stamps.rescan() == attempt.stamps;
         if let Some(attempt) = (1..MAX_LOAD_ATTEMPTS).map(|_| self.load_tracked()).find(is_unchanged) {
@@ -405,8 +386,7 @@ impl<'a> ConfigLoader<'a> {
         attempt
     }
 
-    /// Calls the closure `result` with a copy of this loader that records which files and directories are
-    /// read. Returns the closure's value and that record.
+    /// Calls `result` with a copy of this loader that records which files and directories are read.
     fn track_reads<T>(self, result: impl FnOnce(ConfigLoader<'_>) -> T) -> (T, FileStamps) {
         let stamps = RefCell::new(FileStamps::default());
         let read_file = |path: &Path| {
@@ -444,7 +424,6 @@ fn resolve_active_copy(git: &GitConfig) -> Option<PathBuf> {
 /// read. They are read and linked, but not compiled.
 #[derive(Debug)]
 pub struct ConfigFileSet {
-    /// The settings in steerdns.toml.
     pub server: ServerConfig,
     /// The contents of each file.
     pub files: BTreeMap<PathBuf, Vec<u8>>,
@@ -453,21 +432,15 @@ pub struct ConfigFileSet {
 /// The clusters, policies and location table that learning from logs requires.
 #[derive(Debug)]
 pub struct LoadedTopology {
-    /// The clusters.
     pub inventory: Inventory,
     /// The location table merged from all sources.
     pub locations: LocationTable,
-    /// The policies.
     pub policies: Vec<Policy>,
 }
 
 impl ConfigLoader<'_> {
-    /// Loads the clusters, policies and geolocation data, for a command that generates a table of round-trip
-    /// times (RTT). RTT tables may be missing or invalid, because a new one is about to be written: a
-    /// redirection such as `>geoip/rtt.csv` has already truncated it.
-    ///
-    /// # Errors
-    /// Returns the errors in all other files.
+    /// Loads what a command needs to generate an RTT table. RTT tables may be missing or invalid, because a
+    /// new one is about to be written: a redirection such as `>geoip/rtt.csv` has already truncated it.
     pub fn load_topology(self) -> Result<LoadedTopology, Vec<Diagnostic>> {
         let (mut validated, mut diagnostics) = self.read_and_link();
         let errors = diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
@@ -496,11 +469,7 @@ impl ConfigLoader<'_> {
         })
     }
 
-    /// Reads and validates the configuration, including the references between its files, and returns the
-    /// contents of those files.
-    ///
-    /// # Errors
-    /// Returns the errors in the configuration.
+    /// Reads, validates and links the configuration, and returns the contents of its files.
     pub fn read_referenced_files(self) -> Result<ConfigFileSet, Vec<Diagnostic>> {
         let files = RefCell::<BTreeMap<PathBuf, Vec<u8>>>::default();
         let read_file = |path: &Path| {
@@ -529,11 +498,8 @@ impl ConfigLoader<'_> {
         }
     }
 
-    /// Reads and validates the configuration and returns the contents of its files, like
-    /// [`ConfigLoader::read_referenced_files`], but retries if files change while they are being read.
-    ///
-    /// # Errors
-    /// Returns the errors in the configuration, or an error if files keep changing.
+    /// Like [`ConfigLoader::read_referenced_files`], but retries if files change while they are being read,
+    /// and fails if they keep changing.
     pub fn read_referenced_files_consistent(self) -> Result<ConfigFileSet, Vec<Diagnostic>> {
         for _ in 0..MAX_LOAD_ATTEMPTS {
             let (result, mut stamps) = self.track_reads(|loader| loader.read_referenced_files());
@@ -551,18 +517,13 @@ impl ConfigLoader<'_> {
 }
 
 /// Reads only steerdns.toml, which gives the directories of the server's other files.
-///
-/// # Errors
-/// Returns the errors in steerdns.toml.
 pub fn read_server_config(config_path: &Path) -> Result<ServerConfig, Vec<Diagnostic>> {
     let (server, diagnostics) = read_server_config_lenient(config_path)?;
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok(server) }
 }
 
-/// Parses as much of steerdns.toml as possible, and returns the result together with its diagnostics.
-///
-/// # Errors
-/// Fails if steerdns.toml cannot be read at all, or is another kind of file.
+/// Parses as much of steerdns.toml as possible. Fails only if it cannot be read at all, or is another kind of
+/// file.
 pub fn read_server_config_lenient(
     config_path: &Path,
 ) -> Result<(ServerConfig, Vec<Diagnostic>), Vec<Diagnostic>> {
@@ -588,11 +549,8 @@ pub fn read_server_config_lenient(
     Ok((server, diagnostics))
 }
 
-/// Reads the alert settings from steerdns.toml and the files that they reference. Also returns the server
-/// settings, which include this server's name.
-///
-/// # Errors
-/// Returns the errors in these files.
+/// Reads steerdns.toml and the files that the alert settings reference. The server settings include this
+/// server's name.
 pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerConfig), Vec<Diagnostic>> {
     let server = read_server_config(config_path)?;
     let mut diagnostics = Vec::new();
@@ -601,9 +559,8 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 
-/// Loads the server settings and compiles the configuration without GeoIP databases and geofeeds, so all
-/// clients of a steering policy get the same cluster. That is enough to answer names that are not steered by
-/// location. Returns `None` if a file has an error.
+/// Compiles without GeoIP databases and geofeeds, so all clients of a policy get the same cluster. That is
+/// enough to answer names that are not steered by location. Returns `None` if a file has an error.
 pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
     let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
     let validated = validated.filter(|_| !has_errors(&diagnostics))?;

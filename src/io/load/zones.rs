@@ -17,16 +17,13 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 
 impl ConfigLoader<'_> {
-    /// Reads all TOML files, zone master files and round-trip time tables, and resolves the references
-    /// between them. Returns the configuration, or `None` if errors prevent that, and all diagnostics.
+    /// Returns the configuration, or `None` if errors prevent that, and all diagnostics.
     pub(super) fn read_and_link(self) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
         self.read_and_link_with(self.file_system)
     }
 
-    /// Reads the configuration files and resolves the references between them, like
-    /// [`ConfigLoader::read_and_link`]. Returns the configuration, or `None` if errors prevent that, and all
-    /// diagnostics. Files that are only inspected to produce an informational diagnostic are read from
-    /// `untracked_fs`, so that they are not recorded as inputs of the load.
+    /// Like [`ConfigLoader::read_and_link`]. Files that are only inspected to produce an informational
+    /// diagnostic are read from `untracked_fs`, so that they are not recorded as inputs of the load.
     pub(super) fn read_and_link_with(
         self,
         untracked_fs: FileSystem<'_>,
@@ -93,8 +90,6 @@ struct SynthesizedNames {
 }
 
 impl SynthesizedNames {
-    /// Collects the names that the server may answer for without a zone file record: services, generated
-    /// names such as ACME challenges, and the subtrees of their wildcards and of dynamic zones.
     fn new(validated: &ValidatedConfig) -> SynthesizedNames {
         let challenges = validated.parts.zones.iter().flat_map(|zone| &zone.challenges);
         let generated = challenges.map(|challenge| &challenge.owner).chain(&validated.exposed_names);
@@ -113,9 +108,8 @@ impl SynthesizedNames {
         }
     }
 
-    /// Returns whether the server may answer for `name` even though no zone file has a record for it. That
-    /// holds for the name of a steered service, for a generated name such as an ACME challenge, for names
-    /// that a wildcard of either kind may match, and for names below the apex of a dynamically updated zone.
+    /// Also covers names that a wildcard service or generated wildcard may match, and names below the apex of
+    /// a dynamic zone.
     fn covers_name(&self, name: &Name) -> bool {
         let mut ancestors = std::iter::successors(name.parent(), Name::parent);
         self.owners.contains(name) || ancestors.any(|ancestor| self.subtree_roots.contains(&ancestor))

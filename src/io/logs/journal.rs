@@ -19,7 +19,6 @@ use tracing_subscriber::layer::Context;
 
 use super::text::EscapingWriter;
 
-/// The path of journald's socket.
 pub(super) const SOCKET_PATH: &str = "/run/systemd/journal/socket";
 /// The maximum length of a field value in bytes. A datagram holds about 200,000.
 const MAX_FIELD_LEN: usize = 48 * 1024;
@@ -40,20 +39,17 @@ pub(super) struct JournalSocket {
 }
 
 impl JournalSocket {
-    /// Creates an unbound datagram socket for sending log entries to journald's socket at `path`. Does not
-    /// check that `path` exists.
+    /// Creates an unbound socket. Does not check that `path` exists.
     pub(super) fn new(path: PathBuf) -> io::Result<JournalSocket> {
         Ok(JournalSocket { socket: UnixDatagram::unbound()?, path })
     }
 }
 
 impl Write for JournalSocket {
-    /// Sends `message` to journald as one datagram.
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         self.socket.send_to(message, &self.path)
     }
 
-    /// Does nothing, because each write is sent to journald immediately.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -63,14 +59,12 @@ impl Write for JournalSocket {
 pub(super) struct JournalLayer(NonBlocking);
 
 impl JournalLayer {
-    /// Creates a tracing layer that sends log events to journald through `writer`.
     pub(super) fn new(writer: NonBlocking) -> JournalLayer {
         JournalLayer(writer)
     }
 }
 
 impl<S: Subscriber> Layer<S> for JournalLayer {
-    /// Sends a log event to journald as a structured entry, with its level as the syslog priority.
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let priority = match *event.metadata().level() {
             Level::ERROR => "3",
@@ -88,7 +82,6 @@ impl<S: Subscriber> Layer<S> for JournalLayer {
     }
 }
 
-/// A journald message being built.
 #[derive(Debug, Default)]
 struct JournalEntry {
     text: String,
@@ -115,14 +108,12 @@ impl JournalEntry {
 }
 
 impl Visit for JournalEntry {
-    /// Adds a log event's string field to the journald entry, without quotes.
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
 
-    /// Adds a log event's field to the journald entry, with control characters other than newlines escaped.
-    /// The `message` field becomes the entry's text; any other becomes an uppercase journald field and is
-    /// also appended to the text.
+    /// Escapes control characters other than newlines. The `message` field becomes the entry's text; any
+    /// other becomes an uppercase journald field and is also appended to the text.
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // `journalctl` hides messages that contain control characters other than newlines.
         let mut text = String::new();
@@ -138,7 +129,6 @@ impl Visit for JournalEntry {
 }
 
 impl fmt::Debug for JournalLayer {
-    /// Writes only `Journal`, without any fields.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Journal")
     }

@@ -14,7 +14,6 @@ impl<W: Write> Write for MaskingWriter<W> {
         Ok(message.len())
     }
 
-    /// Flushes the underlying writer.
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }

@@ -96,8 +96,7 @@ impl LogHandle {
     }
 }
 
-/// Builds the log filter that passes messages of `level` and above. Regardless of `level`, the query log is
-/// filtered at INFO and hickory-server at WARN.
+/// Regardless of `level`, the query log is filtered at INFO and hickory-server at WARN.
 fn build_filter(level: LogLevel) -> Targets {
     let fixed_targets =
         Targets::new().with_target(QUERY_LOG_TARGET, Level::INFO).with_target("hickory_server", Level::WARN);

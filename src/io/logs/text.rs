@@ -13,7 +13,6 @@ pub(super) fn field_formatter() -> impl for<'w> FormatFields<'w> + Send + Sync +
     debug_fn(format_field).delimited(" ")
 }
 
-/// Writes one field as `name=value`, or only the value for the message, with control characters escaped.
 fn format_field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
     if field.name() != "message" {
         write!(writer, "{}=", field.name())?;
@@ -30,7 +29,6 @@ pub(super) struct EscapingWriter<'a, W> {
 }
 
 impl<W: Write> Write for EscapingWriter<'_, W> {
-    /// Writes `text` with control characters escaped, and each newline replaced by `self.newline`.
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for c in text.chars() {
             match c {

@@ -62,9 +62,8 @@ struct ResolvedAlert {
 /// An alert to report, with its end time if it is resolved.
 type AlertWithEndTime = (Alert, Option<Duration>);
 
-/// Keeps an Alertmanager up to date: on every change and periodically, passes to `send` the firing alerts
-/// that match the receiver's filter, plus the resolutions of previously reported ones. Backs off after a
-/// failure, and never returns.
+/// On every change and periodically, passes to `send` the firing alerts that match the receiver's filter,
+/// plus the resolutions of previously reported ones. Backs off after a failure, and never returns.
 async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
     destination: &NotifyDestination,
     mut firing: watch::Receiver<Arc<Vec<Alert>>>,
@@ -127,8 +126,7 @@ async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
     }
 }
 
-/// Posts firing and resolved alerts to an Alertmanager at `endpoint`, in batches of at most
-/// [`MAX_ALERTS_PER_REQUEST`].
+/// Posts in batches of at most [`MAX_ALERTS_PER_REQUEST`].
 async fn post_alerts(
     destination: &NotifyDestination,
     endpoint: &WebhookEndpoint,

@@ -17,9 +17,8 @@ const WECOM_MAX_TEXT_BYTES: usize = 2048;
 /// mentions.
 const MAX_TEXT_BYTES: usize = 8192;
 
-/// Returns the request path and JSON body that post `notification` to a DingTalk, Feishu or WeCom bot, signed
-/// for the Unix time `now` if the bot has a secret. A signature is valid for an hour, so each attempt gets a
-/// new one.
+/// Returns the request path and JSON body, signed for the Unix time `now` if the bot has a secret. A
+/// signature is valid for an hour, so each attempt gets a new one.
 pub(super) fn build_request(
     bot: &ChatBotConfig,
     path: &SecretString,
@@ -69,7 +68,6 @@ pub(super) fn build_request(
     (path, body.to_string())
 }
 
-/// Returns the base64-encoded HMAC-SHA256 of `message`.
 fn hmac_sha256_base64(key: &str, message: &str) -> String {
     STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), message.as_bytes()))
 }

@@ -22,8 +22,6 @@ const OUTPUT_LIMITS: OutputLimits =
 /// Number of trailing stderr lines included in an error, because a traceback ends with its cause.
 const ERROR_TAIL_LINES: usize = 3;
 
-/// Delivers an alert notification by running the configured program with `input` on stdin. The program's exit
-/// status and output determine the result.
 pub(super) async fn deliver_via_program(
     config: &ExecReceiverConfig,
     input: String,
@@ -71,9 +69,8 @@ pub(super) async fn deliver_via_program(
     }
 }
 
-/// Runs the program that is configured to deliver alerts, with `input` on stdin, and collects its stdout and
-/// stderr in `captured`. Returns its exit status, or `None` on timeout. Kills its whole process group
-/// afterward, or when the future is dropped.
+/// Returns the exit status, or `None` on timeout. Kills the whole process group afterward, or when the future
+/// is dropped.
 async fn run_program(
     config: &ExecReceiverConfig,
     input: String,

@@ -72,8 +72,7 @@ pub(super) async fn post(
     )
 }
 
-/// Builds the HTTP POST request that sends `body` to `path` on a webhook `endpoint`, with the endpoint's
-/// configured headers. The content type defaults to JSON.
+/// Adds the endpoint's configured headers. The content type defaults to JSON.
 fn build_request(
     endpoint: &WebhookEndpoint,
     path: &SecretString,
@@ -191,8 +190,7 @@ pub(crate) async fn exchange<Reading: Future>(
     }
 }
 
-/// Appends a webhook's HTTP response body to `buf`, until the body ends or fails or `buf` holds
-/// [`MAX_RESPONSE_BYTES`] bytes.
+/// Reads until the body ends or fails, or `buf` holds [`MAX_RESPONSE_BYTES`] bytes.
 async fn read_body(mut body: Incoming, buf: &mut Vec<u8>) {
     while buf.len() < MAX_RESPONSE_BYTES {
         let Some(Ok(frame)) = body.frame().await else { break };
@@ -201,8 +199,6 @@ async fn read_body(mut body: Incoming, buf: &mut Vec<u8>) {
     }
 }
 
-/// Converts a hyper error from an HTTP request into a transient (retryable) error with a message for the
-/// operator.
 pub(crate) fn convert_hyper_error(error: &hyper::Error) -> DeliveryError {
     let io = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     DeliveryError::Transient(match io {

@@ -31,7 +31,6 @@ const DATA_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for QUIT, at which point the delivery result is already known.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Emails an alert notification to `to`, one of the configured recipients, over a new SMTP connection.
 pub(super) async fn send_email(
     config: &EmailConfig,
     to: &str,
@@ -77,7 +76,6 @@ fn choose_ehlo_name(host: &str, from: &str) -> ClientId {
     fqdn.map_or_else(ClientId::default, |name| ClientId::Domain(name.to_owned()))
 }
 
-/// A formatted email with its envelope addresses.
 struct OutgoingEmail {
     from: Address,
     to: Address,
@@ -85,8 +83,7 @@ struct OutgoingEmail {
 }
 
 impl OutgoingEmail {
-    /// Formats an alert notification as an email whose envelope recipient is `to`. Its To header lists all
-    /// configured recipients.
+    /// The envelope recipient is `to`. The To header lists all configured recipients.
     fn new(
         config: &EmailConfig,
         to: &str,
@@ -113,14 +110,12 @@ impl OutgoingEmail {
         Ok(OutgoingEmail { from: from.email, to: to.email, bytes: built.formatted() })
     }
 
-    /// Sends the email over an open connection, then ends the session with QUIT.
     async fn send_and_quit(self, mut connection: AsyncSmtpConnection) -> Result<(), DeliveryError> {
         let result = self.run_transaction(&mut connection).await;
         let _ = timeout(QUIT_TIMEOUT, connection.quit()).await;
         result
     }
 
-    /// Runs the SMTP transaction: MAIL, RCPT, DATA and the message content.
     async fn run_transaction(self, connection: &mut AsyncSmtpConnection) -> Result<(), DeliveryError> {
         let OutgoingEmail { from, to, bytes } = self;
         let from = commands::Mail::new(Some(from), Vec::new());
@@ -139,14 +134,14 @@ impl OutgoingEmail {
     }
 }
 
-/// Converts an SMTP error from before the RCPT command into a transient (retryable) delivery error. Such an
-/// error concerns this server or the mail server, and can be fixed while the email stays queued.
+/// An error from before RCPT concerns this server or the mail server, and can be fixed while the email stays
+/// queued.
 pub(super) fn to_transient_error(error: smtp::Error) -> DeliveryError {
     DeliveryError::Transient(format_smtp_error(&error))
 }
 
-/// Converts an SMTP error from the RCPT command or later into a delivery error. A 5xx reply is permanent (RFC
-/// 5321 §4.2.1), unless it concerns authentication (RFC 4954 §6); all other errors are transient.
+/// For errors from RCPT on. A 5xx reply is permanent (RFC 5321 §4.2.1), unless it concerns authentication
+/// (RFC 4954 §6); all other errors are transient.
 fn classify_rejection(error: smtp::Error) -> DeliveryError {
     let is_auth_error = matches!(error.status().map(u16::from), Some(530..=538));
     match error.is_permanent() && !is_auth_error {
@@ -155,7 +150,6 @@ fn classify_rejection(error: smtp::Error) -> DeliveryError {
     }
 }
 
-/// Formats an SMTP error and all of its sources as one line.
 fn format_smtp_error(error: &smtp::Error) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);

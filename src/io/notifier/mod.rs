@@ -74,8 +74,6 @@ pub enum DeliveryError {
 }
 
 impl fmt::Display for DeliveryError {
-    /// Writes why an alert notification was not delivered, and the retry delay if the receiving service
-    /// requested one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DeliveryError::RetryAfter(reason, delay) => {
@@ -88,10 +86,8 @@ impl fmt::Display for DeliveryError {
     }
 }
 
-/// The content of one delivery attempt.
 #[derive(Clone, Copy, Debug)]
 pub enum DeliveryPayload<'a> {
-    /// A single notification.
     Notification(&'a Notification),
     /// The alert list for an Alertmanager: each alert, with its end time if it is resolved.
     AlertList(&'a [(Alert, Option<Duration>)]),
@@ -103,18 +99,15 @@ pub type DeliveryCallback = Arc<dyn Fn(DeliveryPayload<'_>, &Result<(), Delivery
 /// One destination for notifications: a receiver, or a single recipient of an email receiver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NotifyDestination {
-    /// The receiver's configuration.
     pub receiver: Arc<AlertReceiver>,
     /// For email, one of the receiver's recipient addresses.
     pub recipient: Option<Arc<str>>,
-    /// The name of this nameserver.
     pub server_name: Arc<str>,
 }
 
 impl NotifyDestination {
-    /// Splits a configured alert receiver (a webhook, chat bot, program, Alertmanager or email list) into the
-    /// destinations to which notifications are delivered. Email has one per recipient, because recipients
-    /// fail independently; all other receivers have one.
+    /// Email has one destination per recipient, because recipients fail independently; all other receivers
+    /// have one.
     pub fn for_receiver(receiver: &Arc<AlertReceiver>, server_name: &Arc<str>) -> Vec<NotifyDestination> {
         let recipients = match &receiver.delivery {
             DeliveryMethod::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
@@ -131,8 +124,7 @@ impl NotifyDestination {
         recipients.into_iter().map(make_destination).collect()
     }
 
-    /// Returns the name to show in logs: the alert receiver's configured name, plus the recipient's address
-    /// for email.
+    /// Returns the name for logs: the receiver's, plus the recipient's address for email.
     pub fn name(&self) -> Arc<str> {
         match &self.recipient {
             Some(recipient) => format!("{} ({recipient})", self.receiver.name).into(),
@@ -140,7 +132,6 @@ impl NotifyDestination {
         }
     }
 
-    /// Returns the server name and runbook link that every alert notification includes.
     fn message_context(&self) -> MessageContext<'_> {
         MessageContext { server: &self.server_name, runbook: &self.receiver.runbook }
     }
@@ -166,19 +157,15 @@ impl DeliveryQueue {
         dropped
     }
 
-    /// Returns the alert notifications that are still waiting to be delivered, without removing them from the
-    /// queue.
     pub fn pending_notifications(&self) -> Vec<Arc<Notification>> {
         self.lock_queue().pending().cloned().collect()
     }
 
-    /// Returns a number that increases whenever an alert notification is added to this queue or removed from
-    /// it.
+    /// Increases whenever a notification is added or removed.
     pub fn revision(&self) -> u64 {
         self.lock_queue().revision()
     }
 
-    /// Returns whether no alert notification is waiting to be delivered.
     pub fn is_empty(&self) -> bool {
         self.lock_queue().peek().is_none()
     }
@@ -189,7 +176,6 @@ impl DeliveryQueue {
         !self.is_retrying.load(Ordering::Relaxed) && !self.is_empty()
     }
 
-    /// Removes a queued notification, so that it is not sent.
     pub fn remove(&self, notification: &Arc<Notification>) {
         self.lock_queue().remove(notification);
     }
@@ -204,15 +190,13 @@ impl DeliveryQueue {
         }
     }
 
-    /// Locks the queue of undelivered notifications, ignoring lock poisoning.
     fn lock_queue(&self) -> MutexGuard<'_, NotificationQueue> {
         lock_ignore_poison(&self.queue)
     }
 }
 
-/// Delivers the alert notifications in `queue` to `destination` in order, retrying failed ones and dropping
-/// those that are permanently rejected. Calls `on_attempt` with the result of each attempt. Runs until the
-/// future is dropped.
+/// Delivers in order, retrying failed notifications and dropping those that are permanently rejected. Runs
+/// until the future is dropped.
 pub async fn run_delivery_loop(
     destination: NotifyDestination,
     queue: Arc<DeliveryQueue>,
@@ -268,10 +252,9 @@ pub async fn run_delivery_loop(
 struct AmbiguousRejections(Option<(Arc<Notification>, usize)>);
 
 impl AmbiguousRejections {
-    /// Decides whether to give up on the alert notification `rejected`, which the receiving service keeps
-    /// rejecting without a clear cause. Makes such an `error` permanent once it has outlasted all
-    /// [`RETRY_DELAYS`] (about two minutes) and another notification, which the service may accept, is
-    /// waiting in `queue`. Otherwise returns `error` unchanged.
+    /// Makes an ambiguous `error` permanent once it has outlasted all [`RETRY_DELAYS`] (about two minutes)
+    /// and another notification, which the receiver may accept, is waiting in `queue`. Otherwise returns
+    /// `error` unchanged.
     fn escalate(
         &mut self,
         error: DeliveryError,
@@ -296,14 +279,12 @@ struct RetryBackoff {
 }
 
 impl RetryBackoff {
-    /// Creates the state that spaces out retries of failed alert deliveries to one destination, with no
-    /// failures yet. `name` identifies the destination in log messages.
     fn new(name: &Arc<str>) -> RetryBackoff {
         RetryBackoff { name: Arc::clone(name), failure_count: 0 }
     }
 
-    /// Records a failed attempt to deliver an alert notification, and returns the delay before the next
-    /// attempt. That is at least any delay that the receiving service requested in `error`.
+    /// Returns the delay before the next attempt, which is at least any delay that the receiver requested in
+    /// `error`.
     fn record_failure(&mut self, error: &DeliveryError) -> Duration {
         let name = &self.name;
         if self.failure_count == 0 {
@@ -322,8 +303,7 @@ impl RetryBackoff {
         }
     }
 
-    /// Records that an alert notification was delivered: resets the count of failed attempts, and logs the
-    /// recovery if there were any.
+    /// Resets the count of failed attempts, and logs the recovery if there were any.
     fn record_success(&mut self) {
         let name = &self.name;
         if std::mem::take(&mut self.failure_count) > 0 {
@@ -335,11 +315,8 @@ impl RetryBackoff {
     }
 }
 
-/// Makes one attempt to deliver an alert notification. If the receiving service rejects the message itself,
-/// tries shortened versions, because few services report that a message is too long.
-///
-/// # Errors
-/// Returns why the notification was not accepted, including the receiver's own message if there is one.
+/// Makes one attempt. If the receiver rejects the message itself, tries shortened versions, because few
+/// services report that a message is too long.
 pub async fn deliver_notification(
     destination: &NotifyDestination,
     notification: &Notification,
@@ -347,8 +324,8 @@ pub async fn deliver_notification(
     deliver_within_rate_limit(destination, notification, &DeliveryRateLimiter::default()).await
 }
 
-/// Makes one attempt to deliver an alert notification, like [`deliver_notification`]. The caller has counted
-/// the first request against `limiter`; each shortened version waits for it again.
+/// Like [`deliver_notification`]. The caller has counted the first request against `limiter`; each shortened
+/// version waits for it again.
 async fn deliver_within_rate_limit(
     destination: &NotifyDestination,
     notification: &Notification,
@@ -358,8 +335,8 @@ async fn deliver_within_rate_limit(
     send_or_shorten(destination, notification, limiter, send).await
 }
 
-/// Passes an alert notification to `send`, and then ever shorter versions of it while the receiving service
-/// rejects their content. Waits for `limiter` before each shorter version. Returns the last result.
+/// Sends ever shorter versions while the receiver rejects their content, waiting for `limiter` before each.
+/// Returns the last result.
 async fn send_or_shorten<Sending: Future<Output = Result<(), DeliveryError>>>(
     destination: &NotifyDestination,
     notification: &Notification,
@@ -400,12 +377,8 @@ async fn send_or_shorten<Sending: Future<Output = Result<(), DeliveryError>>>(
     result
 }
 
-/// Makes one attempt to send `body` unchanged to a webhook or a program; other delivery methods fail. This is
-/// for messages other than alert notifications, such as an eviction request, which asks to disconnect clients
-/// from a drained or failed node.
-///
-/// # Errors
-/// Returns why the body was not accepted.
+/// Makes one attempt to send `body`, such as an eviction request, unchanged to a webhook or a program. Other
+/// delivery methods fail.
 pub async fn deliver_body(delivery: &DeliveryMethod, body: String) -> Result<(), DeliveryError> {
     match delivery {
         DeliveryMethod::Webhook(endpoint, ..) => http::post(endpoint, &endpoint.path, body, None).await,
@@ -416,8 +389,7 @@ pub async fn deliver_body(delivery: &DeliveryMethod, body: String) -> Result<(),
     }
 }
 
-/// Sends an alert notification by the destination's delivery method (webhook, chat bot, program, Alertmanager
-/// or email), without retries or fallback to a shorter message.
+/// Sends without retries or fallback to a shorter message.
 async fn send_once(
     destination: &NotifyDestination,
     notification: &Notification,
@@ -446,8 +418,7 @@ async fn send_once(
     }
 }
 
-/// Fills in the body template that is configured for a webhook or program with the values of an alert
-/// notification. Returns `None` for other kinds of alert receiver, which have no template.
+/// Returns `None` unless the destination is a webhook or a program, since others have no template.
 fn render_template(destination: &NotifyDestination, notification: &Notification) -> Option<String> {
     let (template, escaping, token) = match &destination.receiver.delivery {
         DeliveryMethod::Webhook(endpoint, template, escaping) => {
@@ -466,8 +437,7 @@ fn render_template(destination: &NotifyDestination, notification: &Notification)
     })
 }
 
-/// Runs `attempt`, a step in delivering an alert notification, and fails with a transient (retryable) error
-/// if it takes longer than `limit`.
+/// Fails with a transient error if `attempt` takes longer than `limit`.
 async fn with_timeout<T>(
     limit: Duration,
     attempt: impl Future<Output = Result<T, DeliveryError>>,

@@ -17,8 +17,8 @@ pub(super) struct DeliveryRateLimiter {
 }
 
 impl DeliveryRateLimiter {
-    /// Waits until the rate limit that the receiving service documents allows another request, and counts
-    /// that request against the limit. Only chat bots have one; any other delivery `method` never waits.
+    /// Waits until the receiver's documented rate limit allows another request, and counts it. Only chat bots
+    /// have a limit.
     pub(super) async fn acquire(&self, method: &DeliveryMethod) {
         // Each interval must be shorter than the 5 s after which a fleet member of an earlier release takes
         // over a stalled queue.

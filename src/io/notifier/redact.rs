@@ -15,9 +15,8 @@ const LONG_SECRET_BYTES: usize = 8;
 pub(super) struct SecretRedactor(Vec<String>);
 
 impl SecretRedactor {
-    /// Creates a redactor that masks the secrets of a webhook request to `path`: the endpoint's token, its
-    /// proxy's credentials, and anything in the path or headers that looks like a secret, since operators may
-    /// put one there.
+    /// Masks the endpoint's token, its proxy's credentials, and anything in `path` or the headers that looks
+    /// like a secret, since operators may put one there.
     pub(super) fn for_request(endpoint: &WebhookEndpoint, path: &SecretString) -> SecretRedactor {
         let headers =
             endpoint.headers.iter().filter(|(name, _)| name != "content-type").map(|(_, value)| value);
@@ -35,8 +34,8 @@ impl SecretRedactor {
         SecretRedactor::new(secrets)
     }
 
-    /// Creates a redactor for the output of a program that delivers alerts. It masks the program's `env_file`
-    /// values, except short ones such as `1`, and arguments that look like secrets.
+    /// Masks the program's `env_file` values, except short ones such as `1`, and arguments that look like
+    /// secrets.
     pub(super) fn for_program(config: &ExecReceiverConfig) -> SecretRedactor {
         let values = config.environment.iter().map(|(_, value)| &*value.0).filter(|value| value.len() >= 4);
         let args = config.command.iter().skip(1).flat_map(|arg| arg.0.split(['/', '=', ' ', '"', '\'']));
@@ -45,8 +44,7 @@ impl SecretRedactor {
         )
     }
 
-    /// Creates a redactor that masks each of `secrets` in text. It matches the longest first, because one
-    /// secret may contain another.
+    /// The longest secret is matched first, because one may contain another.
     fn new(mut secrets: Vec<String>) -> SecretRedactor {
         // Longest first, because one secret may contain another.
         secrets.sort_by_key(|secret| Reverse(secret.len()));

@@ -16,7 +16,6 @@ pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// The rate-limit window of Feishu and WeCom.
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(60);
 
-/// A receiver's response to a POST.
 pub(super) struct WebhookResponse {
     pub(super) status: u16,
     /// The first bytes of the body.
@@ -37,9 +36,8 @@ enum RejectionCause {
     Settings,
 }
 
-/// Returns `Ok` if the HTTP response confirms that an alert notification was delivered, or else an error that
-/// says whether to retry. A chat bot's response must hold the confirmation of its `platform`; `expect` holds
-/// the operator's own success criteria.
+/// A chat bot's response must hold the confirmation of its `platform`. `expect` holds the operator's own
+/// success criteria.
 pub(super) fn classify_response(
     response: &WebhookResponse,
     platform: Option<ChatPlatform>,
@@ -84,8 +82,8 @@ pub(super) fn classify_response(
     })
 }
 
-/// Describes the first of the operator's success criteria in `expect` that an alert receiver's response
-/// `body` does not meet, if any. `json` is the parsed body, or null if it is not JSON.
+/// Describes the first criterion that the response does not meet. `json` is the parsed `body`, or null if it
+/// is not JSON.
 pub(super) fn find_unmet_expectation(expect: &DeliveryCriteria, body: &str, json: &Value) -> Option<String> {
     if let Some(text) = expect.body.as_ref().filter(|text| !body.contains(*text)) {
         return Some(format!("the response does not contain `{text}`"));
@@ -123,9 +121,8 @@ fn is_error_body(json: &Value) -> bool {
         || ["status", "result"].iter().any(|key| is_one_of(key, &["error", "fail", "failed", "failure"]))
 }
 
-/// Maps the error code in a chat bot's JSON response (`errcode` for DingTalk and WeCom, `code` for Feishu) to
-/// its documented cause: a rate limit, the message, or the settings. Returns `None` if there is no known
-/// error code.
+/// Reads `errcode` for DingTalk and WeCom, and `code` for Feishu. Returns `None` if there is no known error
+/// code.
 fn classify_error_code(json: &Value) -> Option<RejectionCause> {
     let field_contains =
         |key: &str, part: &str| json[key].as_str().is_some_and(|text| text.to_lowercase().contains(part));
@@ -156,8 +153,7 @@ fn classify_error_code(json: &Value) -> Option<RejectionCause> {
     }
 }
 
-/// Returns the retry delay that Discord and Telegram put in the `retry_after` field (in seconds) of a JSON
-/// response body, capped at a maximum. Returns `None` if there is no valid one.
+/// Reads the `retry_after` field (in seconds) of Discord and Telegram, capped at a maximum.
 fn parse_body_retry_after(json: &Value) -> Option<Duration> {
     capped_retry_delay(json["retry_after"].as_f64().or_else(|| json["parameters"]["retry_after"].as_f64())?)
 }

@@ -14,13 +14,11 @@ const LAYER: &str = "agent";
 /// Maximum length of the status line.
 const MAX_LINE_BYTES: usize = 256;
 
-/// A parsed status line.
 #[derive(Debug, Default, PartialEq)]
 struct AgentStatus {
     /// The keyword that marks the node as down, such as `down` or `maint`.
     down_keyword: Option<String>,
     drain: bool,
-    /// The weight in percent.
     weight_percent: Option<u32>,
     /// Whether any token was recognized.
     is_recognized: bool,
@@ -28,8 +26,8 @@ struct AgentStatus {
     reason: String,
 }
 
-/// Reads the status line of an HAProxy agent-check, and fails if it reports the node as down or is
-/// unrecognized. Adds the drain state and load to `details`.
+/// Fails if the status line reports the node as down or is unrecognized. Adds the drain state and load to
+/// `details`.
 pub(super) async fn probe_agent(
     mut stream: impl AsyncRead + Unpin,
     details: &mut Vec<ProbeDetail>,
@@ -55,8 +53,7 @@ pub(super) async fn probe_agent(
     Ok(())
 }
 
-/// Reads an HAProxy agent-check's status line, up to the first CR or LF. Fails if the line is too long or the
-/// connection closes first.
+/// Reads up to the first CR or LF. Fails if the line is too long or the connection closes first.
 async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, ProbeError> {
     let mut line = Vec::with_capacity(MAX_LINE_BYTES);
     loop {
@@ -77,8 +74,7 @@ async fn read_line(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, Prob
     }
 }
 
-/// Parses an HAProxy agent-check status line, such as `up 75%`: case-insensitive tokens separated by
-/// whitespace or commas. Ignores unknown tokens.
+/// The line has case-insensitive tokens separated by whitespace or commas. Unknown tokens are ignored.
 fn parse_status(line: &str) -> AgentStatus {
     let (tokens, reason) = line.split_once('#').unwrap_or((line, ""));
     let mut status = AgentStatus { reason: reason.trim().into(), ..AgentStatus::default() };

@@ -11,13 +11,11 @@ pub(super) fn begin_command(name: &str, transaction_id: f64) -> Vec<u8> {
     body
 }
 
-/// Appends an AMF0 number.
 pub(super) fn write_number(body: &mut Vec<u8>, number: f64) {
     body.push(0);
     body.extend(number.to_be_bytes());
 }
 
-/// Appends an AMF0 string.
 pub(super) fn write_string(body: &mut Vec<u8>, text: &str) {
     body.push(2);
     write_length_prefixed(body, text);
@@ -37,8 +35,7 @@ pub(super) fn read_number(bytes: &[u8]) -> Option<(f64, &[u8])> {
     Some((f64::from_be_bytes(*number), rest))
 }
 
-/// Parses an AMF0 string that has a two-byte length prefix and no type marker, and returns it with the
-/// remaining bytes. Returns `None` if `bytes` is too short.
+/// Parses a string with a two-byte length prefix and no type marker, and returns it with the remaining bytes.
 pub(super) fn read_length_prefixed(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<2>()?;
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))

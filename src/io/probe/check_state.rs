@@ -23,8 +23,7 @@ pub struct SharedCheckState {
 }
 
 impl SharedCheckState {
-    /// Builds the state that all probes of a health check share, such as the TLS configuration. If the TLS
-    /// setup fails, each probe reports the reason as an error of this server, not of the probed node.
+    /// If the TLS setup fails, each probe reports the reason as a local error, not one of the probed node.
     pub fn new(check: &HealthCheck) -> SharedCheckState {
         let protocols = match &check.kind {
             CheckKind::Tls(_, protocols) => {
@@ -40,8 +39,7 @@ impl SharedCheckState {
         SharedCheckState { tls, ..SharedCheckState::default() }
     }
 
-    /// Returns the TLS client configuration for the health check's probes. If it is invalid or missing,
-    /// returns an error that blames this server rather than the probed node.
+    /// Returns a local error if the configuration is invalid or missing.
     pub(super) fn tls_config(&self) -> Result<&tls::SharedTlsConfig, ProbeError> {
         match &self.tls {
             Some(Ok(config)) => Ok(config),
@@ -57,23 +55,18 @@ impl SharedCheckState {
         self.wrapping_key.get_or_init(|| WrappingKey::new(passphrase, salt)).generate_stream_key()
     }
 
-    /// Returns the helper that closes the connections of `tcp` probes gracefully in the background, up to a
-    /// rate limit.
     pub(super) fn closer(&self) -> &GracefulCloser {
         &self.closer
     }
 
-    /// Returns the DNS resolver for probed nodes that are configured by hostname.
     pub(super) fn resolver(&self) -> &TargetResolver {
         &self.resolver
     }
 
-    /// Returns the ICMP sockets, one per address family, that all ping probes of this health check share.
     pub(super) fn icmp_sockets(&self) -> &IcmpSockets {
         &self.icmp_sockets
     }
 
-    /// Returns the limits on how many commands of this `exec` health check may run concurrently.
     pub(super) fn command_slots(&self) -> &exec::CommandSlots {
         &self.command_slots
     }

@@ -33,14 +33,12 @@ pub(super) struct ProbeDeadline {
 }
 
 impl ProbeDeadline {
-    /// Creates a probe deadline `timeout` from now that is not extended when this process stalls (is paused
-    /// or starved of CPU).
+    /// This deadline is not extended when the process stalls.
     pub(super) fn from_now(timeout: Duration) -> ProbeDeadline {
         ProbeDeadline::with_clock(StallClock::default(), timeout)
     }
 
-    /// Creates a probe deadline `timeout` from now that is extended by any time for which this process stalls
-    /// (is paused or starved of CPU), as measured by `clock`.
+    /// This deadline is extended by any time for which the process stalls, as measured by `clock`.
     pub(super) fn with_clock(clock: StallClock, timeout: Duration) -> ProbeDeadline {
         ProbeDeadline {
             started: clock.read(),
@@ -52,50 +50,43 @@ impl ProbeDeadline {
         }
     }
 
-    /// Returns a new probe deadline that starts now and allows as much time as this one currently does in
-    /// total. This deadline is unchanged.
+    /// Returns a new deadline that starts now and allows as much time as this one currently does in total.
     pub(super) fn restart(&self) -> ProbeDeadline {
         ProbeDeadline::with_clock(self.clock.clone(), self.current_timeout())
     }
 
-    /// Sets the timeout that applies once the probe has connected.
     pub(super) fn with_connected_timeout(self, timeout: Duration) -> ProbeDeadline {
         ProbeDeadline { connected_timeout: timeout, ..self }
     }
 
-    /// Records that the probe has connected, which switches the deadline to the longer timeout for connected
-    /// probes.
+    /// Switches to the longer timeout for connected probes.
     pub(super) fn mark_connected(&self) {
         self.is_connected.store(true, Relaxed);
     }
 
-    /// Returns the probe's time limit that applies now: the initial timeout, or the longer one once the probe
-    /// has connected.
     fn current_timeout(&self) -> Duration {
         if self.is_connected.load(Relaxed) { self.connected_timeout } else { self.timeout }
     }
 
-    /// Returns the time since the probe started, excluding time in which this process was stalled (paused or
-    /// starved of CPU).
+    /// Returns the time since the probe started, excluding stalls.
     pub(super) fn elapsed(&self) -> Duration {
         let now = self.clock.read();
         now.time.saturating_duration_since(self.started.time).saturating_sub(self.stall_time_at(now))
     }
 
-    /// Returns how long this process has been stalled (paused or starved of CPU) since the probe started.
+    /// Returns how long this process has been stalled since the probe started.
     pub(super) fn stall_time(&self) -> Duration {
         self.stall_time_at(self.clock.read())
     }
 
-    /// Returns how long this process was stalled (unable to run) between the start of the probe and `now`.
     /// Includes the extra time granted once to a probe that noticed its deadline late.
     fn stall_time_at(&self, now: StallClockReading) -> Duration {
         now.total_stalled.saturating_sub(self.started.total_stalled)
             + self.overshoot_credit.get().copied().unwrap_or_default()
     }
 
-    /// Returns whether the probe failure that just occurred may be due to this process being stalled (paused
-    /// or starved of CPU) rather than to the probed node.
+    /// Returns whether the failure that just occurred may be due to a stall of this process rather than to
+    /// the probed node.
     pub(super) fn may_have_failed_from_stall(&self) -> bool {
         let failure =
             if self.remaining().is_zero() { ProbeFailureKind::Timeout } else { ProbeFailureKind::Error };
@@ -119,13 +110,13 @@ impl ProbeDeadline {
         }
     }
 
-    /// Awaits `future` for at most `duration`, regardless of the probe's deadline. Time in which this process
-    /// is stalled (unable to run) does not count. Returns `None` on timeout.
+    /// Awaits `future` for at most `duration`, not counting stalls, regardless of the probe's deadline.
+    /// Returns `None` on timeout.
     pub(super) async fn wait_for<T>(&self, duration: Duration, future: impl Future<Output = T>) -> Option<T> {
         self.wait_until(self.elapsed() + duration, future).await
     }
 
-    /// Sleeps for `duration`, not counting time in which this process is stalled (paused or starved of CPU).
+    /// Sleeps for `duration`, not counting stalls.
     pub(super) async fn sleep(&self, duration: Duration) {
         self.wait_for(duration, pending::<()>()).await;
     }
@@ -143,7 +134,6 @@ impl ProbeDeadline {
         }
     }
 
-    /// Returns the time until the deadline.
     pub(super) fn remaining(&self) -> Duration {
         self.current_timeout().saturating_sub(self.elapsed())
     }
@@ -156,8 +146,7 @@ impl ProbeDeadline {
         (self.elapsed() / 4).max(MIN_STREAM_HOLD).min(self.remaining() / 2)
     }
 
-    /// Runs one step of a probe. If the deadline expires first, fails with a timeout attributed to `layer`,
-    /// the name of the protocol step (such as `tls`).
+    /// If the deadline expires first, fails with a timeout attributed to `layer`, such as `tls`.
     pub(super) async fn run_step<T>(
         &self,
         layer: &'static str,
@@ -172,7 +161,6 @@ impl ProbeDeadline {
 
 /// Formats the timeout for error messages, such as `within 400 ms`.
 impl fmt::Display for ProbeDeadline {
-    /// Formats the current timeout for use in an error message, such as `within 500 ms`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "within {} ms", self.current_timeout().as_millis())
     }

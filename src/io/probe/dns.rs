@@ -12,7 +12,6 @@ use steerdns_core::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
 const LAYER: &str = "answer";
 
-/// Probes a DNS server: sends the health check's query over UDP or TCP, and validates the response.
 pub(super) async fn probe_dns(probe: &ProbeContext<'_>, check: &DnsCheck) -> Result<(), ProbeError> {
     let (address, deadline) = (probe.spec.probe_addr, &probe.deadline);
     let id = super::random_bytes()?;
@@ -39,11 +38,7 @@ pub(super) async fn probe_dns(probe: &ProbeContext<'_>, check: &DnsCheck) -> Res
     }
 }
 
-/// Sends a DNS message over TCP and returns the next one received. Both are length-prefixed
-/// (RFC 1035 §4.2.2).
-///
-/// # Errors
-/// Fails if the connection breaks or closes before the response is complete.
+/// Sends `query` and returns the next message received. Both are length-prefixed (RFC 1035 §4.2.2).
 pub async fn exchange_over_tcp(stream: &mut TcpStream, query: &[u8]) -> io::Result<Vec<u8>> {
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
@@ -52,8 +47,7 @@ pub async fn exchange_over_tcp(stream: &mut TcpStream, query: &[u8]) -> io::Resu
     Ok(bytes)
 }
 
-/// Parses a DNS message that a probe received, and checks it against the health check's expectations. Returns
-/// `None` if it is not the response to `question`.
+/// Returns `None` if the message is not the response to `question`.
 fn evaluate_message(
     message: &[u8],
     question: &OutgoingQuery,

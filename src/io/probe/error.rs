@@ -10,10 +10,8 @@ use steerdns_core::health::verdict::FailureCause;
 /// Maximum length of text taken from a target.
 const MAX_MESSAGE_CHARS: usize = 160;
 
-/// Why a probe did not succeed.
 #[derive(Debug)]
 pub(super) enum ProbeError {
-    /// The target failed.
     Target(FailureCause),
     /// An error on this server, so nothing was learned about the target.
     Local(Arc<str>),
@@ -22,20 +20,17 @@ pub(super) enum ProbeError {
 }
 
 impl ProbeError {
-    /// Creates an error that blames the probed node for failing at `layer`, the name of a protocol step (such
-    /// as `tls`). `message` may contain text from the node: it is sanitized, and query strings are redacted.
+    /// Blames the target for failing at `layer`, such as `tls`. `message` may come from it: it is sanitized,
+    /// and query strings are redacted.
     pub(super) fn at_layer(layer: &'static str, message: impl AsRef<str>) -> ProbeError {
         ProbeError::Target(FailureCause::new(layer, sanitize_line(&redact_query_strings(message.as_ref()))))
     }
 
-    /// Creates an error that blames the probed node for refusing a connection. `layer` names the protocol
-    /// step that failed.
     pub(super) fn refused(layer: &'static str) -> ProbeError {
         ProbeError::Target(FailureCause::refused(layer))
     }
 
-    /// Converts an I/O error that is known to be the probed node's fault. `layer` names the protocol step
-    /// that failed (such as `tls`).
+    /// Converts an I/O error that is known to be the target's fault.
     pub(super) fn from_target_io(layer: &'static str, error: &io::Error) -> ProbeError {
         match error.kind() {
             io::ErrorKind::ConnectionRefused => ProbeError::refused(layer),
@@ -43,8 +38,8 @@ impl ProbeError {
         }
     }
 
-    /// Converts an I/O error on an established connection during the protocol step `layer`. Running out of
-    /// buffers or memory is blamed on this server, and anything else on the probed node.
+    /// For an established connection. Running out of buffers or memory is blamed on this server, and anything
+    /// else on the target.
     pub(super) fn from_io(layer: &'static str, error: &io::Error) -> ProbeError {
         match error.raw_os_error() {
             Some(libc::ENOBUFS | libc::ENOMEM) => ProbeError::Local(sanitize_line(&error.to_string())),

@@ -36,15 +36,12 @@ pub(super) struct CommandSlots {
 }
 
 impl Default for CommandSlots {
-    /// Creates the concurrency limits for an `exec` health check's commands: one for normal commands, and a
-    /// separate one for addresses whose commands keep timing out.
     fn default() -> CommandSlots {
         CommandSlots { normal: Semaphore::new(MAX_CONCURRENT), hung: Semaphore::new(MAX_CONCURRENT_HUNG) }
     }
 }
 
-/// Runs an `exec` health check's command, once `slots` (the concurrency limit) admits it, and judges the
-/// probed node by the exit status. Adds any warning and load that the command reports to `details`.
+/// Waits until `slots` admits the command. Adds any warning and load that it reports to `details`.
 pub(super) async fn probe_exec(
     spec: &ProbeSpec,
     check: &ExecCheck,
@@ -102,10 +99,8 @@ fn join_with_stderr(summary: &str, stderr: &str) -> String {
     }
 }
 
-/// Maps the exit status of an `exec` health check's command to a probe result (Monitoring Plugins Development
-/// Guidelines, "Plugin Return Codes"): OK and WARNING pass, CRITICAL fails the probed node, and anything else
-/// is an error of this server. `message` is the command's output; `unknown_fails` makes UNKNOWN fail the node
-/// too.
+/// OK and WARNING pass, CRITICAL fails the target, and anything else is a local error (Monitoring Plugins
+/// Development Guidelines, "Plugin Return Codes"). `unknown_fails` makes UNKNOWN fail the target too.
 fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) -> Result<(), ProbeError> {
     let reason = |fallback: String| if message.is_empty() { fallback } else { message.to_owned() };
     match (status.code(), status.signal()) {
@@ -125,14 +120,12 @@ fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) 
     }
 }
 
-/// Creates a probe error that blames this server rather than the probed node. `message` is sanitized and
-/// loses any trailing colon.
+/// `message` is sanitized and loses any trailing colon.
 fn local_error(message: &str) -> ProbeError {
     ProbeError::Local(super::error::sanitize_line(message.trim_end_matches([' ', ':'])))
 }
 
-/// Runs an `exec` health check's command and returns its exit status. Dropping the future kills the whole
-/// process group; `output` retains what was captured.
+/// Dropping the future kills the whole process group; `output` retains what was captured.
 async fn run_command(
     spec: &ProbeSpec,
     check: &ExecCheck,
@@ -151,8 +144,7 @@ fn expand_variables(argument: &str, variables: &[(&str, String)]) -> String {
     variables.iter().fold(argument.into(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
 }
 
-/// Builds an `exec` health check's command for the probed address in `spec`, with a minimal environment and
-/// with the `${NAME}` variables in its arguments expanded.
+/// The command gets a minimal environment, and the `${NAME}` variables in its arguments are expanded.
 fn build_command(spec: &ProbeSpec, check: &ExecCheck) -> Command {
     let variables = target_variables(spec);
     let mut args = check.command.iter();
@@ -163,9 +155,8 @@ fn build_command(spec: &ProbeSpec, check: &ExecCheck) -> Command {
     command
 }
 
-/// Returns the names and values of the variables that tell an `exec` health check's command what to probe,
-/// such as `TARGET`, `PORT` and `NODE` (see
-/// [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES)). A missing port is an empty string.
+/// Returns the [`EXEC_VARIABLES`](steerdns_core::health::check::EXEC_VARIABLES) with their values. A missing
+/// port is an empty string.
 fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
     let port = spec.probe_addr.port();
     let values = [

@@ -28,7 +28,6 @@ enum FlvParseState {
 }
 
 impl FlvTagCounter {
-    /// Creates a counter of audio and video tags, positioned at the start of an FLV stream.
     pub(super) fn new() -> FlvTagCounter {
         FlvTagCounter {
             state: FlvParseState::FileHeader,
@@ -114,7 +113,6 @@ impl FlvTagCounter {
         Some(header)
     }
 
-    /// Checks the FLV signature against the part of the file header that has arrived so far.
     fn validate_partial_signature(&self) -> Result<(), &'static str> {
         self.validate_signature(&self.partial_header)
     }

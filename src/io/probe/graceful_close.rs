@@ -25,8 +25,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct GracefulCloser(Mutex<Option<(Instant, u32)>>);
 
 impl GracefulCloser {
-    /// Closes a probe's TCP connection gracefully in the background, or resets it if the limit of graceful
-    /// closes per second is exceeded.
+    /// Closes `stream` gracefully in the background, or resets it if the limit per second is exceeded.
     pub(super) fn close(&self, mut stream: TcpStream) {
         if !self.try_acquire(Instant::now()) {
             // If the option cannot be set, the connection is closed gracefully anyway.

@@ -40,8 +40,7 @@ const OK: usize = 0;
 const NOT_FOUND: usize = 5;
 const UNIMPLEMENTED: usize = 12;
 
-/// Probes a node with the gRPC health checking protocol, and succeeds if it reports SERVING. With TLS, adds
-/// the certificate's expiry to `details`.
+/// Succeeds if the node reports SERVING. With TLS, adds the certificate's expiry to `details`.
 pub(super) async fn probe_grpc(
     probe: &ProbeContext<'_>,
     check: &GrpcCheck,
@@ -92,8 +91,7 @@ pub(super) async fn probe_grpc(
     }
 }
 
-/// Returns the name of the service that a gRPC health check queries, as a phrase for error messages. Returns
-/// "the server" if the check names none.
+/// Returns a phrase for error messages: "the server" if the check names no service.
 fn describe_service(check: &GrpcCheck) -> String {
     match &*check.service {
         "" => "the server".into(),

@@ -62,7 +62,6 @@ pub(super) async fn probe_hls(
     Ok(())
 }
 
-/// A fetched playlist.
 struct FetchedPlaylist {
     text: Vec<u8>,
     /// The playlist's path after redirects, which is the base for its relative URIs.
@@ -70,8 +69,7 @@ struct FetchedPlaylist {
     age: Duration,
 }
 
-/// Fetches the HLS playlist at `path` from the probed server `origin` like a player does, following redirects
-/// on the same host. With TLS, adds the certificate's expiry to `details`.
+/// Follows redirects on the same host, like a player. With TLS, adds the certificate's expiry to `details`.
 async fn fetch_playlist(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
@@ -112,15 +110,14 @@ async fn fetch_playlist(
     ))
 }
 
-/// Returns how long ago an HLS playlist was modified, or zero if unknown. That is the time from its
-/// response's `Last-Modified` to its `Date`, both from the server's own clock (RFC 9110 §6.6.1, §8.8.2).
+/// Returns the time from `Last-Modified` to `Date`, both from the server's own clock (RFC 9110 §6.6.1,
+/// §8.8.2), or zero if unknown.
 fn playlist_age(headers: &HeaderMap) -> Duration {
     let parse_date = |name| httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok();
     let modified = parse_date(header::DATE).zip(parse_date(header::LAST_MODIFIED));
     modified.and_then(|(date, modified)| date.duration_since(modified).ok()).unwrap_or_default()
 }
 
-/// Parses an HLS playlist, and reports invalid content as a failure of the probed node.
 fn parse_or_fail(text: &[u8]) -> Result<HlsPlaylist<'_>, ProbeError> {
     hls_playlist::parse_playlist(text).map_err(|reason| ProbeError::at_layer(LAYER, reason))
 }

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-/// A parsed HLS playlist.
 #[derive(Debug, PartialEq)]
 pub(super) enum HlsPlaylist<'t> {
     /// A master playlist, represented by the URI of its first variant.
     Master(&'t [u8]),
-    /// A media playlist.
     Media(MediaPlaylist),
 }
 
@@ -16,7 +14,6 @@ pub(super) enum HlsPlaylist<'t> {
 pub(super) struct MediaPlaylist {
     /// The sequence number of the first segment. Defaults to 0 (RFC 8216 §4.3.3.2).
     pub(super) sequence: u64,
-    /// The number of segments.
     pub(super) segments: u64,
     /// The number of partial segments after the last complete one (RFC 8216bis §4.4.4.9).
     pub(super) parts: u64,
@@ -27,7 +24,6 @@ pub(super) struct MediaPlaylist {
 }
 
 impl MediaPlaylist {
-    /// Returns the media sequence number of the next segment that will be added to this HLS playlist.
     pub(super) fn next_sequence(&self) -> u64 {
         self.sequence.saturating_add(self.segments)
     }
@@ -80,8 +76,8 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     Ok(HlsPlaylist::Media(media))
 }
 
-/// Iterates over the segment URIs in the HLS media playlist `text`, oldest first: the first URI line after
-/// each `#EXTINF` tag. These are the segments that [`parse_playlist`] counts.
+/// Yields the first URI line after each `#EXTINF` tag, oldest first. These are the segments that
+/// [`parse_playlist`] counts.
 pub(super) fn segment_uris(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
     let mut expects_segment = false;

@@ -34,22 +34,19 @@ struct ObservedPosition {
 }
 
 impl PositionTracker {
-    /// Returns whether the live HLS playlist has not yet been seen by any probe.
     pub(super) fn is_unobserved(&self) -> bool {
         self.newest.is_none()
     }
 
-    /// Records that this process was stalled (unable to run) for `stall` during the current probe of a live
-    /// HLS playlist. The playlist may have advanced unseen in that time, so the time does not count when
-    /// deciding whether the playlist is stuck.
+    /// The playlist may have advanced unseen during a `stall` of this process in the current probe, so that
+    /// time does not count as stuck.
     pub(super) fn discount_stall(&mut self, stall: Duration) {
         self.stall_credit = stall;
     }
 
-    /// Records the position (next segment number and part count) at which a probe found a live HLS playlist,
-    /// and returns since when the playlist has been unchanged. A position already seen within `max_age` is
-    /// not an advance, nor is a second backward move without progress in between. `age` is the playlist's
-    /// age, used only on the first probe.
+    /// Records a probe's position, and returns since when the playlist has been unchanged. A position already
+    /// seen within `max_age` is not an advance, nor is a second backward move without progress in between.
+    /// `age` is used only on the first probe.
     pub(super) fn observe(
         &mut self,
         position: PlaylistPosition,
@@ -78,9 +75,8 @@ impl PositionTracker {
         unchanged_since + std::mem::take(&mut self.stall_credit)
     }
 
-    /// Records `position` (next segment number and part count) as the newest state of the probed live HLS
-    /// playlist, first seen at `unchanged_since`. `has_advanced` is `false` if the playlist moved backward to
-    /// get there. Returns `unchanged_since` for the caller to pass on.
+    /// `has_advanced` is `false` if the playlist moved backward to `position`. Returns `unchanged_since` for
+    /// the caller to pass on.
     fn set_newest(
         &mut self,
         position: PlaylistPosition,
@@ -91,9 +87,8 @@ impl PositionTracker {
         unchanged_since
     }
 
-    /// Returns the states (next segment number and part count) in which a live HLS playlist appears to be
-    /// stuck, most recent first: those that a probe saw within the last `max_age` and that have been
-    /// unchanged for longer than that.
+    /// Returns the positions that a probe saw within the last `max_age` and that have been unchanged for
+    /// longer, most recent first.
     pub(super) fn stale_positions(
         &self,
         max_age: Duration,

@@ -7,9 +7,7 @@ use super::hls_playlist::{MediaPlaylist, segment_uris};
 use steerdns_core::base::uri;
 use steerdns_core::health::segments::{MAX_WINDOW_SEGMENTS, SegmentWindow};
 
-/// Returns the URI paths of the newest segments in the HLS playlist `text`, with its media sequence number
-/// and target duration. `text` was fetched from `path` and parsed as `media`. Returns `None` if one of the
-/// URIs is invalid.
+/// `text` was fetched from `path` and parsed as `media`. Returns `None` if one of the newest URIs is invalid.
 ///
 /// Only the path identifies a segment, because nodes that serve the same segments may each use their own
 /// hostname, and a query string usually identifies the session.

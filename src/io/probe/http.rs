@@ -23,8 +23,7 @@ const SKEW_CHANGE_THRESHOLD_SECS: u64 = 60;
 /// A server's clock skew is reported again after this time, even if it is unchanged.
 const SKEW_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Probes a node by sending an HTTP health check's request and validating the response. Adds any load that
-/// the node reports, and the skew of its clock, to `details`.
+/// Adds any load that the node reports, and the skew of its clock, to `details`.
 pub(super) async fn probe_http(
     probe: &ProbeContext<'_>,
     check: &HttpCheck,
@@ -55,9 +54,8 @@ pub(super) async fn probe_http(
     Ok(())
 }
 
-/// Returns an HTTP health check's request path and headers with the placeholder `${KEY}` replaced by the
-/// secret from the check's `key_file`. In the path, the secret is percent-encoded to preserve `&`, `+` and
-/// `#`.
+/// Returns the path and headers with `${KEY}` replaced by the secret from `key_file`. In the path, the secret
+/// is percent-encoded to preserve `&`, `+` and `#`.
 fn insert_secret_key(check: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
     let encode = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
     let path = secrets
@@ -88,8 +86,8 @@ fn measure_clock_skew(headers: &HeaderMap, target_state: &TargetProbeState) -> O
     Some(ProbeDetail::Clock { ahead_secs })
 }
 
-/// Returns the maximum size of the response body that an HTTP health check reads. It is higher if the check
-/// reads the node's load from Prometheus metrics, which are often larger than other responses.
+/// The limit is higher if the check reads the load from Prometheus metrics, which are often larger than other
+/// responses.
 fn max_body_bytes(check: &HttpCheck) -> usize {
     match check.load.as_ref().map(|source| &source.metric) {
         Some(LoadMetric::Prometheus(_)) => MAX_PROMETHEUS_BODY_BYTES,

@@ -20,23 +20,19 @@ pub(super) struct BodyReader<B = Incoming> {
     max_bytes: usize,
 }
 
-/// The result of reading the next frame of a body.
 #[derive(PartialEq)]
 enum ReadProgress {
     Data,
-    /// The body has ended.
     Eof,
     /// The body is longer than the size limit.
     LimitExceeded,
 }
 
 impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
-    /// Creates a reader that buffers at most `max_bytes` of `body`.
     pub(super) fn new(body: B, max_bytes: usize) -> BodyReader<B> {
         BodyReader { body, buffer: Vec::new(), max_bytes }
     }
 
-    /// Returns the bytes read so far.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.buffer
     }
@@ -74,8 +70,7 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
         }
     }
 
-    /// Appends the next non-empty data frame of the HTTP response body to the buffer, up to the size limit.
-    /// Returns whether data was added, the limit was exceeded, or the body has ended.
+    /// Appends the next non-empty data frame to the buffer, up to the size limit.
     async fn read_frame(&mut self) -> Result<ReadProgress, ProbeError> {
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(|error| convert_hyper_error("body", &error))?;
@@ -88,7 +83,6 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
     }
 }
 
-/// Returns the offset of the first occurrence of `needle` in `haystack`.
 pub(super) fn find_bytes(haystack: &[u8], needle: &[u8]) -> Option<usize> {
     match needle {
         [] => Some(0),

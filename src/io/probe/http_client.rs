@@ -26,9 +26,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{HttpVersion, ProxyProtocol};
 use steerdns_core::health::probe_details::ProbeDetail;
 
-/// The default port of `http`.
 const DEFAULT_PORT: u16 = 80;
-/// The default port of `https`.
 const DEFAULT_TLS_PORT: u16 = 443;
 /// Maximum size of the response status line and headers.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
@@ -57,7 +55,6 @@ pub(super) struct HttpOrigin {
     authority: String,
 }
 
-/// An open HTTP connection.
 pub(super) struct HttpConnection {
     sender: RequestSender,
     authority: String,
@@ -71,26 +68,22 @@ enum RequestSender {
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-/// An HTTP request that a probe sends.
 pub(super) struct ProbeRequest<'q> {
     pub(super) method: Method,
     /// The path, including the query string.
     pub(super) path: &'q str,
-    /// Additional headers.
     pub(super) headers: &'q [(String, String)],
     pub(super) body: Bytes,
 }
 
 impl<'q> ProbeRequest<'q> {
-    /// Creates a `GET` request without additional headers.
     pub(super) fn get(path: &'q str) -> ProbeRequest<'q> {
         ProbeRequest { method: Method::GET, path, headers: &[], body: Bytes::new() }
     }
 }
 
 impl HttpOrigin {
-    /// Collects what is needed to connect to the HTTP server that `probe` checks, with TLS if the check uses
-    /// it. `host` is the Host header, which defaults to the address.
+    /// `host` is the Host header, which defaults to the address.
     pub(super) fn from_probe(
         probe: &ProbeContext<'_>,
         host: Option<&str>,
@@ -115,11 +108,8 @@ impl HttpOrigin {
         })
     }
 
-    /// Resolves a URI `reference`, such as a redirect or an HLS playlist entry, to a path and query on the
-    /// probed HTTP server. `base` is the path of the document that contains the reference.
-    ///
-    /// # Errors
-    /// Returns the reason why a probe cannot follow the reference.
+    /// Resolves a redirect or an HLS playlist entry to a path and query on this server. `base` is the path of
+    /// the document that contains it. The error says why a probe cannot follow it.
     pub(super) fn resolve_uri(&self, reference: &[u8], base: &str) -> Result<String, &'static str> {
         let server = uri_reference::DocumentOrigin {
             scheme: self.scheme(),
@@ -129,7 +119,6 @@ impl HttpOrigin {
         uri_reference::resolve_uri(reference, base, &server)
     }
 
-    /// Returns `http` or `https`.
     fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "https" } else { "http" }
     }
@@ -217,8 +206,8 @@ impl HttpConnection {
         deadline.run_step("request", exchange).await
     }
 
-    /// Builds the hyper request for a health probe in the form that this connection's HTTP version requires,
-    /// and adds default headers such as `User-Agent` unless `request` sets them.
+    /// Uses the form that this connection's HTTP version requires, and adds default headers such as
+    /// `User-Agent` unless `request` sets them.
     fn build_request(&self, request: ProbeRequest<'_>) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
         let ProbeRequest { method, path, headers, body } = request;
         let builder = Request::builder().method(method);
@@ -264,8 +253,7 @@ struct ConnectionTasks(Arc<Mutex<JoinSet<()>>>);
 struct ConnectionExecutor(Weak<Mutex<JoinSet<()>>>);
 
 impl ConnectionTasks {
-    /// Spawns hyper's `connection` future, which performs the I/O of a probe's HTTP connection, as a
-    /// background task. Its errors are ignored here, because the pending request reports them.
+    /// Errors of `connection` are ignored here, because the pending request reports them.
     fn spawn_connection<E>(&self, connection: impl Future<Output = Result<(), E>> + Send + 'static) {
         let task = async {
             let _ = connection.await;
@@ -280,8 +268,7 @@ impl ConnectionTasks {
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor {
-    /// Spawns one of hyper's background futures in the HTTP connection's task set, or drops it if that set no
-    /// longer exists.
+    /// Drops `future` if the connection's task set no longer exists.
     fn execute(&self, future: F) {
         if let Some(tasks) = self.0.upgrade() {
             lock_ignore_poison(&tasks).spawn(future);
@@ -289,8 +276,6 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor
     }
 }
 
-/// Converts a hyper error into a failure of the probed node, with a message for the operator. `layer` names
-/// the protocol step that failed.
 pub(super) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> ProbeError {
     if let Some(io) = error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
         return ProbeError::from_target_io(layer, io);

@@ -33,15 +33,14 @@ pub(super) struct CounterSample {
     time: Instant,
 }
 
-/// Returns the load that a probed node reports in its HTTP response's ORCA (Open Request Cost Aggregation)
-/// header, if any.
+/// Returns the load in the ORCA header, if any.
 pub(super) fn load_from_headers(headers: &HeaderMap) -> Option<ProbeDetail> {
     load_detail(parse_orca_header(headers.get(ORCA_HEADER)?.to_str().ok()?)?)
 }
 
-/// Reads the load that a probed node reports in the body of a successful HTTP response, and adds it to
-/// `details`, with the client count if the load is one. The body may take as long to arrive as the probe has
-/// taken so far. If the load cannot be read, adds a warning instead; the probe still succeeds.
+/// Adds the load in the body to `details`, with the client count if the load is one. The body may take as
+/// long to arrive as the probe has taken so far. If the load cannot be read, adds a warning instead; the
+/// probe still succeeds.
 pub(super) async fn collect_body_load(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
@@ -71,16 +70,14 @@ pub(super) async fn collect_body_load(
     details.extend(load.ok().flatten());
 }
 
-/// Returns how many clients are connected to a probed node: the sum of the connection counts that it reports
-/// in `numbers`, less `baseline`, the count without any clients. Returns `None` if the sum is negative or not
-/// finite.
+/// Returns the sum of `numbers` less `baseline`, the count without any clients, or `None` if the sum is
+/// negative or not finite.
 fn count_clients(numbers: &[f64], baseline: u32) -> Option<u32> {
     let total: f64 = numbers.iter().sum();
     (total.is_finite() && total >= 0.0).then(|| (total.ceil() as u32).saturating_sub(baseline))
 }
 
-/// Reads the body of a probe's HTTP response, and returns the node's load figures in it: the JSON numbers or
-/// Prometheus sample values that `source` selects (at least one). The error is the reason why there are none.
+/// Returns at least one of the numbers that `source` selects from the body, or the reason why there are none.
 async fn read_numbers(
     probe: &ProbeContext<'_>,
     source: &LoadSource,
@@ -116,14 +113,12 @@ fn update_rate(last: &mut Option<CounterSample>, current: CounterSample) -> Opti
     (current.value >= previous.value).then(|| (current.value - previous.value) / interval.as_secs_f64())
 }
 
-/// Wraps `used`, the fraction of its capacity that a probed node reports as in use, as the load measurement
-/// that accompanies the probe's result. Returns `None` if it is negative or not finite.
+/// `used` is a fraction of the node's capacity. Returns `None` if it is negative or not finite.
 fn load_detail(used: f64) -> Option<ProbeDetail> {
     (used.is_finite() && used >= 0.0).then_some(ProbeDetail::Load { used })
 }
 
-/// Extracts a node's load figures from the HTTP response `body`: the JSON numbers or Prometheus sample values
-/// that `metric` selects. Returns `None` if there are none.
+/// Returns the JSON numbers or Prometheus sample values that `metric` selects, or `None` if there are none.
 fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Option<Vec<f64>> {
     let numbers: Vec<f64> = match metric {
         LoadMetric::Json(pointer) => select_json_numbers(&serde_json::from_slice(body).ok()?, pointer),
@@ -135,8 +130,7 @@ fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Option<Vec<f64>> {
     (!numbers.is_empty()).then_some(numbers)
 }
 
-/// Combines the `numbers` that `metric` selected from a node's HTTP response into one raw load value: their
-/// mean for JSON, or their sum for Prometheus series.
+/// Returns the mean for JSON, or the sum for Prometheus series.
 fn combine_numbers(metric: &LoadMetric, numbers: &[f64]) -> f64 {
     let sum: f64 = numbers.iter().sum();
     match metric {
@@ -159,9 +153,8 @@ fn select_json_numbers(value: &Value, pointer: &str) -> Vec<f64> {
     children.into_iter().flat_map(|value| select_json_numbers(value, rest)).collect()
 }
 
-/// Returns the load that a node reports in an ORCA (Open Request Cost Aggregation) HTTP header: the
-/// application utilization, or else the highest named utilization, or else the CPU utilization. Zero is the
-/// proto3 default and counts as missing, unless there is no other value.
+/// Returns the application utilization, or else the highest named utilization, or else the CPU utilization.
+/// Zero is the proto3 default and counts as missing, unless there is no other value.
 fn parse_orca_header(header: &str) -> Option<f64> {
     let (encoding, body) = header.trim().split_once(' ')?;
     let [application, named, cpu] = match encoding {
@@ -181,9 +174,7 @@ fn parse_orca_header(header: &str) -> Option<f64> {
     zero
 }
 
-/// Reads a node's ORCA (Open Request Cost Aggregation) load report in JSON format. Returns its application
-/// utilization, the highest of its named utilizations, and its CPU utilization, each `None` if it is not
-/// reported.
+/// Returns the application utilization, the highest named utilization, and the CPU utilization.
 fn parse_orca_json(report: &Value) -> [Option<f64>; 3] {
     // The protobuf JSON mapping allows both spellings.
     let number = |names: [&str; 2]| names.into_iter().find_map(|name| report.get(name)?.as_f64());
@@ -196,9 +187,7 @@ fn parse_orca_json(report: &Value) -> [Option<f64>; 3] {
     ]
 }
 
-/// Parses a node's ORCA (Open Request Cost Aggregation) load report in text format. Returns its application
-/// utilization, the highest of its named utilizations, and its CPU utilization, each `None` if it is not
-/// reported.
+/// Returns the application utilization, the highest named utilization, and the CPU utilization.
 fn parse_orca_text(report: &str) -> [Option<f64>; 3] {
     let pairs = || report.split(',').filter_map(|pair| pair.split_once('='));
     let pairs =

@@ -26,14 +26,11 @@ const ICE_CONTROLLING: u16 = 0x802A;
 /// The priority of a peer-reflexive candidate (RFC 8445 §5.1.2.1), which is how the peer sees this server.
 const LOCAL_PRIORITY: u32 = (110 << 24) | (65_535 << 8) | 255;
 
-/// The random values of a connectivity check.
 pub(super) struct IceNonces {
     pub(super) transaction_id: [u8; 12],
     pub(super) tie_breaker: [u8; 8],
 }
 
-/// Sends an ICE connectivity check (an authenticated STUN Binding request) to `address`, and validates the
-/// response.
 pub(super) async fn check_connectivity(
     address: SocketAddr,
     local: &IceCredentials,
@@ -82,8 +79,7 @@ fn set_length(message: &mut [u8], extra_len: usize) {
     message[2..4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Computes the HMAC for a STUN message's MESSAGE-INTEGRITY attribute over `preceding`, the bytes before that
-/// attribute, keyed with the ICE `password` (RFC 8489 §14.5).
+/// Computes MESSAGE-INTEGRITY over `preceding`, the bytes before that attribute (RFC 8489 §14.5).
 fn compute_integrity(preceding: &[u8], password: &str) -> Hmac<Sha1> {
     let mut message = preceding.to_vec();
     set_length(&mut message, 24);
@@ -93,8 +89,7 @@ fn compute_integrity(preceding: &[u8], password: &str) -> Hmac<Sha1> {
     mac
 }
 
-/// Validates the STUN response to an ICE connectivity check, including its MESSAGE-INTEGRITY. Returns `None`
-/// if the datagram is not a response to our request.
+/// Also validates MESSAGE-INTEGRITY. Returns `None` if the datagram is not a response to our request.
 fn validate_response(
     datagram: &[u8],
     remote: &IceCredentials,

@@ -132,8 +132,6 @@ impl IcmpSocket {
         Ok(IcmpSocket { socket, pending, receive_task })
     }
 
-    /// Registers that an ICMP echo reply with `token` as its payload is expected from the address `from`.
-    /// Returns a handle with which to wait for it.
     fn register_echo(&self, token: EchoToken, from: IpAddr) -> PendingReply<'_> {
         let (reply_tx, reply_rx) = oneshot::channel();
         lock_ignore_poison(&self.pending).insert(token, (from.to_canonical(), reply_tx));
@@ -142,7 +140,6 @@ impl IcmpSocket {
 }
 
 impl Drop for IcmpSocket {
-    /// Stops the background task that receives echo replies.
     fn drop(&mut self) {
         self.receive_task.abort();
     }
@@ -156,13 +153,11 @@ struct PendingReply<'p> {
 }
 
 impl Drop for PendingReply<'_> {
-    /// Unregisters the expected ICMP echo reply, so that a late one is ignored.
     fn drop(&mut self) {
         lock_ignore_poison(&self.socket.pending).remove(&self.token);
     }
 }
 
-/// Explains why an ICMP socket could not be opened, and what the operator can do about it.
 fn describe_open_error(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::EACCES) => {
@@ -174,8 +169,7 @@ fn describe_open_error(error: &std::io::Error) -> String {
     }
 }
 
-/// Receives ICMP echo replies on `socket`, and notifies the probe in `pending` that is waiting for each.
-/// Returns when the socket fails.
+/// Notifies the probe in `pending` that is waiting for each reply. Returns when the socket fails.
 async fn receive_replies(socket: Arc<UdpSocket>, pending: Arc<PendingEchoes>) {
     let mut buf = [0; MAX_DATAGRAM_BYTES];
     while let Ok((len, from)) = socket.recv_from(&mut buf).await {
@@ -193,9 +187,8 @@ async fn receive_replies(socket: Arc<UdpSocket>, pending: Arc<PendingEchoes>) {
     lock_ignore_poison(&pending).clear();
 }
 
-/// Builds an ICMP echo request for the address family of `address`, with `token` as the payload by which its
-/// reply is recognized. Unprivileged sockets overwrite the identifier, and the kernel computes the ICMPv6
-/// checksum.
+/// `token` is the payload by which the reply is recognized. Unprivileged sockets overwrite the identifier,
+/// and the kernel computes the ICMPv6 checksum.
 fn build_echo_request(address: IpAddr, token: EchoToken) -> [u8; ECHO_LEN] {
     let mut bytes = [0; ECHO_LEN];
     bytes[0] = if address.is_ipv4() { TYPES_V4.0 } else { TYPES_V6.0 };

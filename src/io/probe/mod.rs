@@ -164,8 +164,8 @@ pub async fn run_probe(
     (probe_result, details)
 }
 
-/// Runs the probe for the health check's protocol (TCP, HTTP, DNS and so on), and returns the elapsed time if
-/// it succeeds. Adds anything else that the probe learns, such as the node's load, to `details`.
+/// Returns the elapsed time on success. Adds anything else that the probe learns, such as the node's load, to
+/// `details`.
 async fn dispatch_probe(
     probe: &ProbeContext<'_>,
     details: &mut Vec<ProbeDetail>,

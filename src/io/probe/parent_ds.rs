@@ -14,11 +14,9 @@ use steerdns_core::dns::wire::name::Name;
 /// its cache.
 pub const DEFAULT_DS_TTL_SECS: u32 = 86_400;
 
-/// Looks up the DS records of `zone`. Queries each of the parent's `nameservers`, since they may disagree for
-/// a while. If there are none, queries `resolvers`, or else the system's resolvers.
-///
-/// # Errors
-/// Returns a message if a nameserver or the resolvers do not respond, or have no data for the parent zone.
+/// Queries each of the parent's `nameservers`, since they may disagree for a while. If there are none,
+/// queries `resolvers`, or else the system's. Fails if a nameserver or the resolvers do not respond, or have
+/// no data for the parent zone.
 pub async fn lookup_parent_ds(
     zone: &Name,
     nameservers: &[SocketAddr],
@@ -74,8 +72,6 @@ fn is_ancestor_soa(soa: Option<&Record<SOA>>, zone: &Name) -> bool {
     soa.is_some_and(|soa| soa.name.num_labels() < zone.num_labels() && soa.name.zone_of(&zone))
 }
 
-/// Formats the addresses of the DNS servers that [`lookup_parent_ds`] queried, for error messages. An empty
-/// list yields "the system resolver".
 fn describe_servers(servers: &[SocketAddr]) -> String {
     match servers {
         [] => "the system resolver".into(),

@@ -27,8 +27,7 @@ pub(super) fn find_utilization(perfdata: &str, label: &str) -> Option<f64> {
     None
 }
 
-/// Splits the first `label=value;warn;crit;min;max` entry off Nagios performance data. Returns its label, the
-/// fields after the `=`, and the remaining text.
+/// Returns the first entry's label, the fields after the `=`, and the remaining text.
 fn split_first_entry(text: &str) -> Option<(String, &str, &str)> {
     let text = text.trim_start();
     let (name, rest) = match text.strip_prefix('\'') {
@@ -39,8 +38,8 @@ fn split_first_entry(text: &str) -> Option<(String, &str, &str)> {
     Some((name, fields, rest))
 }
 
-/// Parses a quoted label in Nagios performance data, whose opening quote is already removed; a doubled quote
-/// is a literal quote. Returns the label and the text after its `=`.
+/// The opening quote is already removed; a doubled quote is a literal quote. Returns the label and the text
+/// after its `=`.
 fn parse_quoted_label(text: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     let mut rest = text;
@@ -57,8 +56,8 @@ fn parse_quoted_label(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// Parses the `value;warn;crit;min;max` fields of Nagios performance data into a ratio: the value divided by
-/// 100 for a percentage, or else by `max`.
+/// Parses `value;warn;crit;min;max` into a ratio: the value divided by 100 for a percentage, or else by
+/// `max`.
 fn parse_utilization(fields: &str) -> Option<f64> {
     let mut fields = fields.split(';');
     let value = fields.next()?;

@@ -41,7 +41,6 @@ const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
 pub(super) struct TargetResolver(Mutex<Option<(Arc<[SocketAddr]>, TokioResolver)>>);
 
 impl std::fmt::Debug for TargetResolver {
-    /// Writes only the type's name.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("TargetResolver")
     }
@@ -56,8 +55,8 @@ pub(super) struct CachedLookup {
 }
 
 impl TargetResolver {
-    /// Returns a DNS resolver that queries `servers`, or the system's resolvers if the list is empty. The
-    /// resolver is cached, and rebuilt when `servers` changes.
+    /// Empty `servers` selects the system's resolvers. The resolver is cached, and rebuilt when `servers`
+    /// changes.
     fn get_or_build(&self, servers: &Arc<[SocketAddr]>) -> Result<TokioResolver, ProbeError> {
         let mut cached = lock_ignore_poison(&self.0);
         if let Some((_, resolver)) = cached.as_ref().filter(|(addresses, _)| addresses == servers) {
@@ -69,8 +68,8 @@ impl TargetResolver {
         Ok(resolver)
     }
 
-    /// Resolves a node's `hostname` and returns the address to probe next. Takes its addresses in round-robin
-    /// order, because clients receive all of them. DNS answers are cached for their TTL.
+    /// Takes the addresses of `hostname` in round-robin order, because clients receive all of them. Answers
+    /// are cached for their TTL.
     pub(super) async fn next_address(
         &self,
         hostname: &NamedHost,

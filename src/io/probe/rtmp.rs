@@ -36,20 +36,15 @@ pub(super) const COMMAND_AMF0: u8 = 20;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RtmpScheme(&'static str, u16);
 
-/// RTMP over TCP.
 pub(super) const RTMP_SCHEME: RtmpScheme = RtmpScheme("rtmp", 1935);
-/// RTMP over TLS.
 pub(super) const RTMPS_SCHEME: RtmpScheme = RtmpScheme("rtmps", 443);
 
 /// An RTMP connection that has completed the handshake.
 #[derive(Debug)]
 pub(super) struct RtmpSession<S> {
     stream: S,
-    /// Decodes the received chunks.
     pub decoder: ChunkDecoder,
-    /// The total number of bytes received.
     pub bytes_received: usize,
-    /// The number of ping responses received.
     pub pong_count: usize,
     bytes_acknowledged: usize,
     ack_window: usize,
@@ -57,8 +52,6 @@ pub(super) struct RtmpSession<S> {
     secrets: CheckSecrets,
 }
 
-/// Opens an RTMP session on `stream`: performs the handshake, sends the `connect` command and waits for its
-/// result.
 pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     check: &RtmpCheck,
@@ -121,8 +114,7 @@ async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
-    /// Sends the AMF0-encoded RTMP `command` and waits for the server's `_result` for `transaction_id`.
-    /// Returns the encoded values after the transaction ID. `command_name` is used in error messages.
+    /// Waits for the `_result` for `transaction_id`, and returns the encoded values after that ID.
     async fn call_command(
         &mut self,
         command_name: &str,
@@ -170,9 +162,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         })
     }
 
-    /// Returns a probe failure if `message` shows that the RTMP server rejected the command `command_name`:
-    /// it is the `_error` response to `transaction_id`, or an `onStatus` with level `error`. `layer` names
-    /// the protocol step to report in the error.
+    /// Returns a failure if `message` is the `_error` response to `transaction_id`, or an `onStatus` with
+    /// level `error`.
     pub(super) fn detect_rejection(
         &self,
         layer: &'static str,
@@ -195,17 +186,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         let _ = self.stream.shutdown().await;
     }
 
-    /// Writes and flushes `bytes`, which are encoded RTMP chunks. `layer` names the protocol step to report
-    /// in an error.
     pub(super) async fn send(&mut self, layer: &'static str, bytes: &[u8]) -> Result<(), ProbeError> {
         self.stream.write_all(bytes).await.map_err(|error| ProbeError::from_io(layer, &error))?;
         // TLS may buffer the data.
         self.stream.flush().await.map_err(|error| ProbeError::from_io(layer, &error))
     }
 
-    /// Returns the next complete RTMP message that has already been received, if any. Records the server's
-    /// acknowledgement window size and counts ping responses along the way. `layer` names the protocol step
-    /// to report in an error.
+    /// Returns the next message that has already been received, if any. Records the acknowledgement window
+    /// size and counts ping responses.
     pub(super) fn next_message(&mut self, layer: &'static str) -> Result<Option<RtmpMessage>, ProbeError> {
         let message = self.decoder.next_message().map_err(|reason| ProbeError::at_layer(layer, reason))?;
         if let Some(RtmpMessage { kind: WINDOW_SIZE, body }) = &message
@@ -219,9 +207,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
         Ok(message)
     }
 
-    /// Reads more bytes from the RTMP server into the chunk decoder, and sends any acknowledgement that the
-    /// server requires (RTMP specification §5.4.3). Returns `false` once the server has closed the
-    /// connection. `layer` names the protocol step to report in an error.
+    /// Reads more bytes into the decoder, and sends any acknowledgement that the server requires (RTMP
+    /// specification §5.4.3). Returns `false` once the server has closed the connection.
     pub(super) async fn receive_more(&mut self, layer: &'static str) -> Result<bool, ProbeError> {
         let mut buf = [0; 4096];
         let len = match self.stream.read(&mut buf).await {
@@ -240,8 +227,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RtmpSession<S> {
     }
 }
 
-/// Encodes the RTMP `connect` command in AMF0 for the application that the health `check` names. The URL in
-/// it uses the check's host, or else the probed `address`. `secrets` supplies any key in the application
+/// The URL uses the check's host, or else the probed `address`. `secrets` supplies any key in the application
 /// name.
 fn encode_connect_command(
     check: &RtmpCheck,
@@ -268,8 +254,8 @@ fn encode_connect_command(
     body
 }
 
-/// Parses an RTMP command message into its name, transaction ID and remaining AMF0-encoded values. Returns
-/// `None` if it is not a valid command.
+/// Returns the command's name, transaction ID and remaining AMF0-encoded values, or `None` if it is not a
+/// valid command.
 fn parse_command(message: &RtmpMessage) -> Option<(&[u8], f64, &[u8])> {
     let command = match (message.kind, &message.body[..]) {
         (COMMAND_AMF0, body) => body,
@@ -288,13 +274,10 @@ fn parse_stream_id(result: &[u8]) -> Option<u32> {
     (id.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&id)).then_some(id as u32)
 }
 
-/// Returns whether `message` is an RTMP PingResponse user control message.
 pub(super) fn is_pong(message: &RtmpMessage) -> bool {
     message.kind == USER_CONTROL && message.body.starts_with(&PING_RESPONSE)
 }
 
-/// Returns whether `message` is the server's response (`_result` or `_error`) to the RTMP command with
-/// `transaction_id`.
 pub(super) fn is_response(message: &RtmpMessage, transaction_id: f64) -> bool {
     matches!(parse_command(message), Some((b"_result" | b"_error", response_id, _)) if response_id == transaction_id)
 }
@@ -307,8 +290,8 @@ pub(super) fn parse_status_code(message: &RtmpMessage) -> Option<String> {
         .and_then(|(.., values)| find_string_property(values, "code"))
 }
 
-/// Parses the server's response to an RTMP command into the encoded result values, or an error if it was
-/// rejected. Returns `None` if `message` is not the response to transaction `expected_id`.
+/// Returns the encoded result values, or an error for a rejection. Returns `None` if `message` is not the
+/// response to `expected_id`.
 fn parse_command_result(
     message: &RtmpMessage,
     command_name: &str,
@@ -324,8 +307,7 @@ fn parse_command_result(
     }
 }
 
-/// Builds the probe failure for an RTMP command that the server rejected, with the reason from the response's
-/// AMF0-encoded `values` and with secrets redacted. `layer` names the protocol step that failed.
+/// Takes the reason from the response's AMF0-encoded `values`, with secrets redacted.
 fn rejection_error(
     layer: &'static str,
     command_name: &str,

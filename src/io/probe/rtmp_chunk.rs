@@ -18,12 +18,10 @@ pub(super) const VIDEO: u8 = 9;
 /// An aggregate of audio and video messages (§7.1.6).
 pub(super) const AGGREGATE: u8 = 22;
 
-/// A complete RTMP message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RtmpMessage {
     /// The message type ID, such as 5 for Window Acknowledgement Size, or 17 and 20 for commands.
     pub kind: u8,
-    /// The message's payload.
     pub body: Vec<u8>,
 }
 
@@ -46,7 +44,6 @@ struct ChunkStreamState {
     body: Vec<u8>,
 }
 
-/// A parsed chunk header.
 struct ChunkHeader {
     stream_id: u32,
     /// The message length and type, if this header format includes them.
@@ -57,13 +54,10 @@ struct ChunkHeader {
 }
 
 impl ChunkDecoder {
-    /// Creates a decoder that reassembles RTMP messages from chunks, for a connection that has just completed
-    /// the handshake.
     pub(super) fn new() -> ChunkDecoder {
         ChunkDecoder { buffer: Vec::new(), chunk_size: DEFAULT_CHUNK_SIZE, streams: Vec::new() }
     }
 
-    /// Buffers bytes received from the RTMP server, to be decoded into messages later.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -102,8 +96,8 @@ impl ChunkDecoder {
         Some((kind, &self.buffer[header.size_bytes..end]))
     }
 
-    /// Parses the RTMP chunk header at the start of the buffered input without consuming it (RTMP
-    /// specification §5.3.1). Returns `None` if it is incomplete.
+    /// Parses the header at the start of the buffer without consuming it (RTMP specification §5.3.1). Returns
+    /// `None` if it is incomplete.
     fn parse_header(&self) -> Result<Option<ChunkHeader>, &'static str> {
         let bytes = &self.buffer[..];
         let Some(first) = bytes.first() else { return Ok(None) };
@@ -138,8 +132,8 @@ impl ChunkDecoder {
         }))
     }
 
-    /// Finds or creates the state of the RTMP chunk stream that `header` belongs to, updates its message type
-    /// and length from the header, and returns its index in `self.streams`.
+    /// Finds or creates the chunk stream of `header`, updates its message type and length, and returns its
+    /// index in `self.streams`.
     fn update_stream(&mut self, header: &ChunkHeader) -> Result<usize, &'static str> {
         let existing = self.streams.iter().position(|stream| stream.id == header.stream_id);
         let index = match (existing, header.message) {
@@ -171,8 +165,7 @@ impl ChunkDecoder {
         Ok(index)
     }
 
-    /// Handles an RTMP Abort message by discarding the partially received message on the chunk stream that
-    /// `body` names (RTMP specification §5.4.2).
+    /// Discards the partial message on the chunk stream that `body` names (RTMP specification §5.4.2).
     fn abort_message(&mut self, body: &[u8]) {
         let Ok(id) = body.try_into().map(u32::from_be_bytes) else { return };
         for stream in self.streams.iter_mut().filter(|stream| stream.id == id) {
@@ -181,7 +174,6 @@ impl ChunkDecoder {
     }
 }
 
-/// Parses the new chunk size in bytes from the payload of an RTMP Set Chunk Size message.
 fn parse_chunk_size(body: &[u8]) -> Result<usize, &'static str> {
     let size = body
         .try_into()
@@ -199,8 +191,7 @@ pub(super) fn encode_message(chunk_stream_id: u8, kind: u8, message_stream_id: u
     encode_timestamped_message(0, chunk_stream_id, kind, message_stream_id, body)
 }
 
-/// Encodes an RTMP message of type `kind` as chunks, like [`encode_message`], but with a timestamp, which
-/// must be below [`EXTENDED_TIMESTAMP`].
+/// Like [`encode_message`], but with a timestamp, which must be below [`EXTENDED_TIMESTAMP`].
 pub(super) fn encode_timestamped_message(
     timestamp_ms: u32,
     chunk_stream_id: u8,

@@ -113,8 +113,6 @@ async fn confirm_without_ping<S: AsyncRead + AsyncWrite + Unpin + Send + 'static
         .ok_or_else(|| stream_not_read_error(deadline))?
 }
 
-/// Returns the probe failure for an RTMP server that accepted the published test stream but did not read it
-/// by the deadline.
 fn stream_not_read_error(deadline: &ProbeDeadline) -> ProbeError {
     ProbeError::at_layer(LAYER, format!("server accepted the stream but did not read it {deadline}"))
 }
@@ -134,8 +132,7 @@ async fn expect_message<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Ends the published RTMP test stream by sending `end_commands` in a background task, so that the probe does
-/// not wait for the server to close.
+/// Sends `end_commands` in a background task, so that the probe does not wait for the server to close.
 fn finish_in_background<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut session: RtmpSession<S>,
     end_commands: Vec<u8>,
@@ -145,8 +142,7 @@ fn finish_in_background<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     });
 }
 
-/// Sends the RTMP `publish` command for `stream_name` on the message stream `stream_id`, and waits until the
-/// server reports `NetStream.Publish.Start`.
+/// Sends `publish`, and waits for `NetStream.Publish.Start`.
 async fn start_publishing<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut RtmpSession<S>,
     stream_name: &str,
@@ -171,8 +167,7 @@ async fn start_publishing<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Ends the published RTMP test stream by sending `end_commands`, and waits until the server confirms it or
-/// closes the connection.
+/// Sends `end_commands`, and waits until the server confirms them or closes the connection.
 async fn finish_stream<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut RtmpSession<S>,
     end_commands: &[u8],
@@ -235,12 +230,11 @@ fn encode_media(stream_id: u32) -> Vec<u8> {
     [encode_message(4, DATA_AMF0, stream_id, &metadata), video.concat(), encode_ping()].concat()
 }
 
-/// Encodes an RTMP PingRequest user control message.
 fn encode_ping() -> Vec<u8> {
     encode_message(2, USER_CONTROL, 0, &PING_REQUEST)
 }
 
-/// Encodes the RTMP commands that end a probe's published test stream: `FCUnpublish` and `deleteStream`.
+/// Encodes `FCUnpublish` and `deleteStream`.
 fn encode_end_commands(stream_name: &str, stream_id: u32) -> Vec<u8> {
     let mut delete = begin_command("deleteStream", 7.0);
     delete.push(NULL);

@@ -52,19 +52,17 @@ pub enum ProberMessage {
     Detail(Arc<ProbeSpec>, ProbeDetail),
     /// A liveness signal, sent once per second.
     Heartbeat {
-        /// When the message was sent.
         sent_at: Instant,
         /// The longest delay of a due probe or verdict since the previous message of this kind.
         max_lag: Duration,
     },
 }
 
-/// Runs health probes of the targets (node addresses, each with a check) in `lists` and sends the results to
-/// `publisher`. Switches to each new list immediately; targets that remain keep their probes in flight.
-/// Returns when either channel is closed.
+/// Probes the targets in `lists`. Switches to each new list immediately; targets that remain keep their
+/// probes in flight. Returns when either channel is closed.
 ///
-/// `max_in_flight` limits concurrent probes; a probe over the limit is an error of this server, not of the
-/// node. During a `drill` (a simulated outage), probes of the affected nodes fail without being sent.
+/// A probe over `max_in_flight` is a local error. During a `drill`, probes of the affected nodes fail without
+/// being sent.
 pub async fn run_prober(
     mut lists: watch::Receiver<Arc<ProbeList>>,
     drill: DrillReceiver,
@@ -113,7 +111,6 @@ pub async fn run_prober(
     }
 }
 
-/// The state of the prober task.
 struct ProbeRunner {
     scheduler: ProbeScheduler,
     /// The shared state of each check, by check key.
@@ -131,7 +128,6 @@ struct ProbeRunner {
     observations: Vec<TargetResult>,
     /// When to retry a report, or `None` if the publisher is up to date.
     retry_report_at: Option<Instant>,
-    /// When to report the lag next.
     next_lag_report: Instant,
     max_lag: Duration,
     clock: StallClock,
@@ -141,7 +137,6 @@ struct ProbeRunner {
     total_stalled: Duration,
 }
 
-/// The result of a probe's task.
 struct FinishedProbe {
     spec: Arc<ProbeSpec>,
     result: ProbeResult,
@@ -156,13 +151,10 @@ struct PendingWork {
     details: Vec<(Arc<ProbeSpec>, ProbeDetail)>,
 }
 
-/// The publisher has closed its channel.
 struct ChannelClosedError;
 
 impl ProbeRunner {
-    /// Switches the health prober to a new list of addresses to probe, and returns the resulting actions to
-    /// execute, such as starting or canceling probes. Reuses the state of unchanged health checks, and drops
-    /// the state of removed addresses.
+    /// Switches to a new list. Reuses the state of unchanged checks, and drops the state of removed targets.
     fn load_targets(&mut self, list: &ProbeList) -> PendingWork {
         let mut old = std::mem::take(&mut self.check_states);
         for spec in list.targets.iter().map(|entry| &entry.spec) {
@@ -185,8 +177,7 @@ impl ProbeRunner {
         work
     }
 
-    /// Returns when the health prober must next wake up: for its scheduler's next timer, to send a status
-    /// report, or to check whether this process was paused. A finishing probe may wake it earlier.
+    /// Returns the earliest of the scheduler's next timer, the next report and the next stall check.
     fn next_wakeup(&self) -> Instant {
         let heartbeat = (!self.in_flight.is_empty()).then_some(self.last_heartbeat + HEARTBEAT_INTERVAL);
         [self.scheduler.next_wakeup(), self.retry_report_at, heartbeat, self.observations_due_at()]
@@ -199,9 +190,8 @@ impl ProbeRunner {
         self.observations.first().map(|oldest| oldest.timed.timestamp + MAX_OBSERVATION_DELAY)
     }
 
-    /// Records that the health prober is running, and returns the current time. If a gap since the last call
-    /// shows that this process was stalled (paused or starved of CPU), extends the deadlines of the probes in
-    /// flight by that time. Call this before the probe scheduler can mark any of them as late.
+    /// Returns the current time. If a gap since the last call shows a stall, extends the deadlines of the
+    /// probes in flight by that time. Call this before the scheduler can mark any of them as late.
     fn record_heartbeat(&mut self) -> Instant {
         let now = self.clock.record_heartbeat();
         let stall =
@@ -216,8 +206,7 @@ impl ProbeRunner {
         now.time
     }
 
-    /// Advances the health probe scheduler to the current time, and returns the actions that are now due,
-    /// such as starting probes. Also records how late the timer fired.
+    /// Advances the scheduler to the current time. Also records how late the timer fired.
     fn handle_timer(&mut self) -> PendingWork {
         let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
         let due = self.scheduler.next_wakeup().unwrap_or(now);
@@ -226,9 +215,7 @@ impl ProbeRunner {
         work
     }
 
-    /// Passes the results of the finished probe task `first` and of any others that are ready to the probe
-    /// scheduler, up to [`MAX_RESULTS_PER_BATCH`] in total. Returns the actions that the scheduler requests
-    /// (starting, canceling or reporting probes) and the probes' extra measurements to publish, such as load.
+    /// Passes `first` and any other ready results to the scheduler, up to [`MAX_RESULTS_PER_BATCH`] in total.
     fn collect_finished(&mut self, first: Result<(Id, FinishedProbe), JoinError>) -> PendingWork {
         let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
         self.record_finished(first, now, &mut work);
@@ -239,8 +226,7 @@ impl ProbeRunner {
         work
     }
 
-    /// Passes the result of a finished probe task to the probe scheduler; a panic counts as an error of this
-    /// server. Adds the scheduler's follow-up actions and the probe's extra measurements, such as load, to
+    /// A panic counts as a local error. Adds the scheduler's follow-up actions and the probe's details to
     /// `work`.
     fn record_finished(
         &mut self,
@@ -265,9 +251,7 @@ impl ProbeRunner {
         }
     }
 
-    /// Sends the probes' extra measurements in `work` (such as reported load) to `publisher`, then executes
-    /// the actions that the probe scheduler requested in `work` and any that follow from them: starting
-    /// probes, canceling them and reporting their results.
+    /// Sends the details in `work` to `publisher`, then executes its actions and any that follow from them.
     fn execute_work(
         &mut self,
         work: PendingWork,
@@ -295,8 +279,7 @@ impl ProbeRunner {
         Ok(())
     }
 
-    /// Sends `publisher` any changes in the health of probed addresses and, if it is due, the periodic report
-    /// of how far the health prober has lagged behind its schedule. If the channel is full, schedules a retry
+    /// Sends any health changes and, if it is due, the lag report. If the channel is full, schedules a retry
     /// for the changes.
     fn send_report(&mut self, publisher: &mpsc::Sender<ProberMessage>) -> Result<(), ChannelClosedError> {
         let now = Instant::now();
@@ -332,9 +315,8 @@ impl ProbeRunner {
         messages.try_for_each(|message| send_best_effort(publisher, message))
     }
 
-    /// Spawns the task that runs the health probe described by `spec`. If the node is in a drill (a simulated
-    /// outage) or too many probes are in flight, reports a result to the probe scheduler immediately instead,
-    /// and adds the scheduler's follow-up actions to `actions`.
+    /// If the node is in a drill or too many probes are in flight, reports a result to the scheduler
+    /// immediately instead, and adds its follow-up actions to `actions`.
     fn start_probe(
         &mut self,
         probe: ProbeId,
@@ -369,8 +351,7 @@ impl ProbeRunner {
     }
 }
 
-/// Sends `message` from the health prober to `publisher` without blocking, or drops it if the channel is
-/// full. Fails only if the channel is closed.
+/// Drops `message` if the channel is full. Fails only if it is closed.
 fn send_best_effort(
     publisher: &mpsc::Sender<ProberMessage>,
     message: ProberMessage,

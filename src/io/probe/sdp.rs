@@ -25,8 +25,8 @@ pub(super) struct SdpAnswer {
     pub(super) candidates: Vec<SocketAddr>,
 }
 
-/// Builds a WebRTC SDP offer to send Opus audio and H.264 video, as an encoder would. `fingerprint` need not
-/// match a certificate, because the probe ends before DTLS starts.
+/// Offers Opus audio and H.264 video, as an encoder would. `fingerprint` need not match a certificate,
+/// because the probe ends before DTLS starts.
 pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> String {
     let fingerprint: Vec<String> = fingerprint.iter().map(|byte| format!("{byte:02X}")).collect();
     let transport = format!(

@@ -96,10 +96,8 @@ const REJECTION_REASONS: [(u32, &str); 28] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HandshakeReply {
     version: u32,
-    /// The extension field.
     extension_field: u16,
     kind: u32,
-    /// The listener's socket ID.
     socket_id: u32,
     cookie: u32,
     /// Whether the listener echoed the key material, which means it could unwrap our key.
@@ -194,15 +192,14 @@ pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Res
 /// listener that accepts one caller at a time would be blocked for several seconds.
 struct SrtShutdownGuard {
     udp_socket: Arc<UdpProbeSocket>,
-    /// Our socket ID.
     socket_id: u32,
     /// The listener's reply to the conclusion, if it has arrived.
     reply: Option<HandshakeReply>,
 }
 
 impl Drop for SrtShutdownGuard {
-    /// Closes the probe's SRT connection in a background task, by sending a shutdown packet if the listener
-    /// accepted the handshake. Waits briefly for a late acceptance if no reply has arrived.
+    /// Sends the shutdown packet from a background task, if the listener accepted. Waits briefly for a late
+    /// acceptance if no reply has arrived.
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (udp_socket, socket_id, received_reply) = (self.udp_socket.clone(), self.socket_id, self.reply);
@@ -223,14 +220,12 @@ impl Drop for SrtShutdownGuard {
     }
 }
 
-/// Parses the listener's reply to a conclusion, the second phase of the SRT handshake. Ignores a duplicate
-/// reply to a retransmitted induction (the first phase).
+/// Ignores a duplicate reply to a retransmitted induction.
 fn parse_conclusion_reply(bytes: &[u8], socket_id: u32) -> Option<HandshakeReply> {
     parse_handshake(bytes, socket_id).filter(|reply| reply.kind != INDUCTION)
 }
 
-/// Maps the code with which an SRT listener rejected the handshake to a probe result. It is a success if the
-/// health check accepts rejections, unless the listener's backlog is full.
+/// A rejection is a success if the check accepts rejections, unless the listener's backlog is full.
 fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
     match check.on_reject {
         SrtRejectPolicy::Pass if code != BACKLOG_FULL => Ok(()),
@@ -242,9 +237,8 @@ fn evaluate_rejection(code: u32, check: &SrtCheck) -> Result<(), ProbeError> {
     }
 }
 
-/// Builds an SRT handshake packet for the listener at `peer`, followed by the encoded `extensions`. The other
-/// parameters are the handshake fields of the same names: `kind` is the handshake type (induction or
-/// conclusion), and `cookie` is the SYN cookie.
+/// `kind` is the handshake type (induction or conclusion), and `cookie` is the SYN cookie. `extensions` are
+/// already encoded.
 fn build_handshake(
     [version, kind, cookie]: [u32; 3],
     extension_field: u16,
@@ -268,8 +262,7 @@ fn build_handshake(
     bytes
 }
 
-/// Builds the header of an SRT control packet of type `kind` for the destination socket `socket_id`. Its
-/// timestamp is 0, the start of the connection.
+/// `socket_id` is the destination. The timestamp is 0, the start of the connection.
 pub(super) fn build_control_header(kind: u16, socket_id: u32) -> Vec<u8> {
     let mut bytes = kind.to_be_bytes().to_vec();
     bytes.extend([0; 10]);
@@ -277,40 +270,36 @@ pub(super) fn build_control_header(kind: u16, socket_id: u32) -> Vec<u8> {
     bytes
 }
 
-/// Builds the SRT shutdown control packet that closes the connection to the peer's socket `socket_id`.
 fn build_shutdown(socket_id: u32) -> Vec<u8> {
     [build_control_header(TYPE_SHUTDOWN, socket_id), vec![0; 4]].concat()
 }
 
-/// Builds the SRT handshake extension that carries the stream ID. Configuration validation limits the ID to
-/// 512 bytes.
+/// Configuration validation limits the ID to 512 bytes.
 fn build_stream_id_extension(streamid: &str) -> Vec<u8> {
     let mut text = streamid.as_bytes().to_vec();
     text.resize(text.len().next_multiple_of(4), 0);
     build_extension(SID, &swap_word_bytes(&text))
 }
 
-/// Builds an SRT handshake extension of type `kind`. The length of `content` must be a multiple of four
-/// bytes.
+/// The length of `content` must be a multiple of four bytes.
 fn build_extension(kind: u16, content: &[u8]) -> Vec<u8> {
     let word_count = u16::try_from(content.len() / 4).unwrap_or(u16::MAX);
     [&kind.to_be_bytes()[..], &word_count.to_be_bytes(), content].concat()
 }
 
-/// Returns whether the extensions of an SRT handshake reply include encryption key material (KMRSP). A
-/// four-byte KMRSP is an error code from the listener instead.
+/// Returns whether there is a KMRSP with key material. A four-byte KMRSP is an error code from the listener
+/// instead.
 fn has_key_material(extensions: &[u8]) -> bool {
     find_extension(extensions, KMRSP).is_some_and(|content| content.len() > 4)
 }
 
-/// Returns the SRT listener's receive latency, from the upper half of the third word of its handshake
-/// response (HSRSP) extension, or zero if that is missing.
+/// Reads the listener's receive latency from the upper half of the third word of HSRSP. Returns zero if that
+/// is missing.
 fn parse_latency(extensions: &[u8]) -> Duration {
     let latency_field = find_extension(extensions, HSRSP).and_then(|content| content.get(8..)?.first_chunk());
     Duration::from_millis(latency_field.map_or(0, |ms| u16::from_be_bytes(*ms).into()))
 }
 
-/// Returns the content of the first SRT handshake extension of type `kind`.
 fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     while let Some(([a, b, c, d], rest)) = extensions.split_first_chunk() {
         let word_count = usize::from(u16::from_be_bytes([*c, *d]));
@@ -323,8 +312,8 @@ fn find_extension(mut extensions: &[u8], kind: u16) -> Option<&[u8]> {
     None
 }
 
-/// Reverses the byte order within each four-byte group, as libsrt does for all non-numeric fields of an SRT
-/// handshake, such as the peer's IP address.
+/// Reverses each four-byte group, as libsrt does for all non-numeric handshake fields, such as the peer's IP
+/// address.
 fn swap_word_bytes(bytes: &[u8]) -> Vec<u8> {
     bytes.chunks(4).flat_map(|group| group.iter().rev().copied()).collect()
 }

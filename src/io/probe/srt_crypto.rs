@@ -34,15 +34,14 @@ pub(super) struct StreamKey {
 }
 
 impl WrappingKey {
-    /// Derives the key that encrypts SRT stream keys from a passphrase and a random salt, with PBKDF2.
+    /// Derives the key with PBKDF2.
     pub(super) fn new(passphrase: &str, salt: [u8; 8]) -> WrappingKey {
         let mut key = [0; 16];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, PBKDF2_ROUNDS, &salt, passphrase.as_bytes(), &mut key);
         WrappingKey { salt, key }
     }
 
-    /// Generates a random encryption key for an SRT stream, and wraps (encrypts) it with this key for sending
-    /// to the listener (RFC 3394).
+    /// Generates a random stream key, and wraps it with this key (RFC 3394).
     pub(super) fn generate_stream_key(&self) -> Result<StreamKey, ProbeError> {
         let (mut salt, key): ([u8; 16], [u8; 16]) = (super::random_bytes()?, super::random_bytes()?);
         salt[8..].copy_from_slice(&self.salt);
@@ -56,7 +55,6 @@ impl WrappingKey {
 }
 
 impl std::fmt::Debug for WrappingKey {
-    /// Writes `<redacted>` instead of the encryption key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("<redacted>")
     }

@@ -34,9 +34,7 @@ const PADDING_INTERVAL: Duration = Duration::from_millis(100);
 /// The sending side of a stream that the listener has accepted.
 pub(super) struct SrtSender<'s> {
     pub(super) socket: &'s UdpProbeSocket,
-    /// Our SRT socket ID.
     pub(super) local_socket_id: u32,
-    /// The listener's SRT socket ID.
     pub(super) peer_socket_id: u32,
     /// The sequence number of the first data packet.
     pub(super) initial_sequence: u32,
@@ -108,8 +106,8 @@ impl SrtSender<'_> {
         }
     }
 
-    /// Sends `payload` as the SRT data packet at position `index` in the test stream, and waits for its ACK.
-    /// Returns the free receive buffer space that the ACK reports, or `None` if the ACK has no such field.
+    /// Sends data packet `index`. Returns the free buffer space that its ACK reports, or `None` if the ACK
+    /// has no such field.
     async fn send_and_await_ack(
         &self,
         index: u32,
@@ -144,14 +142,11 @@ impl SrtSender<'_> {
         }
     }
 
-    /// Returns the SRT sequence number of the stream's data packet number `index`: the initial sequence
-    /// number plus `index`, wrapping around.
     fn sequence_number(&self, index: u32) -> u32 {
         self.initial_sequence.wrapping_add(index) & SEQUENCE_MASK
     }
 
-    /// Builds the SRT data packet at position `index` (from 0) in the probe's test stream, encrypting the
-    /// payload if the stream has a key.
+    /// `index` counts from 0. Encrypts the payload if the stream has a key.
     fn build_data_packet(&self, index: u32, mut payload: Vec<u8>, timestamp: Duration) -> Vec<u8> {
         let sequence = self.sequence_number(index);
         if let Some(key) = self.key {
@@ -180,7 +175,6 @@ impl SrtSender<'_> {
     }
 }
 
-/// Returns the probe failure for an SRT server that accepted the connection and then shut it down.
 fn shutdown_error() -> ProbeError {
     ProbeError::at_layer(
         LAYER,

@@ -12,7 +12,6 @@ use steerdns_core::health::stalls::{ProbeFailureKind, StallDetector};
 #[derive(Clone, Debug, Default)]
 pub(super) struct StallClock(Arc<Mutex<StallDetector>>);
 
-/// A reading of a [`StallClock`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StallClockReading {
     pub(super) time: Instant,
@@ -21,29 +20,24 @@ pub(super) struct StallClockReading {
 }
 
 impl StallClock {
-    /// Returns the current time and the total time for which this process has been stalled (paused or starved
-    /// of CPU).
     pub(super) fn read(&self) -> StallClockReading {
         let (mut stalls, time) = (lock_ignore_poison(&self.0), Instant::now());
         StallClockReading { time, total_stalled: stalls.total_stall_time(time) }
     }
 
-    /// Records that this process is running, and returns the current time and total stall time. A long gap
-    /// between these heartbeats counts as a stall.
+    /// A long gap between heartbeats counts as a stall.
     pub(super) fn record_heartbeat(&self) -> StallClockReading {
         let (mut stalls, time) = (lock_ignore_poison(&self.0), Instant::now());
         stalls.record_heartbeat(time);
         StallClockReading { time, total_stalled: stalls.total_stall_time(time) }
     }
 
-    /// Stops counting gaps between heartbeats as stalls of this process, until the next heartbeat. Call it
-    /// when no probes are in flight.
+    /// Stops counting gaps as stalls until the next heartbeat. Call it when no probes are in flight.
     pub(super) fn suspend(&self) {
         lock_ignore_poison(&self.0).suspend();
     }
 
-    /// Returns whether a stall of this process (a time in which it could not run) since `started` may have
-    /// caused a probe failure of this kind.
+    /// Returns whether a stall since `started` may have caused this kind of failure.
     pub(super) fn may_have_caused(&self, failure: ProbeFailureKind, started: Instant) -> bool {
         lock_ignore_poison(&self.0).may_have_caused(failure, started, Instant::now())
     }

@@ -6,7 +6,6 @@ use super::error::redact_query_strings;
 use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::health::check::EXEC_VARIABLES;
 
-/// The replacement for a secret.
 const MASK: &str = "…";
 /// Shorter arguments are not masked: they are typically thresholds or ports, and would match unrelated text.
 const MIN_SECRET_LEN: usize = 6;
@@ -30,8 +29,7 @@ pub(super) fn redacted_first_line(
     redact_query_strings(&redact_url_credentials(&line))
 }
 
-/// Returns the parts of a command-line argument that may be secrets, for redaction from the command's error
-/// output: the argument, and the value in `--name=value`, `user:password`, `Header: Scheme value` and
+/// Returns the argument, and the value in `--name=value`, `user:password`, `Header: Scheme value` and
 /// `-pvalue`, which a program may print separately. Option names are not secrets.
 fn secret_candidates(argument: &str) -> Vec<&str> {
     let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
@@ -46,8 +44,8 @@ fn secret_candidates(argument: &str) -> Vec<&str> {
     parts
 }
 
-/// Returns whether `text`, from the arguments of a health check's command, is long enough to be a secret, not
-/// counting its `${NAME}` variables. Absolute paths are exempt, because errors about missing files need them.
+/// Returns whether `text` is long enough, not counting `${NAME}` variables. Absolute paths are exempt,
+/// because errors about missing files need them.
 fn may_be_secret(text: &str) -> bool {
     let literal =
         EXEC_VARIABLES.iter().fold(text.to_owned(), |text, name| text.replace(&format!("${{{name}}}"), ""));

@@ -20,8 +20,7 @@ const XOR_MAPPED_ADDRESS: u16 = 0x0020;
 /// The transaction ID shared by a request and its response.
 type StunTransactionId = [u8; 12];
 
-/// Probes the STUN server at `address` by requesting our own address as the server sees it. Any valid address
-/// is a success.
+/// Any valid mapped address is a success.
 pub(super) async fn probe_stun(address: SocketAddr, deadline: &ProbeDeadline) -> Result<(), ProbeError> {
     let transaction_id: StunTransactionId = super::random_bytes()?;
     let [high, low] = BINDING_REQUEST.to_be_bytes();
@@ -30,8 +29,8 @@ pub(super) async fn probe_stun(address: SocketAddr, deadline: &ProbeDeadline) ->
     socket.send_request(LAYER, &request, deadline, |bytes| validate_response(bytes, &transaction_id)).await?
 }
 
-/// Checks that `bytes` is a successful STUN Binding response with a valid mapped address. Returns `None` if
-/// the datagram is not a response to `transaction_id`.
+/// Requires a successful Binding response with a valid mapped address. Returns `None` if it is not a response
+/// to `transaction_id`.
 fn validate_response(bytes: &[u8], transaction_id: &StunTransactionId) -> Option<Result<(), ProbeError>> {
     let (header, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
     let kind = u16::from_be_bytes([header[0], header[1]]);
@@ -73,8 +72,7 @@ fn is_valid_address(value: &[u8]) -> bool {
     matches!((value.get(1), value.len()), (Some(1), 8) | (Some(2), 20))
 }
 
-/// Formats the code and reason of a STUN ERROR-CODE attribute (RFC 8489 §14.8). `value` is `None` if the
-/// error response has no such attribute.
+/// `value` is the ERROR-CODE attribute (RFC 8489 §14.8), or `None` if the error response has none.
 fn format_error_code(value: Option<&[u8]>) -> String {
     match value {
         Some([_, _, class, number, reason @ ..]) => {

@@ -20,7 +20,6 @@ use steerdns_core::health::verdict::Verdict;
 /// State carried between the probes of one target, for checks that need more than a single observation.
 #[derive(Debug, Default)]
 pub struct TargetProbeState {
-    /// The prober's clock, which measures this server's stalls.
     pub(super) stall_clock: StallClock,
     /// The last counter sample, if the load is a rate.
     pub(super) last_load_sample: Mutex<Option<CounterSample>>,
@@ -55,13 +54,11 @@ pub(super) struct InFlightEcho<'m> {
 }
 
 impl TargetProbeState {
-    /// Creates the state that is carried between health probes of one address. `tracker` has the address's
-    /// current health status, if any, and `stall_clock` measures pauses of this process.
+    /// `tracker` has the target's current health, if any.
     ///
-    /// `fall` is the number of consecutive timeouts after which the address's `exec` health check commands
-    /// count as hung and get a separate concurrency limit, so that they do not hold up those of healthy
-    /// addresses. The timeout count starts at `fall` if the address is already down, and one below that if
-    /// its health is unknown.
+    /// After `fall` consecutive timeouts, the target's `exec` commands count as hung and get a separate
+    /// concurrency limit, so that they do not hold up those of healthy targets. The count starts at `fall` if
+    /// the target is already down, and one below that if it is unknown.
     pub(super) fn new(
         tracker: Option<&VerdictTracker>,
         fall: u32,
@@ -79,8 +76,8 @@ impl TargetProbeState {
         }
     }
 
-    /// Returns the suffix that makes the name of the next published test stream unique: a random value for
-    /// this probed address, plus a probe counter.
+    /// Returns a random value for this target plus a probe counter, which makes the next test stream's name
+    /// unique.
     pub(super) fn next_stream_suffix(&self) -> Result<StreamSuffix, ProbeError> {
         let nonce = super::random_bytes()?;
         Ok(StreamSuffix {
@@ -89,8 +86,7 @@ impl TargetProbeState {
         })
     }
 
-    /// Starts tracking a sent ICMP echo request for the packet loss ratio. The returned guard records whether
-    /// a reply arrived when it is dropped.
+    /// The returned guard records whether a reply arrived when it is dropped.
     pub(super) fn track_echo(&self, check: &IcmpCheck) -> InFlightEcho<'_> {
         let window = check.loss.as_ref().map_or(0, |loss| usize::from(loss.window));
         InFlightEcho {
@@ -102,8 +98,7 @@ impl TargetProbeState {
         }
     }
 
-    /// Returns the fraction of the most recent ICMP echoes that were lost, or `None` if the check has no loss
-    /// window or too few echoes have been sent to fill it.
+    /// Returns `None` if the check has no loss window, or too few echoes have been sent to fill it.
     pub(super) fn echo_loss_ratio(&self, check: &IcmpCheck) -> Option<f64> {
         let window = usize::from(check.loss.as_ref()?.window);
         let results = self.lock_echo_results();
@@ -111,14 +106,12 @@ impl TargetProbeState {
         (results.len() >= window).then(|| lost as f64 / results.len() as f64)
     }
 
-    /// Locks the record of which recent ICMP echo requests got a reply, ignoring lock poisoning.
     fn lock_echo_results(&self) -> MutexGuard<'_, VecDeque<bool>> {
         lock_ignore_poison(&self.echo_results)
     }
 }
 
 impl InFlightEcho<'_> {
-    /// Records that the reply to this ICMP echo request arrived, so that it does not count as lost.
     pub(super) fn mark_replied(&mut self) {
         self.has_reply = true;
     }
@@ -130,8 +123,6 @@ impl InFlightEcho<'_> {
 }
 
 impl Drop for InFlightEcho<'_> {
-    /// Records in the packet loss window whether this ICMP echo got a reply, unless the echo was discarded or
-    /// a pause of this process may have caused the loss.
     fn drop(&mut self) {
         let may_be_stall =
             || self.target_state.stall_clock.may_have_caused(ProbeFailureKind::Error, self.sent_at);

@@ -14,8 +14,8 @@ use steerdns_core::health::check::ProxyProtocol;
 
 const LAYER: &str = "connect";
 
-/// Opens a probe's TCP connection to `address`, and sends the PROXY protocol header if the check uses one.
-/// Once connected, `deadline` switches to its longer timeout, because a slow server is busy, not down.
+/// Also sends the PROXY protocol header if the check uses one. Once connected, `deadline` switches to its
+/// longer timeout, because a slow server is busy, not down.
 pub(super) async fn connect(
     address: SocketAddr,
     proxy_protocol: Option<ProxyProtocol>,
@@ -61,8 +61,7 @@ fn create_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects a probe's TCP `socket` to `address`. If the socket could not be created, the error blames this
-/// server rather than the probed node.
+/// A `socket` that could not be created is a local error.
 async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> Result<TcpStream, ProbeError> {
     let socket =
         socket.map_err(|error| ProbeError::Local(format!("cannot create a TCP socket: {error}").into()))?;
@@ -74,8 +73,8 @@ async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> R
     }
 }
 
-/// Converts an error from connecting or sending to `address` into a probe error that blames either the probed
-/// node or this server (for example, for a missing route or running out of file descriptors).
+/// Blames either the target or this server (for example, for a missing route or running out of file
+/// descriptors).
 pub(super) fn classify_socket_error(error: &io::Error, address: SocketAddr) -> ProbeError {
     let message = || format!("{address}: {error}").into();
     let is_unsent = match error.raw_os_error() {

@@ -22,8 +22,8 @@ const REPEAT_FRAME: &[u8] = b"\x41\x9a\x38\x1b\xe1\x18";
 /// The access unit delimiter that starts each frame in MPEG-TS (H.222.0 §2.14.1).
 const ACCESS_UNIT_DELIMITER: &[u8] = b"\x09\xf0";
 
-/// Returns the test video that RTMP probes publish, as FLV video tag bodies (Adobe FLV 10.1, §E.4.3.1): the
-/// H.264 decoder configuration and two frames, each with its timestamp in milliseconds.
+/// Returns the FLV video tag bodies (Adobe FLV 10.1, §E.4.3.1) of the decoder configuration and two frames,
+/// each with its timestamp in ms.
 pub(super) fn build_flv_tags() -> [(u32, Vec<u8>); 3] {
     let length_prefixed = |unit: &[u8]| [&[0, unit.len() as u8], unit].concat();
     // ISO/IEC 14496-15 §5.2.4.1: version, profile and level, four-byte NAL lengths, one SPS, one PPS.

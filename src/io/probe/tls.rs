@@ -28,11 +28,9 @@ const MIN_REJECTION_WAIT: Duration = Duration::from_millis(200);
 
 /// The TLS configuration shared by all probes of a check, or an error message for the operator.
 pub(super) type TlsConfigResult = Result<SharedTlsConfig, Arc<str>>;
-/// A valid TLS configuration.
 pub(super) type SharedTlsConfig = Arc<ClientConfig>;
 
-/// Builds the TLS client configuration for a health check's probes, which offers `protocols` through ALPN
-/// (RFC 7301). `identity` is the client certificate to present, if any.
+/// Offers `protocols` through ALPN (RFC 7301). `identity` is the client certificate to present, if any.
 pub(super) fn build_config(
     tls_check: &CheckTlsConfig,
     identity: Option<&ClientIdentity>,
@@ -47,8 +45,8 @@ pub(super) fn build_config(
     Ok(Arc::new(config))
 }
 
-/// Returns the TLS server name that a probe sends (SNI) and verifies: the check's `sni` setting if set, or
-/// else `host` (its Host header), or else the probed `address`.
+/// Returns the name to send and verify: the check's `sni`, or else `host` (its Host header), or else the
+/// probed `address`.
 pub(super) fn choose_server_name(
     tls_check: &CheckTlsConfig,
     host: Option<&str>,
@@ -156,13 +154,11 @@ fn describe_handshake_error(error: &io::Error) -> String {
     format!("{}{hint}", io_error::describe_error(error))
 }
 
-/// Returns whether a handshake failed because the certificate has expired.
 fn is_certificate_expired(error: &io::Error) -> bool {
     let Some(Error::InvalidCertificate(cert_error)) = downcast_rustls_error(error) else { return false };
     matches!(cert_error, CertificateError::Expired | CertificateError::ExpiredContext { .. })
 }
 
-/// Returns the rustls error that an I/O error wraps, if any.
 fn downcast_rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }

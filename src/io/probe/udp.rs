@@ -44,9 +44,8 @@ pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeErr
 }
 
 impl UdpProbeSocket {
-    /// Sends a probe's `request` datagram, retransmits it once if necessary, and returns the parsed response.
-    /// `parse` returns `None` for unrelated datagrams, which are ignored. `layer` names the protocol step to
-    /// report if `deadline` expires.
+    /// Retransmits `request` once if necessary. `parse` returns `None` for unrelated datagrams, which are
+    /// ignored.
     pub(super) async fn send_request<T>(
         &self,
         layer: &'static str,
@@ -84,12 +83,10 @@ impl UdpProbeSocket {
         let _ = self.socket.try_send(bytes);
     }
 
-    /// Sends one datagram to the peer.
     async fn send(&self, bytes: &[u8]) -> Result<(), ProbeError> {
         self.socket.send(bytes).await.map(drop).map_err(|error| self.classify_error(&error))
     }
 
-    /// Classifies a socket error as the fault of either the probed node or this server.
     fn classify_error(&self, error: &io::Error) -> ProbeError {
         tcp::classify_socket_error(error, self.peer)
     }

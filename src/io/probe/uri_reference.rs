@@ -19,16 +19,11 @@ pub(super) struct DocumentOrigin<'s> {
     pub(super) scheme: &'s str,
     /// The Host header of the request.
     pub(super) authority: &'s str,
-    /// The probed address.
     pub(super) address: SocketAddr,
 }
 
-/// Resolves a URI `reference`, such as a redirect or an HLS playlist entry, to a percent-encoded path and
-/// query on the probed server `origin`. `base` is the path and query of the document that contains the
-/// reference.
-///
-/// # Errors
-/// Returns the reason why a probe cannot follow the reference.
+/// Returns a percent-encoded path and query on `origin`. `base` is the path and query of the document that
+/// contains `reference`. The error says why a probe cannot follow it.
 pub(super) fn resolve_uri(
     reference: &[u8],
     base: &str,

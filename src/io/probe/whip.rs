@@ -31,8 +31,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of candidates listed in the error when none matches the target.
 const MAX_LISTED_CANDIDATES: usize = 3;
 
-/// Probes a WHIP (WebRTC ingest, RFC 9725) endpoint: sends `OPTIONS`, or starts a session without media if
-/// the check sets `post`.
+/// Sends `OPTIONS`, or starts a session without media if the check sets `post`.
 pub(super) async fn probe_whip(
     probe: &ProbeContext<'_>,
     check: &WhipCheck,
@@ -59,8 +58,8 @@ pub(super) async fn probe_whip(
     }
 }
 
-/// Probes a WHIP (WebRTC ingest) endpoint by starting a session: posts an SDP offer, runs an ICE connectivity
-/// check against the candidate address in the SDP answer, and ends the session.
+/// Posts an SDP offer, runs an ICE connectivity check against the candidate in the answer, and ends the
+/// session.
 async fn probe_session(
     probe: &ProbeContext<'_>,
     check: &WhipCheck,
@@ -134,8 +133,6 @@ struct WhipSessionGuard {
 }
 
 impl Drop for WhipSessionGuard {
-    /// Ends the probe's WHIP (WebRTC ingest) session by sending an HTTP `DELETE` in a background task,
-    /// ignoring errors.
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (origin, path, headers) =

@@ -10,15 +10,12 @@ use super::{read_json, time_until};
 use steerdns_core::dns::dynamic::journal_entry::decode_hex;
 use steerdns_core::dns::wire::name::Name;
 
-/// The legacy file that stores ACME challenge records.
 pub(crate) const LEGACY_CHALLENGES_FILE: &str = "challenges.json";
 
 /// An ACME challenge record from the legacy file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegacyChallenge {
-    /// The record's owner name.
     pub owner: Name,
-    /// The record's RDATA.
     pub rdata: Box<[u8]>,
     /// The time until the record expires, or zero if it has expired.
     pub remaining: Duration,
@@ -32,11 +29,7 @@ struct ChallengeRow {
     until_unix_ms: u64,
 }
 
-/// Reads the ACME challenge records that an older release stored in a file of their own. The list is empty if
-/// the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The list is empty if the file does not exist.
 pub fn read_legacy_challenges(directory: &Path, now: SystemTime) -> Result<Vec<LegacyChallenge>, String> {
     let challenge = |row: ChallengeRow| {
         let rdata = decode_hex(&row.rdata)?;

@@ -13,10 +13,8 @@ use steerdns_core::observability::alert::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
 
-/// The file that stores the alert state.
 pub const ALERTS_FILE: &str = "alerts.json";
 
-/// The persisted alert state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoredAlerts {
     /// Alerts that were reported and have not been resolved.
@@ -56,11 +54,7 @@ struct WrittenAlerts<'s> {
     deferred: &'s [DeferredNotification],
 }
 
-/// Saves the unresolved alerts, undelivered notifications and open incidents to the
-/// state `directory`.
-///
-/// # Errors
-/// Fails on an I/O error, or if the state is too large to be read back.
+/// Also fails if the state is too large to be read back.
 pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     let (mut notifications, mut indices) = (Vec::new(), HashMap::new());
     let mut intern = |notification: &Arc<Notification>| {
@@ -83,11 +77,7 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     write_atomically(directory, ALERTS_FILE, text.as_bytes())
 }
 
-/// Reads the unresolved alerts, undelivered notifications and open incidents that the
-/// previous run saved. The result is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The result is empty if the file does not exist.
 pub fn read_alerts(directory: &Path) -> Result<StoredAlerts, String> {
     type ParsedFile = AlertsFile<StoredAlerts, Arc<Notification>>;
     read_json(

@@ -12,7 +12,6 @@ use serde_json::Value;
 use super::read_bytes;
 use steerdns_core::base::private_dir;
 
-/// The current audit log file.
 pub const AUDIT_FILE: &str = "audit.jsonl";
 /// The previous audit log file. A full log is renamed to this, replacing the older one.
 pub(super) const ROTATED_FILE: &str = "audit.1.jsonl";

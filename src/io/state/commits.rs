@@ -14,7 +14,6 @@ use steerdns_core::observability::alert::git_sync::CommitPin;
 use steerdns_core::observability::alert::message::parse_rfc3339;
 use steerdns_core::observability::legacy;
 
-/// The file that stores the commit state.
 pub const COMMITS_FILE: &str = "commits.json";
 
 /// The persisted state of the followed repository.
@@ -22,7 +21,6 @@ pub const COMMITS_FILE: &str = "commits.json";
 pub struct StoredCommits {
     /// Commits that have been active, newest first.
     pub known_good: Vec<Arc<str>>,
-    /// The pinned commit.
     pub pin: Option<CommitPin>,
 }
 
@@ -42,11 +40,6 @@ struct PinRow {
     since_unix_ms: u64,
 }
 
-/// Saves to the state `directory` which git commits of the configuration have been served, and which one an
-/// operator has pinned.
-///
-/// # Errors
-/// Fails on an I/O error.
 pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()> {
     let pin = stored.pin.as_ref().map(|pin| PinRow {
         commit: pin.id.clone(),
@@ -61,11 +54,7 @@ pub fn write_commits(directory: &Path, stored: &StoredCommits) -> io::Result<()>
     )
 }
 
-/// Reads which git commits of the configuration have been served, and which one an operator has pinned. The
-/// result is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The result is empty if the file does not exist.
 pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
     let consequence = "the pinned commit and the list of known good commits will be recovered from the audit \
                        log if possible";
@@ -81,10 +70,8 @@ pub fn read_commits(directory: &Path) -> Result<StoredCommits, String> {
     })
 }
 
-/// Recovers from the audit log which git commit of the configuration an operator has pinned by a rollback,
-/// for when [`COMMITS_FILE`] is lost. `entries` are oldest first, and `active_commit` is the commit that was
-/// served last. Returns `None` if the log records neither a pin nor its removal, and `Some(None)` if no
-/// commit is pinned.
+/// For when [`COMMITS_FILE`] is lost. `entries` are oldest first, and `active_commit` was served last.
+/// Returns `None` if the log records neither a pin nor its removal, and `Some(None)` if no commit is pinned.
 pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) -> Option<Option<CommitPin>> {
     let is_done = |entry: &&Value| entry["done"] == true;
     let last = entries
@@ -112,8 +99,7 @@ pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) ->
     }))
 }
 
-/// Recovers from the audit log `entries` the IDs of the configuration branch's git commits that have been
-/// served, newest first.
+/// Returns the commits that have been served, newest first.
 pub fn recover_good_commits_from_audit(entries: &[Value]) -> Vec<Arc<str>> {
     let mut good: Vec<Arc<str>> = Vec::new();
     for entry in entries.iter().rev().filter(|entry| entry["what"] == "commit" && entry["done"] == true) {

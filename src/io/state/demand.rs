@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::{FORMAT_VERSION, check_version, read_json, time_since, unix_ms_before, write_json};
 use steerdns_core::steering::balance::balancer::LearnedDemand;
 
-/// The file that stores the learned demand.
 pub const FILE: &str = "load.json";
 
 #[derive(Serialize, Deserialize)]
@@ -29,8 +28,6 @@ struct DemandRow {
     learnt_unix_ms: u64,
 }
 
-/// Saves each cluster's learned demand (the load from its own clients, as a fraction of its capacity) as of
-/// `now`, so that a restarted server does not overload full clusters.
 pub fn write_demand(
     directory: &Path,
     learned: &[(Arc<str>, LearnedDemand)],
@@ -45,11 +42,7 @@ pub fn write_demand(
     write_json(directory, FILE, &DemandFile { steerdns_load: FORMAT_VERSION, clusters })
 }
 
-/// Reads each cluster's saved demand (the load from its own clients, as a fraction of its capacity), with
-/// ages relative to `now`. The list is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Ages are relative to `now`. The list is empty if the file does not exist.
 pub fn read_demand(directory: &Path, now: SystemTime) -> Result<Vec<(Arc<str>, LearnedDemand)>, String> {
     let learned = |row: DemandRow| {
         (row.cluster, LearnedDemand { demand: row.demand, age: time_since(row.learnt_unix_ms, now) })

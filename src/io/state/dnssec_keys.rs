@@ -18,7 +18,6 @@ use steerdns_core::dns::dnssec::key_file::{
 use steerdns_core::dns::dnssec::signer::ZoneKey;
 use steerdns_core::dns::wire::name::Name;
 
-/// The key directory within the state directory.
 pub const KEYS_DIR: &str = "keys";
 
 /// A private key file, and when its contents or metadata last changed.
@@ -28,10 +27,7 @@ pub struct PrivateKeyFile {
     ctime: (i64, i64),
 }
 
-/// Lists the private DNSSEC key files of all zones in the state directory, sorted by name.
-///
-/// # Errors
-/// Returns a message if the directory cannot be read.
+/// Lists the private key files of all zones, sorted by name.
 pub fn list_key_files(state_dir: &Path) -> Result<Vec<PrivateKeyFile>, String> {
     let directory = state_dir.join(KEYS_DIR);
     let entries = match fs::read_dir(&directory) {
@@ -55,8 +51,7 @@ fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
     (metadata.ctime(), metadata.ctime_nsec())
 }
 
-/// Returns a file's modification time in seconds and nanoseconds. This is the fallback for non-Unix
-/// platforms, which have no ctime (the time of the last change to contents, owner or mode).
+/// The fallback for platforms without ctime: the modification time, in seconds and nanoseconds.
 #[cfg(not(unix))]
 fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
     let since =
@@ -64,19 +59,13 @@ fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
     (since.as_secs().cast_signed(), i64::from(since.subsec_nanos()))
 }
 
-/// Reads the DNSSEC keys of a zone, oldest first.
-///
-/// # Errors
-/// Returns a message about the first unusable file. A zone is signed with all of its keys or not at all.
+/// Returns the keys oldest first. Fails on the first unusable file: a zone is signed with all of its keys or
+/// not at all.
 pub fn read_zone_keys(state_dir: &Path, origin: &Name) -> Result<Vec<ZoneKey>, String> {
     read_listed_zone_keys(state_dir, origin, &list_key_files(state_dir)?)
 }
 
-/// Reads the DNSSEC keys of the zone `origin` from the state directory, like [`read_zone_keys`], but takes
-/// the key files from `listed` instead of listing the directory.
-///
-/// # Errors
-/// Same as [`read_zone_keys`].
+/// Like [`read_zone_keys`], but takes the key files from `listed` instead of listing the directory.
 pub fn read_listed_zone_keys(
     state_dir: &Path,
     origin: &Name,
@@ -114,8 +103,7 @@ const RESTORE_HINT: &str = "; restore the key from a backup or another nameserve
     permanently lost, delete both of its files, run `steerdns key generate`, and replace the DS record in \
     the parent zone";
 
-/// Reads a public or private DNSSEC key file as text. The error is a phrase, such as "is missing", that
-/// follows the file's name in a message.
+/// The error is a phrase, such as "is missing", that follows the file's name in a message.
 fn read_key_file(path: &Path) -> Result<String, String> {
     read_text(path).map_err(|error| format!("cannot be read: {error}"))?.ok_or_else(|| "is missing".into())
 }
@@ -134,8 +122,7 @@ fn require_owner_only(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes the group's permissions from the private DNSSEC key files in the state directory. A file that
-/// cannot be changed is reported when its key is loaded.
+/// A file that cannot be changed is reported when its key is loaded.
 pub fn revoke_group_access_to_keys(state_dir: &Path) {
     #[cfg(unix)]
     for file in list_key_files(state_dir).unwrap_or_default() {
@@ -151,10 +138,6 @@ pub fn revoke_group_access_to_keys(state_dir: &Path) {
     }
 }
 
-/// Writes the public and private files of a DNSSEC key of the zone `origin` to the state directory.
-///
-/// # Errors
-/// Fails on an I/O error.
 pub fn write_key(state_dir: &Path, origin: &Name, key: &DnssecKey, times: &KeyTiming) -> io::Result<()> {
     let (directory, stem) = (state_dir.join(KEYS_DIR), file_stem(origin, key.public_key()));
     // Write the private file last, because a key takes effect once that file exists.
@@ -186,14 +169,12 @@ impl DnssecKeyBundle {
         Ok((origin, key, times))
     }
 
-    /// Returns whether the key's public and private files are both valid.
     pub fn is_valid(&self) -> bool {
         self.parse().is_ok()
     }
 }
 
-/// Reads the public and private files of all DNSSEC keys in the state directory. Includes corrupt keys,
-/// because other servers may have intact copies.
+/// Includes corrupt keys, because other servers may have intact copies.
 pub fn read_key_bundles(state_dir: &Path) -> Vec<DnssecKeyBundle> {
     let directory = state_dir.join(KEYS_DIR);
     let key = |listed: PrivateKeyFile| {
@@ -213,11 +194,8 @@ fn mtime_ms(path: &Path) -> Option<u64> {
     Some(duration_to_millis(fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?))
 }
 
-/// Writes a DNSSEC key received from another server, unless the local copy is at least as new. Returns
-/// whether it was written.
-///
-/// # Errors
-/// Returns a short reason if the key is invalid or cannot be written.
+/// Writes a key from another server, unless the local copy is at least as new. Returns whether it was
+/// written.
 pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<bool, String> {
     let (origin, key, _) = bundle.parse().map_err(|reason| format!("the key file {reason}"))?;
     // Derive the path from the key itself, because the sender's name could point outside the directory.
@@ -229,11 +207,8 @@ pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result
     Ok(true)
 }
 
-/// Replaces the corrupt key `corrupt_name` with another server's copy. The corrupt files are preserved as
-/// `NAME.unusable`.
-///
-/// # Errors
-/// Returns a short reason if the copy is also corrupt, is a different key, or cannot be written.
+/// Replaces the key `corrupt_name` with another server's copy, and preserves the corrupt files as
+/// `NAME.unusable`. Fails if the copy is also corrupt or is a different key.
 pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle) -> Result<(), String> {
     let (origin, key, _) = bundle.parse()?;
     if file_stem(&origin, key.public_key()) != corrupt_name {
@@ -247,8 +222,7 @@ pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle
     write_key_bundle(state_dir, bundle)
 }
 
-/// Writes the files of a DNSSEC key received from another server to the state directory, and sets the private
-/// file's modification time to [`DnssecKeyBundle::changed_ms`].
+/// Sets the private file's modification time to [`DnssecKeyBundle::changed_ms`].
 fn write_key_bundle(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<(), String> {
     let (origin, key, times) = bundle.parse()?;
     let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
@@ -261,16 +235,11 @@ fn write_key_bundle(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<(), St
     result.map_err(|error| error.to_string())
 }
 
-/// Returns whether a path relative to the state directory names a public or private DNSSEC key file.
 pub fn is_key_path(path: &str) -> bool {
     let name = path.strip_prefix(KEYS_DIR).and_then(|rest| rest.strip_prefix("/K"));
     name.is_some_and(|name| !name.contains('/') && (name.ends_with(".key") || name.ends_with(".private")))
 }
 
-/// Removes the public and private files of a DNSSEC key of the zone `origin` from the state directory.
-///
-/// # Errors
-/// Fails on an I/O error.
 pub fn remove_key(state_dir: &Path, origin: &Name, key: &PublicKey) -> io::Result<()> {
     let stem = state_dir.join(KEYS_DIR).join(file_stem(origin, key));
     // The name contains dots, so `with_extension` would replace its last part.

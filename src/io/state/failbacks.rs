@@ -11,7 +11,6 @@ use super::{read_json, time_since, unix_ms_before, write_json};
 use steerdns_core::health::failback::{PoolName, StoredFailback};
 use steerdns_core::topology::cluster::IpFamily;
 
-/// The file that stores the failback state.
 pub const FAILBACKS_FILE: &str = "failbacks.json";
 
 /// The failback state of one pool. Times are Unix milliseconds.
@@ -30,8 +29,6 @@ struct FailbackRow {
     back_unix_ms: Option<u64>,
 }
 
-/// Saves, as of `now`, which pools (a cluster's addresses for one health check and IP family) have failed and
-/// get their clients back only on an operator's command.
 pub fn write_failbacks(directory: &Path, stored: &[StoredFailback], now: SystemTime) -> io::Result<()> {
     let to_unix_ms = |age: Duration| unix_ms_before(now, age);
     let rows = stored.iter().map(|stored| FailbackRow {
@@ -45,11 +42,7 @@ pub fn write_failbacks(directory: &Path, stored: &[StoredFailback], now: SystemT
     write_json(directory, FAILBACKS_FILE, &rows.collect::<Vec<_>>())
 }
 
-/// Reads which pools (a cluster's addresses for one health check and IP family) have failed and get their
-/// clients back only on an operator's command. The list is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The list is empty if the file does not exist.
 pub fn read_failbacks(directory: &Path, now: SystemTime) -> Result<Vec<StoredFailback>, String> {
     let consequence = "clients will return to all healthy clusters, even those awaiting manual failback";
     let rows: Vec<FailbackRow> = read_json(directory, FAILBACKS_FILE, consequence, Ok)?;

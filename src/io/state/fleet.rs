@@ -21,12 +21,7 @@ pub const FLEET_STATE_FILE: &str = "fleet-life.json";
 /// generates DNSSEC keys. Backups omit it, because a restored server must catch up again.
 pub const FLEET_SYNC_FILE: &str = "fleet-sync.json";
 
-/// Reads what this server saved in its previous run about its fleet (the group of cooperating nameservers):
-/// the other servers, and the keys and highest timestamp of the values that it gossiped to them. The result
-/// is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The result is empty if the file does not exist.
 pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
     read_json(
         directory,
@@ -36,17 +31,11 @@ pub fn read_fleet_state(directory: &Path) -> Result<StoredFleetState, String> {
     )
 }
 
-/// Saves what this server needs in its next run to rejoin its fleet (the group of cooperating nameservers):
-/// the other servers, and the keys and highest timestamp of the values that it gossiped to them.
 pub fn write_fleet_state(directory: &Path, state: &StoredFleetState) -> io::Result<()> {
     write_json(directory, FLEET_STATE_FILE, state)
 }
 
-/// Reads whether this server has ever caught up with the other nameservers of its fleet, and its votes on who
-/// generates DNSSEC keys. Returns the default if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Returns the default if the file does not exist.
 pub fn read_fleet_sync<T: DeserializeOwned + Default>(directory: &Path) -> Result<T, String> {
     read_json(
         directory,
@@ -56,33 +45,22 @@ pub fn read_fleet_sync<T: DeserializeOwned + Default>(directory: &Path) -> Resul
     )
 }
 
-/// Saves whether this server has ever caught up with the other nameservers of its fleet, and its votes on who
-/// generates DNSSEC keys.
 pub fn write_fleet_sync(directory: &Path, sync: &impl Serialize) -> io::Result<()> {
     write_json(directory, FLEET_SYNC_FILE, sync)
 }
 
-/// Reads this server's certificates and private keys for the fleet (the group of cooperating servers) as JSON
-/// text. Returns `None` if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Returns JSON text, or `None` if the file does not exist.
 pub fn read_credentials(directory: &Path) -> Result<Option<String>, String> {
     let path = directory.join(CREDENTIALS_FILE);
     read_text(&path).map_err(|reason| format!("cannot read {}: {reason}", path.display()))
 }
 
-/// Saves this server's certificates and private keys for the fleet (the group of cooperating servers), given
-/// as JSON text, to the state `directory`.
 pub fn write_credentials(directory: &Path, credentials: &str) -> io::Result<()> {
     write_atomically(directory, CREDENTIALS_FILE, credentials.as_bytes())
 }
 
-/// Reads the saved operator commands that apply to all servers of the fleet, such as overrides and pinned
-/// commits, each in the encoding that the servers exchange. The list is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Returns each command in the encoding that the servers exchange. The list is empty if the file does not
+/// exist.
 pub fn read_fleet_commands(directory: &Path) -> Result<Vec<String>, String> {
     read_json(
         directory,
@@ -92,8 +70,6 @@ pub fn read_fleet_commands(directory: &Path) -> Result<Vec<String>, String> {
     )
 }
 
-/// Saves the operator commands that apply to all servers of the fleet, such as overrides and pinned commits,
-/// each in the encoding that the servers exchange.
 pub fn write_fleet_commands(directory: &Path, commands: &[impl AsRef<str>]) -> io::Result<()> {
     write_json(directory, FLEET_COMMANDS_FILE, &commands.iter().map(AsRef::as_ref).collect::<Vec<&str>>())
 }

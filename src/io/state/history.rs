@@ -38,8 +38,7 @@ pub(super) struct HistorySegment {
     mtime: Duration,
 }
 
-/// Lists the `NUMBER.jsonl` files in `directory` that hold the event history for outage reports, oldest
-/// first.
+/// Oldest first.
 pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<HistorySegment>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -57,9 +56,8 @@ pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<HistorySegment>>
     Ok(segments)
 }
 
-/// Appends complete lines to the event history for outage reports in `directory`, and drains from `lines`
-/// what has been written. The history is split into files, each of which starts with `header`. `now` is the
-/// Unix time.
+/// Appends complete lines, and drains from `lines` what has been written. Each segment starts with `header`.
+/// `now` is Unix time.
 pub fn append_history(directory: &Path, header: &[u8], lines: &mut Vec<u8>, now: Duration) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
     while !lines.is_empty() {
@@ -92,8 +90,8 @@ pub fn append_history(directory: &Path, header: &[u8], lines: &mut Vec<u8>, now:
     Ok(())
 }
 
-/// Deletes those of the `earlier` event history files that have expired at Unix time `now`, or that leave no
-/// space within the size limit for a newest file of `size` bytes.
+/// Deletes the `earlier` segments that have expired at Unix time `now`, or that leave no space for a newest
+/// one of `size` bytes.
 fn prune_segments(earlier: &[HistorySegment], size: u64, now: Duration) -> io::Result<()> {
     let mut total = earlier.iter().map(|segment| segment.size).sum::<u64>() + size;
     for segment in earlier {
@@ -112,12 +110,8 @@ struct HistoryEntryHeader<'l> {
     kind: &'l str,
 }
 
-/// Reads one page of the event history in `directory`: the JSON lines that an outage report on `period`
-/// needs. `cursor` is 0 or the [`next`](HistoryPage::next) of the previous page. The page ends before the
-/// line that would make it exceed `max_bytes`.
-///
-/// # Errors
-/// Returns a message if the history cannot be read.
+/// Reads the lines that a report on `period` needs. `cursor` is 0 or the [`next`](HistoryPage::next) of the
+/// previous page. The page ends before the line that would make it exceed `max_bytes`.
 pub fn read_history_page(
     directory: &Path,
     period: ReportPeriod,

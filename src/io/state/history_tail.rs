@@ -14,12 +14,9 @@ pub struct HistoryTail {
 }
 
 impl HistoryTail {
-    /// Passes the complete lines of the history log in `directory` that are new since the previous call to
-    /// `consume`, one file at a time. Starts no further file after reading `max_bytes`, and returns whether it
-    /// reached the end of the log.
-    ///
-    /// # Errors
-    /// The history cannot be read. The next call continues after the lines that were consumed.
+    /// Passes the new complete lines to `consume`, one file at a time. Starts no further file after reading
+    /// `max_bytes`, and returns whether it reached the end of the log. After an error, the next call
+    /// continues after the lines that were consumed.
     pub fn read_new_lines(
         &mut self,
         directory: &Path,

@@ -24,7 +24,6 @@ use steerdns_core::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, enc
 use steerdns_core::dns::dynamic::replica::DotIssuer;
 use steerdns_core::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite};
 
-/// The journal file.
 pub const JOURNAL_FILE: &str = "records.jsonl";
 /// The file that stores an upper bound for the journal's head. Its presence shows that a journal existed. It
 /// is excluded from backups.
@@ -62,7 +61,6 @@ struct ReplicaLine {
 pub struct StoredJournal {
     /// The result of replaying all valid lines.
     pub journal: RecordJournal,
-    /// Whether the file exists.
     pub exists: bool,
     /// The number of entries and deletions in the file, including obsolete ones.
     pub entry_count: usize,
@@ -79,8 +77,7 @@ pub struct StoredJournal {
     pub replica: Option<DotIssuer>,
 }
 
-/// Replays all valid lines of the journal of dynamic DNS record changes in the state `directory`. The journal
-/// is empty if the file does not exist.
+/// Replays all valid lines. The journal is empty if the file does not exist.
 pub fn read_journal(directory: &Path) -> StoredJournal {
     let (path, mut stored) = (directory.join(JOURNAL_FILE), StoredJournal::default());
     if let Err(reason) = replay_file(&path, &mut stored) {
@@ -89,8 +86,7 @@ pub fn read_journal(directory: &Path) -> StoredJournal {
     stored
 }
 
-/// Replays the journal of dynamic DNS record changes at `path` into `stored`. Corrupt lines are skipped, and
-/// are reported in the error after all valid lines have been applied.
+/// Corrupt lines are skipped, and are reported in the error after all valid lines have been applied.
 fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
     let metadata = match fs::metadata(path) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -179,8 +175,7 @@ struct JournalReplay {
 }
 
 impl JournalReplay {
-    /// Replays one line of the journal of dynamic records into `stored`, and returns whether the line is
-    /// valid.
+    /// Returns whether the line is valid.
     fn apply_line(&mut self, line: &[u8], stored: &mut StoredJournal) -> bool {
         if self.version != Some(LEGACY_VERSION) {
             if let Ok(delta) = self.decoder.decode_line(line) {
@@ -205,10 +200,8 @@ impl JournalReplay {
         true
     }
 
-    /// Completes the startup replay of the journal of dynamic DNS record changes into `stored`: imports
-    /// changes in an older release's format, and restores the generator of unique IDs for this server's
-    /// changes. A partly written last batch of changes is discarded, unless the journal has `corrupt_lines`,
-    /// in which case its readable part is applied.
+    /// Imports legacy changes, and restores the replica identity. A partly written last delta is discarded,
+    /// unless the journal has `corrupt_lines`, in which case its readable part is applied.
     fn finish(self, stored: &mut StoredJournal, corrupt_lines: &[usize]) {
         if !corrupt_lines.is_empty() {
             stored.journal.apply(&self.decoder.into_incomplete());
@@ -228,8 +221,6 @@ impl JournalReplay {
     }
 }
 
-/// Returns a random seed for a new [`DotIssuer`], which generates unique IDs for this server's changes to
-/// dynamic records.
 pub fn random_replica_seed() -> u64 {
     getrandom::u64().unwrap_or_else(|_| RandomState::new().hash_one(std::time::SystemTime::now()))
 }
@@ -245,19 +236,15 @@ fn file_identity(metadata: &Metadata) -> String {
     format!("{inode}-{}", created.unwrap_or_default().as_nanos())
 }
 
-/// Encodes `deltas`, batches of dynamic DNS record changes, as JSON lines for the journal file. `replica` is
-/// the generator of unique IDs for this server's changes; if it is given, a first line records its next ID.
+/// If `replica` is given, a first line records its next ID.
 fn encode_lines(replica: Option<DotIssuer>, deltas: &[&JournalDelta]) -> io::Result<Vec<String>> {
     let replica = replica.map(|replica| ReplicaLine { replica: EncodedDot::new(replica.peek_dot()) });
     let first = replica.map(|line| serde_json::to_string(&line)).transpose()?.map(|line| line + "\n");
     Ok(first.into_iter().chain(deltas.iter().flat_map(|delta| encode_delta(delta))).collect())
 }
 
-/// Appends batches of dynamic DNS record changes to the existing journal file and syncs them to disk. Pass
-/// `replica`, the generator of unique IDs for this server's changes, if it is new.
-///
-/// # Errors
-/// `NotFound` and `InvalidData` mean that the file was deleted or truncated, and must be rewritten.
+/// Appends `deltas` to the existing file and syncs them to disk. Pass `replica` if it is new. `NotFound` and
+/// `InvalidData` mean that the file was deleted or truncated, and must be rewritten.
 pub fn append_to_journal(
     directory: &Path,
     replica: Option<DotIssuer>,
@@ -291,9 +278,8 @@ fn open_with_mark(directory: &Path) -> io::Result<(File, JournalMark)> {
     Ok((file, mark.ok_or(io::ErrorKind::InvalidData)?))
 }
 
-/// Atomically replaces the journal of dynamic DNS records with `snapshot` (the full state) followed by the
-/// later changes in `deltas`. `server` is this server's name in the fleet, and `replica` is the generator of
-/// unique IDs for its changes.
+/// Atomically replaces the journal with `snapshot` (the full state) followed by `deltas`. `server` is this
+/// server's name in the fleet.
 pub fn rewrite_journal(
     directory: &Path,
     server: &str,
@@ -328,23 +314,19 @@ pub fn rewrite_journal(
     File::open(directory)?.sync_all()
 }
 
-/// Hard-links the journal of dynamic records, which is still in an older release's format, under another name
-/// to allow a downgrade. Returns that name.
+/// Hard-links the legacy journal under another name to allow a downgrade. Returns that name.
 pub fn back_up_legacy_journal(directory: &Path) -> io::Result<&'static str> {
     let _ = fs::remove_file(directory.join(LEGACY_BACKUP_FILE));
     fs::hard_link(directory.join(JOURNAL_FILE), directory.join(LEGACY_BACKUP_FILE))
         .map(|()| LEGACY_BACKUP_FILE)
 }
 
-/// Reads the saved upper bound on the counter of dynamic DNS record changes. SOA serials are based on that
-/// counter, so the bound is needed if the journal of changes is lost. Returns `None` if this state directory
-/// has never had a journal or the file is unusable.
+/// SOA serials are based on the journal's head, so this bound is needed if the journal is lost. Returns
+/// `None` if the state directory has never had a journal or the file is unusable.
 pub fn read_head_limit(directory: &Path) -> Option<u64> {
     read_json(directory, HEAD_LIMIT_FILE, "the file will be recreated", |limit| Ok(Some(limit))).ok()?
 }
 
-/// Saves an upper bound on the counter of dynamic DNS record changes to the state `directory`. SOA serials
-/// are based on that counter, so the bound is needed if the journal of changes is lost.
 pub fn write_head_limit(directory: &Path, limit: u64) -> io::Result<()> {
     write_json(directory, HEAD_LIMIT_FILE, &limit)
 }

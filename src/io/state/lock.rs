@@ -23,21 +23,17 @@ pub struct StateDirLock(Option<OwnedFd>);
 pub struct StateDirInUse;
 
 impl StateDirLock {
-    /// Locks the state directory for a running server, and creates the directory if it is missing. Servers
-    /// share the lock, so that a new process can start while the one that it replaces still answers queries.
-    ///
-    /// # Errors
-    /// Fails if a backup is being restored into the directory.
+    /// Locks the directory for a running server, and creates it if it is missing. Servers share the lock, so
+    /// that a new process can start while the one that it replaces still answers queries. Fails if a backup
+    /// is being restored into the directory.
     pub fn acquire_shared(directory: &Path) -> Result<StateDirLock, StateDirInUse> {
         // Creating the control socket reports a directory that cannot be created.
         let _ = create_private_dir(directory);
         StateDirLock::acquire(directory, FlockOperation::NonBlockingLockShared)
     }
 
-    /// Locks the state directory, if it exists, so that its files can be replaced.
-    ///
-    /// # Errors
-    /// Fails if a server is running with the directory, or if another process is replacing its files.
+    /// Locks the directory, if it exists, so that its files can be replaced. Fails if a server or another
+    /// such process is using it.
     pub fn acquire_exclusive(directory: &Path) -> Result<StateDirLock, StateDirInUse> {
         StateDirLock::acquire(directory, FlockOperation::NonBlockingLockExclusive)
     }

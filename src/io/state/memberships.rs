@@ -10,19 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::{FORMAT_VERSION, check_version, read_json, write_json};
 use steerdns_core::topology::membership::Memberships;
 
-/// The file that stores the nodes from inventories.
 pub const MEMBERSHIPS_FILE: &str = "inventories.json";
 
-/// The content of [`MEMBERSHIPS_FILE`].
 #[derive(Serialize, Deserialize)]
 struct StoredMemberships {
     version: u32,
     clusters: Memberships,
 }
 
-/// Saves the nodes that service discovery has supplied for each cluster to the state `directory`.
-///
-/// If no cluster has any, removes the file instead, because releases without service discovery reject a
+/// If no cluster has any nodes, removes the file instead, because releases without service discovery reject a
 /// backup that contains it.
 pub fn write_memberships(directory: &Path, memberships: &Memberships) -> io::Result<()> {
     if memberships.is_empty() {
@@ -33,11 +29,7 @@ pub fn write_memberships(directory: &Path, memberships: &Memberships) -> io::Res
     write_json(directory, MEMBERSHIPS_FILE, &stored)
 }
 
-/// Reads the nodes that service discovery last listed for each cluster from the state `directory`. There are
-/// none if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The result is empty if the file does not exist.
 pub fn read_memberships(directory: &Path) -> Result<Memberships, String> {
     read_json(
         directory,

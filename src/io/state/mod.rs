@@ -98,12 +98,9 @@ pub fn persistent_files() -> impl Iterator<Item = &'static str> {
     quarantine::CHECKED_FILES.into_iter().map(|(file, ..)| file).chain(UNCHECKED_FILES)
 }
 
-/// Parses the JSON state file `name` and passes it through `convert`. Returns the default if the file does
-/// not exist.
-///
-/// # Errors
-/// Returns a message with the path, the reason why reading or `convert` failed, and `consequence`, which says
-/// what that means for the server.
+/// Parses the state file `name` and passes it through `convert`. Returns the default if the file does not
+/// exist. An error has the path, the reason, and `consequence`, which says what the failure means for the
+/// server.
 fn read_json<Raw: DeserializeOwned, Output: Default>(
     directory: &Path,
     name: &str,
@@ -133,20 +130,14 @@ fn check_version(content_name: &str, version: u32) -> Result<(), String> {
     }
 }
 
-/// Reads a state file as UTF-8 text. Returns `None` if it does not exist.
-///
-/// # Errors
-/// Returns a short reason if the file cannot be read.
+/// Returns `None` if the file does not exist.
 fn read_text(path: &Path) -> Result<Option<String>, String> {
     let text = read_bytes(path)?.map(String::from_utf8).transpose();
     text.map_err(|_| "not valid UTF-8".into())
 }
 
-/// Reads a state file. Returns `None` if it does not exist. An oversized file, which a corrupt file system
-/// may report, is not read at all.
-///
-/// # Errors
-/// Returns a short reason if the file cannot be read.
+/// Returns `None` if the file does not exist. An oversized file, which a corrupt file system may report, is
+/// not read at all.
 fn read_bytes(path: &Path) -> Result<Option<Vec<u8>>, String> {
     let metadata = match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -166,12 +157,10 @@ fn read_bytes(path: &Path) -> Result<Option<Vec<u8>>, String> {
     if bytes.len() > MAX_FILE_BYTES { Err(too_large_message()) } else { Ok(Some(bytes)) }
 }
 
-/// Returns the error text for a state file that exceeds `MAX_FILE_BYTES`.
 fn too_large_message() -> String {
     format!("larger than {} MiB", MAX_FILE_BYTES >> 20)
 }
 
-/// The file that stores the DNS cookie secret.
 pub const COOKIE_SECRET_FILE: &str = "cookie.secret";
 
 /// Reads the generated DNS cookie secret. Returns `None` if it is missing or has the wrong length.
@@ -217,8 +206,7 @@ struct StoredTarget {
 }
 
 impl StoredTarget {
-    /// Creates the on-disk form of a probed address's identity, `key`. `kind` is the type of its health
-    /// check, and `probe` is where the probes were sent.
+    /// `kind` is the type of the health check, and `probe` is where the probes were sent.
     fn new(key: &TargetKey, kind: &str, probe: SocketAddr) -> StoredTarget {
         StoredTarget {
             cluster: key.cluster.to_string(),
@@ -230,7 +218,6 @@ impl StoredTarget {
         }
     }
 
-    /// Returns the key that identifies the probed address: its cluster, node, IP address and health check.
     fn to_key(&self) -> TargetKey {
         TargetKey {
             cluster: self.cluster.as_str().into(),

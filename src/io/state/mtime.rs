@@ -32,12 +32,8 @@ pub fn latest_mtime(directory: &Path) -> Option<Duration> {
     list_mtimes(directory).map(|(_, mtime)| mtime).max()
 }
 
-/// Records that the server was running at Unix time `now`, as the modification time of the empty file `clock`
-/// in the state `directory`. Files dated in the future, left by a system clock that was ahead, are reset to
-/// `now`.
-///
-/// # Errors
-/// Fails if the directory is not writable.
+/// Sets the modification time of [`CLOCK_FILE`] to Unix time `now`. Files dated in the future, left by a
+/// clock that was ahead, are reset to `now`.
 pub fn record_current_time(directory: &Path, now: Duration) -> io::Result<()> {
     let set_mtime = |file: File| file.set_modified(UNIX_EPOCH + now);
     for (path, _) in list_mtimes(directory).filter(|(_, mtime)| *mtime > now + MTIME_TOLERANCE) {

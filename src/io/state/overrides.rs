@@ -18,7 +18,6 @@ use steerdns_core::topology::cluster::OverrideKind;
 
 /// The maximum age of an override. Without it, a clock that was set back far would produce absurd ages.
 const MAX_AGE: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// The file that stores the overrides.
 pub const OVERRIDES_FILE: &str = "overrides.json";
 
 /// One override. Times are Unix milliseconds.
@@ -63,7 +62,6 @@ fn wall_clock(now: SystemTime, instant: Instant) -> WallClock {
     WallClock::new(instant, now.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-/// Saves the `drain`, `down` and `up` overrides that operators set at run time to the state `directory`.
 /// `now` and `instant` must be the same point in time.
 pub fn write_overrides(
     directory: &Path,
@@ -95,10 +93,9 @@ pub fn write_overrides(
     write_json(directory, OVERRIDES_FILE, &rows.collect::<Vec<_>>())
 }
 
-/// Reads the saved `drain`, `down` and `up` overrides that operators set at run time. Returns the valid ones
-/// and a message for each error; both are empty if the file does not exist. A file with errors is preserved
-/// under another name, because it will soon be overwritten. `now` and `instant` must be the same point in
-/// time.
+/// Returns the valid overrides and a message for each error; both are empty if the file does not exist. A
+/// file with errors is preserved under another name, because it will soon be overwritten. `now` and `instant`
+/// must be the same point in time.
 pub fn read_overrides(
     directory: &Path,
     now: SystemTime,
@@ -126,8 +123,7 @@ pub fn read_overrides(
     (overrides, errors)
 }
 
-/// Parses one saved operator override (`drain`, `down` or `up` for a set of nodes) and converts its Unix
-/// times to monotonic instants. `now` and `instant` must be the same point in time.
+/// `now` and `instant` must be the same point in time.
 fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<OverrideEntry, String> {
     let row: OverrideRow = serde_json::from_value(row).map_err(|error| error.to_string())?;
     let clock = wall_clock(now, instant);

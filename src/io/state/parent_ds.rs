@@ -12,22 +12,15 @@ use steerdns_core::dns::wire::name::Name;
 /// parent zone still publishes them.
 pub type ParentDsExpiry = BTreeMap<Name, Option<u64>>;
 
-/// The file that stores [`ParentDsExpiry`].
 pub(super) const PARENT_DS_FILE: &str = "trusted.json";
 
-/// Saves which zones have DS records that validating resolvers may have cached, and until when, so that a
-/// restarted server knows that they must stay signed.
 pub fn write_parent_ds(directory: &Path, zones: &ParentDsExpiry) -> io::Result<()> {
     let zones: BTreeMap<String, Option<u64>> =
         zones.iter().map(|(name, until)| (name.to_string(), *until)).collect();
     write_json(directory, PARENT_DS_FILE, &zones)
 }
 
-/// Reads which zones have DS records that validating resolvers may have cached, and until when. These zones
-/// must stay signed. The map is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The map is empty if the file does not exist.
 pub fn read_parent_ds(directory: &Path) -> Result<ParentDsExpiry, String> {
     let zones: BTreeMap<String, Option<u64>> =
         read_json(directory, PARENT_DS_FILE, "parent zones will be queried again for DS records", Ok)?;

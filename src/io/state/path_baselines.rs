@@ -12,7 +12,6 @@ use super::{FORMAT_VERSION, StoredTarget, check_version, read_json, time_since, 
 use steerdns_core::health::baseline::{BaselineStats, MAX_BUCKETS};
 use steerdns_core::health::quality::StoredBaseline;
 
-/// The file that stores the path baselines.
 pub const FILE: &str = "ways.json";
 
 #[derive(Serialize, Deserialize)]
@@ -32,8 +31,6 @@ struct PathBaselineRow {
     measured_unix_ms: u64,
 }
 
-/// Saves the normal latency and loss of the network path to each probed address, as of `now`, so that a
-/// restarted server does not take a slow path for normal.
 pub fn write_path_baselines(directory: &Path, stored: &[StoredBaseline], now: SystemTime) -> io::Result<()> {
     let mut rows: Vec<PathBaselineRow> =
         stored.iter().map(|stored| PathBaselineRow::from_baseline(stored, now)).collect();
@@ -41,11 +38,7 @@ pub fn write_path_baselines(directory: &Path, stored: &[StoredBaseline], now: Sy
     write_json(directory, FILE, &PathBaselinesFile { steerdns_ways: FORMAT_VERSION, ways: rows })
 }
 
-/// Reads the saved normal latency and loss of the network path to each probed address, with ages relative to
-/// `now`. The list is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Ages are relative to `now`. The list is empty if the file does not exist.
 pub fn read_path_baselines(directory: &Path, now: SystemTime) -> Result<Vec<StoredBaseline>, String> {
     read_json(directory, FILE, "latency and loss baselines will be relearned", |file: PathBaselinesFile| {
         check_version("path baseline", file.steerdns_ways)?;
@@ -54,8 +47,6 @@ pub fn read_path_baselines(directory: &Path, now: SystemTime) -> Result<Vec<Stor
 }
 
 impl PathBaselineRow {
-    /// Converts a probed address's normal latency and loss to their on-disk form, turning their age at `now`
-    /// into a Unix timestamp.
     fn from_baseline(stored: &StoredBaseline, now: SystemTime) -> PathBaselineRow {
         PathBaselineRow {
             target: StoredTarget::new(&stored.key, &stored.kind, stored.probe_addr),
@@ -66,15 +57,12 @@ impl PathBaselineRow {
         }
     }
 
-    /// Returns the key by which saved network latency and loss measurements are sorted: the probed cluster,
-    /// node, IP address and health check name.
     fn sort_key(&self) -> (&str, &str, IpAddr, &str) {
         let StoredTarget { cluster, node, address, check, .. } = &self.target;
         (cluster, node, *address, check)
     }
 
-    /// Converts the on-disk row to a probed address's normal latency and loss, with their age relative to
-    /// `now`. Returns `None` if a value is out of range.
+    /// Returns `None` if a value is out of range.
     fn into_baseline(self, now: SystemTime) -> Option<StoredBaseline> {
         let is_valid = self.usual_ms.is_finite()
             && self.usual_ms >= 0.0

@@ -16,7 +16,6 @@ use super::{
 /// A corrupt state file that was found at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptStateFile {
-    /// The file's name in the state directory.
     pub file: &'static str,
     /// A message that says what is wrong and where the file is now.
     pub reason: String,
@@ -110,11 +109,8 @@ pub fn quarantine_corrupt_files(state_dir: &Path, now: SystemTime) -> Vec<Corrup
     corrupt.collect()
 }
 
-/// Hard-links a corrupt file as `NAME.unusable`, so that its contents survive when it is replaced. Returns a
-/// short message with the new path.
-///
-/// # Errors
-/// Returns a short message if the link cannot be created.
+/// Hard-links the file as `NAME.unusable`, so that its contents survive when it is replaced. Returns a short
+/// message with the new path.
 pub fn preserve_corrupt_file(path: &Path) -> Result<String, String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let quarantine_path = path.with_file_name(format!("{name}.unusable"));

@@ -13,7 +13,6 @@ use super::{FORMAT_VERSION, check_version, read_json, write_atomically};
 use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::base::time::duration_to_millis;
 
-/// The file that stores the removal baseline.
 pub const REMOVAL_BASELINE_FILE: &str = "offer.json";
 
 /// The persisted baseline that later configurations are compared with.
@@ -37,11 +36,6 @@ struct RemovalBaselineFile {
     hold: bool,
 }
 
-/// Saves the services and clusters that a new configuration is compared with to detect destructive removals,
-/// so that the check also works at startup.
-///
-/// # Errors
-/// Fails on an I/O error.
 pub fn write_removal_baseline(directory: &Path, stored: &StoredRemovalBaseline) -> io::Result<()> {
     let StoredRemovalBaseline { baseline, reduced_since, requires_confirmation } = stored.clone();
     let file = RemovalBaselineFile {
@@ -53,11 +47,7 @@ pub fn write_removal_baseline(directory: &Path, stored: &StoredRemovalBaseline) 
     write_atomically(directory, REMOVAL_BASELINE_FILE, (serde_json::to_string(&file)? + "\n").as_bytes())
 }
 
-/// Reads the saved services and clusters that a new configuration is compared with to detect destructive
-/// removals. Returns `None` if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Returns `None` if the file does not exist.
 pub fn read_removal_baseline(directory: &Path) -> Result<Option<StoredRemovalBaseline>, String> {
     read_json(
         directory,

@@ -8,11 +8,8 @@ use super::{read_json, write_json};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::version::ZoneCheckpoint;
 
-/// The file that stores the SOA serials.
 pub const SERIALS_FILE: &str = "serials.json";
 
-/// Saves each zone's SOA serial and content digest, so that secondaries never see a serial decrease after a
-/// restart.
 pub fn write_serials(directory: &Path, checkpoints: &HashMap<Name, ZoneCheckpoint>) -> io::Result<()> {
     let row = |checkpoint: &ZoneCheckpoint| {
         [
@@ -27,11 +24,7 @@ pub fn write_serials(directory: &Path, checkpoints: &HashMap<Name, ZoneCheckpoin
     write_json(directory, SERIALS_FILE, &sorted)
 }
 
-/// Reads each zone's SOA serial and content digest as the previous run saved them. The map is empty if the
-/// file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// The map is empty if the file does not exist.
 pub fn read_serials(directory: &Path) -> Result<HashMap<Name, ZoneCheckpoint>, String> {
     let rows: BTreeMap<String, Vec<Option<u64>>> =
         read_json(directory, SERIALS_FILE, "SOA serials will be reset", Ok)?;

@@ -67,9 +67,8 @@ pub struct SeriesFile {
 }
 
 impl SeriesFile {
-    /// Reads the time series for the dashboard's graphs from the state `directory`. Returns the writer for
-    /// later saves, the series (empty if there is no file), and a warning if the file is damaged. The records
-    /// before the damage are still used.
+    /// Returns the writer for later saves, the series (empty if there is no file), and a warning if the file
+    /// is damaged. The records before the damage are still used.
     pub fn load(directory: &Path) -> (SeriesFile, SeriesStore, Option<String>) {
         let (path, mut store) = (directory.join(SERIES_FILE), SeriesStore::default());
         let reject = |reason: &str| {
@@ -99,11 +98,8 @@ impl SeriesFile {
         (file, store, warning)
     }
 
-    /// Saves the changes since the last successful save to `store`, the time series for the dashboard's
-    /// graphs that [`SeriesFile::load`] returned. Returns the number of bytes written.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written. The next save includes the unsaved changes.
+    /// Saves the changes to `store`, which [`SeriesFile::load`] returned, since the last successful save.
+    /// Returns the number of bytes written.
     pub fn save(&mut self, store: &SeriesStore) -> io::Result<usize> {
         if store.revision() == self.saved_revision {
             return Ok(0);
@@ -132,8 +128,7 @@ impl SeriesFile {
     }
 }
 
-/// Encodes the points of the traffic and health graphs that changed after `store` had the change counter
-/// value `revision`, as checksummed records for the time series file.
+/// Encodes the buckets that changed after `revision` as checksummed records.
 fn encode_records(store: &SeriesStore, revision: u64) -> Vec<u8> {
     let mut bytes: Vec<u8> = Vec::new();
     let mut names: Option<&Arc<[Arc<str>]>> = None;
@@ -152,8 +147,7 @@ fn encode_records(store: &SeriesStore, revision: u64) -> Vec<u8> {
     bytes
 }
 
-/// Encodes one time interval of the dashboard's graphs (response counts, node health and per-cluster figures)
-/// in the binary format of the time series file. The clusters' names are not included.
+/// The clusters' names are not included.
 fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u8> {
     let mut bytes = vec![*range as u8];
     bytes.put_u64(*number);
@@ -175,8 +169,8 @@ fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u
     bytes
 }
 
-/// Loads the saved data points of the dashboard's graphs into `store`, up to the first damaged record.
-/// `records` is the time series file without its header. Returns the number of valid bytes.
+/// Loads `records`, the file without its header, up to the first damaged one. Returns the number of valid
+/// bytes.
 fn replay_records(records: &[u8], store: &mut SeriesStore) -> usize {
     // Each save repeats the names, which must not be in memory once per save.
     let mut known_names: HashMap<&[u8], Arc<[Arc<str>]>> = HashMap::new();
@@ -197,15 +191,14 @@ fn replay_records(records: &[u8], store: &mut SeriesStore) -> usize {
     records.len() - rest.len()
 }
 
-/// Splits the first length-prefixed, checksummed record off `bytes`, a part of the time series file. Returns
-/// its contents and the bytes after it, or `None` if the record is incomplete or its checksum is wrong.
+/// Returns the first record's contents and the bytes after it, or `None` if it is incomplete or its checksum
+/// is wrong.
 fn split_record(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, checksum) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
     bytes.split_at_checked(length as usize).filter(|(payload, _)| crc32fast::hash(payload) == checksum)
 }
 
-/// Decodes the data for one point of the graphs of `range` from `bytes`, which has an entry for each of the
-/// clusters in `names`. Fails if `bytes` is too short.
+/// `bytes` has an entry for each cluster in `names`. Fails if it is too short.
 fn decode_bucket(
     range: SeriesRange,
     mut bytes: &[u8],

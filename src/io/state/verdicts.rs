@@ -16,7 +16,6 @@ use super::{
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::health::target_status::StoredVerdict;
 
-/// The file that stores the verdicts.
 pub const VERDICTS_FILE: &str = "verdicts.json";
 
 /// The file that stores a [`Confirmation`].
@@ -107,11 +106,7 @@ fn write_verdicts(directory: &Path, stored: &[StoredVerdict], now: SystemTime) -
     write_json(directory, VERDICTS_FILE, &build_verdicts_file(stored, now))
 }
 
-/// Reads the saved health verdict (such as up or down) of each probed address, with ages relative to `now`.
-/// The list is empty if the file does not exist.
-///
-/// # Errors
-/// Returns a message if the file is unusable.
+/// Ages are relative to `now`. The list is empty if the file does not exist.
 pub fn read_verdicts(directory: &Path, now: SystemTime) -> Result<Vec<StoredVerdict>, String> {
     let path = directory.join(VERDICTS_FILE);
     // Without a confirmation, the verdicts only expire sooner.
@@ -171,7 +166,6 @@ enum StoredUpOrDown {
     Down,
 }
 
-/// Converts the health verdicts of probed addresses to the format of `verdicts.json`, as of `now`.
 fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFile {
     let rows = stored.iter().map(|stored| VerdictRow {
         target: StoredTarget::new(&stored.key, &stored.kind, stored.probe_addr),
@@ -191,8 +185,7 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
     VerdictsFile { steerdns_state: FORMAT_VERSION, written_unix_ms, verdicts: rows.collect() }
 }
 
-/// Parses `verdicts.json` into the health verdicts of probed addresses, with ages relative to `now`. The
-/// error is a one-line message.
+/// Ages are relative to `now`. The error is a one-line message.
 fn parse_verdicts(
     text: &str,
     confirmation: &Confirmation,

@@ -13,7 +13,6 @@ use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 /// The header that many proxies use instead of `Forwarded` to report the client.
 pub(super) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// The client of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestClient {
     /// The client's address (as reported by a proxy, if any) and this server's.
@@ -25,9 +24,8 @@ pub(super) struct RequestClient {
 }
 
 impl RequestClient {
-    /// Determines the IP address of an HTTP request's client, and whether that address can be trusted for
-    /// access control. It is the connection's peer, or the address in the forwarding headers if the peer is a
-    /// trusted proxy.
+    /// The client is the connection's peer, or the address in the forwarding headers if the peer is a trusted
+    /// proxy.
     pub(super) fn from_headers(context: &HttpConnectionContext, headers: &HeaderMap) -> RequestClient {
         // A cross-site page sends requests from its visitor's address. This server hosts no pages.
         let is_from_web_page = headers.contains_key(header::ORIGIN)
@@ -59,8 +57,8 @@ impl RequestClient {
         RequestClient { endpoints: client_endpoints, is_address_trusted, is_identified: true }
     }
 
-    /// Logs a one-time warning if the HTTP request came through a trusted proxy that did not forward the
-    /// client's IP address, so that its clients are steered by the proxy's address.
+    /// Warns once if a trusted proxy did not forward the client's address, so that its clients are steered by
+    /// the proxy's.
     pub(super) fn warn_if_unidentified(&self, config: &HttpListenerConfig) {
         if !self.is_identified && !config.proxy_warning_logged.swap(true, Ordering::Relaxed) {
             let proxy = self.endpoints.peer.ip().to_canonical();

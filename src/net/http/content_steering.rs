@@ -45,7 +45,6 @@ use steerdns_core::authority::content_steering::{
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::topology::cluster::Inventory;
 
-/// The media type of the manifest.
 const MANIFEST_TYPE: &str = "application/vnd.apple.steering-list";
 /// The pathway of playlists that do not name one.
 const DEFAULT_PATHWAY: &str = ".";
@@ -67,8 +66,7 @@ const MAX_PASSTHROUGH_PARAMS: usize = 16;
 /// some players.
 const MAX_BACKOFF_TTL_SECS: u32 = 300;
 
-/// Returns the HLS or DASH Content Steering manifest that tells a video player which clusters to use for
-/// `service`, and records the throughput that the player reports.
+/// Returns the manifest for `service`, and records the throughput that the player reports.
 pub(super) async fn handle_get(
     context: &HttpConnectionContext,
     request: &HttpRequestInfo,
@@ -148,7 +146,6 @@ pub(super) async fn handle_get(
     response
 }
 
-/// The state that a player reports in its request.
 struct PlayerReport<'a> {
     /// The pathway of the player's playlist.
     base: &'a str,
@@ -163,10 +160,8 @@ struct PlayerReport<'a> {
     is_starting_on_base: bool,
 }
 
-/// Parses from an HLS or DASH Content Steering request which pathways (clusters or nodes) a video player has
-/// used and is playing from. A player that is not following our `RELOAD-URI` is assumed to have last polled
-/// at `assumed_last_request` (Unix seconds), and to be playing if it reports a pathway other than the one in
-/// its playlist.
+/// A player that is not following our `RELOAD-URI` is assumed to have last polled at `assumed_last_request`
+/// (Unix seconds), and to be playing if it reports a pathway other than the one in its playlist.
 fn parse_player_report<'a>(
     request: &'a HttpRequestInfo,
     inventory: &Inventory,
@@ -195,23 +190,20 @@ fn parse_player_report<'a>(
     PlayerReport { base, used, current, is_starting_on_base }
 }
 
-/// Returns whether the Content Steering pathway `id` is exactly the ID of a configured cluster or node. An ID
-/// that a playlist defines itself, such as `cdn.fra`, may only look like that of a removed node, and does not
-/// count.
+/// Requires exactly the ID of a configured cluster or node. An ID that a playlist defines itself, such as
+/// `cdn.fra`, may only look like that of a removed node, and does not count.
 fn is_known_pathway(inventory: &Inventory, id: &str) -> bool {
     Pathway::parse(inventory, id).is_some_and(|pathway| pathway.id(inventory) == id)
 }
 
-/// Parses the query parameter `key` as a Unix time in seconds. This server puts such parameters into the
-/// `RELOAD-URI` of a Content Steering manifest, which the video player then requests. Returns `None` if it is
+/// Parses a parameter that this server put into `RELOAD-URI`, as Unix seconds. Returns `None` if it is
 /// missing or invalid.
 fn parse_time_param(request: &HttpRequestInfo, key: &str) -> Option<u64> {
     request.param(key)?.parse().ok()
 }
 
-/// Builds the query string of a Content Steering manifest's `RELOAD-URI`, which the video player polls next.
-/// It holds the playlist's pathway ID `base`, the time of this request, and when the next is due. Parameters
-/// of the current `query` that neither this server nor the player adds are copied byte for byte, because a
+/// Builds the query of `RELOAD-URI`: the pathway `base`, the time of this request, and when the next is due.
+/// Parameters of `query` that neither this server nor the player adds are copied byte for byte, because a
 /// proxy may have signed them.
 fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) -> String {
     let is_passthrough = |pair: &&str| {
@@ -227,9 +219,8 @@ fn build_reload_query(query: &str, base: &str, unix_secs: u64, ttl_secs: u32) ->
     reload_query + &format!("&asked={unix_secs}&due={}", unix_secs + u64::from(ttl_secs))
 }
 
-/// Parses the Content Steering pathways (their IDs) that a video player has used since its last request,
-/// with their throughputs in bit/s. The current one is last. `param` looks up a query parameter. DASH players
-/// list several pathways, and some quote the values.
+/// Returns the pathways used since the last request, with their throughputs in bit/s. The current one is
+/// last. DASH players list several pathways, and some quote the values.
 fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(&'a str, Option<f64>)> {
     let list = |keys: [&str; 2]| {
         let value = keys.into_iter().find_map(&param).unwrap_or_default();
@@ -240,10 +231,8 @@ fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(
     reports.filter(|(key, _)| !key.is_empty()).take(MAX_REPORTED_PATHWAYS).collect()
 }
 
-/// Builds an HLS or DASH Content Steering manifest's `PATHWAY-PRIORITY` (the IDs of the pathways, best first)
-/// and `PATHWAY-CLONES` (copies of the playlist's pathway `base` with each pathway's hostname). A pathway is
-/// a cluster or node that a video player can fetch from. Pathways that are out of rotation get a clone too,
-/// because video.js ignores clones added later.
+/// Builds `PATHWAY-PRIORITY` and `PATHWAY-CLONES`. Pathways that are out of rotation get a clone too, because
+/// video.js ignores clones added later.
 fn build_priority_and_clones(
     inventory: &Inventory,
     pathway_set: &PathwayRanking,
@@ -267,10 +256,9 @@ fn build_priority_and_clones(
     (priority, clones)
 }
 
-/// Returns the TTL for a Content Steering manifest, slowing down video players that poll too often. That is
-/// `ttl_secs`, plus the time until `due` (the Unix time of the expected poll) if the player is more than half
-/// a TTL early, up to a maximum. If `due` is further away than the maximum TTL, a clock was wrong, and no
-/// backoff applies.
+/// Returns `ttl_secs`, plus the time until `due` (the Unix time of the expected poll) if the player is more
+/// than half a TTL early, up to a maximum. If `due` is further away than the maximum TTL, a clock was wrong,
+/// and no backoff applies.
 fn apply_polling_backoff(ttl_secs: u32, due: Option<u64>, unix_secs: u64) -> u32 {
     let early_secs = due.map_or(0, |due| due.saturating_sub(unix_secs));
     let early_secs =

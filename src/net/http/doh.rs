@@ -13,7 +13,6 @@ use super::{
     HttpConnectionContext, HttpRequestInfo, HttpResponse, privately_cacheable_response, text_response,
 };
 
-/// The media type of DNS messages.
 const DNS_MESSAGE_TYPE: &str = "application/dns-message";
 /// The maximum query length in bytes. Real queries have a few hundred.
 const MAX_QUERY_LEN: usize = 4096;
@@ -35,8 +34,7 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
     }
 }
 
-/// Answers a DNS over HTTPS `POST` request, whose body is the wire-format query. Drops the rest of the
-/// request first, since the body may be slow to arrive.
+/// Drops the rest of the request before it reads the body, which may be slow to arrive.
 pub(super) async fn handle_post(
     context: &HttpConnectionContext,
     client: RequestClient,

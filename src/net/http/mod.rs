@@ -82,7 +82,6 @@ pub struct HttpListenerConfig {
     pub player_stats: Arc<PlayerStats>,
 }
 
-/// The connection state that is available to request handlers.
 pub(crate) struct HttpConnectionContext {
     pub(crate) responder: Rc<RefCell<ThreadResponder>>,
     pub(crate) counters: Arc<QueryCounters>,
@@ -99,7 +98,7 @@ pub(crate) struct HttpConnectionContext {
 struct LocalExecutor;
 
 impl<F: Future<Output = ()> + 'static> Executor<F> for LocalExecutor {
-    /// Spawns one of hyper's background futures on the current thread, so that it need not be `Send`.
+    /// Spawns on the current thread, so that `task` need not be `Send`.
     fn execute(&self, task: F) {
         spawn_local(task);
     }
@@ -246,7 +245,6 @@ impl HttpConnectionContext {
 
 /// The parts of an HTTP request that handlers need, without the body.
 struct HttpRequestInfo {
-    /// The raw query string.
     query_string: String,
     /// The decoded query parameters.
     params: Vec<(String, String)>,
@@ -257,7 +255,6 @@ struct HttpRequestInfo {
 }
 
 impl HttpRequestInfo {
-    /// Returns the value of the query parameter `key`.
     fn param(&self, key: &str) -> Option<&str> {
         self.params.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
@@ -301,8 +298,7 @@ fn add_cors_headers(
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.unwrap_or(any));
 }
 
-/// Builds a plain-text response whose headers also list the allowed HTTP methods, for CORS preflight and 405
-/// responses. The body is `text`, as in [`text_response`].
+/// A [`text_response`] that also lists the allowed methods, for CORS preflight and 405 responses.
 fn allowed_methods_response(status: StatusCode, text: &str) -> HttpResponse {
     let mut response = text_response(status, text);
     let headers = response.headers_mut();

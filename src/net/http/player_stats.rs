@@ -41,7 +41,6 @@ struct PlayerSeries {
 /// Totals over a set of player reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct PlayerTotals {
-    /// The number of reports.
     pub reports: u64,
     /// The number of reports that include a throughput.
     pub measured: u64,
@@ -50,7 +49,6 @@ pub struct PlayerTotals {
 }
 
 impl PlayerTotals {
-    /// Adds the report counts and summed throughput of the video players in `other` to these totals.
     fn accumulate(&mut self, other: PlayerTotals) {
         self.reports += other.reports;
         self.measured += other.measured;
@@ -64,8 +62,7 @@ impl PlayerTotals {
 }
 
 impl PlayerStats {
-    /// Counts a report from the video player at address `player` that it is playing from `cluster` with the
-    /// throughput `bits_per_sec`, by cluster and country. An implausible throughput is ignored.
+    /// Counts the report by cluster and by the country of `player`. An implausible throughput is ignored.
     pub(super) fn record_report(
         &self,
         cluster: &Arc<str>,
@@ -99,8 +96,7 @@ impl PlayerStats {
         window.1.accumulate(sample);
     }
 
-    /// Returns the number of reports and the summed throughput that video players sent in the last 5 to 10
-    /// minutes before `unix_secs`, by cluster name and player country (if known).
+    /// Returns the totals of the last 5 to 10 minutes before `unix_secs`, by cluster and country.
     pub fn recent_totals(&self, unix_secs: u64) -> Vec<(Arc<str>, Option<Country>, PlayerTotals)> {
         let current_window = unix_secs / WINDOW_SECS;
         let series = lock_ignore_poison(&self.series);
@@ -116,8 +112,7 @@ impl PlayerStats {
         recent.collect()
     }
 
-    /// Writes the all-time totals of video players' reports and throughput, by cluster and country, as
-    /// Prometheus metrics.
+    /// Writes the all-time totals.
     pub fn write_metrics(&self, text: &mut Exposition) {
         let series = lock_ignore_poison(&self.series).clone();
         let mut write = |name: &str, help: &str, value: &dyn Fn(&PlayerTotals) -> f64| {

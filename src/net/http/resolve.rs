@@ -28,7 +28,6 @@ pub(super) struct HttpDnsQuestion {
 }
 
 impl HttpDnsQuestion {
-    /// Encodes the question as a wire-format DNS query with an ECS option.
     pub(super) fn to_wire_query(&self) -> Vec<u8> {
         let mut query = vec![0; HEADER_LEN];
         (query[5], query[11]) = (1, 1); // one question, and an OPT record
@@ -68,8 +67,7 @@ pub(super) fn select_client_subnet(requested: Option<&str>, client_ip: IpAddr) -
     requested.map_or_else(|| Some(default_client_subnet(client_ip)), parse_client_subnet)
 }
 
-/// Parses the client subnet in an HTTP DNS request: a CIDR prefix, or a bare address, which
-/// [`default_client_subnet`] truncates as a resolver would. Returns `None` if `text` is invalid.
+/// Parses a CIDR prefix, or a bare address, which [`default_client_subnet`] truncates.
 fn parse_client_subnet(text: &str) -> Option<Prefix> {
     match text.parse::<IpAddr>() {
         Ok(address) => Some(default_client_subnet(address)),

@@ -29,7 +29,6 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The ALPN identifier of DNS over TLS.
 pub const DOT_ALPN: &[u8] = b"dot";
 
-/// The protocol that a listener serves.
 #[derive(Clone, Debug)]
 pub enum StreamProtocol {
     /// DNS over TCP (RFC 7766).
@@ -41,8 +40,8 @@ pub enum StreamProtocol {
 }
 
 impl StreamProtocol {
-    /// Returns whether this listener trusts `peer` to report its clients' IP addresses. For plain DNS over
-    /// TCP, a reload can change the trusted proxies, so they come from the current snapshot in `handler`.
+    /// For plain DNS over TCP, a reload can change the trusted proxies, so they come from the current
+    /// snapshot in `handler`.
     pub(super) fn is_trusted_proxy(&self, peer: IpAddr, handler: &HandlerContext) -> bool {
         match self {
             StreamProtocol::Tcp => {
@@ -54,10 +53,8 @@ impl StreamProtocol {
     }
 }
 
-/// Handles any PROXY protocol header and TLS handshake on an accepted connection, then serves `protocol` (DNS
-/// over TCP or TLS, or HTTP) until the connection closes. Returns why it closed. `slot` is the connection's
-/// entry in the table of open connections. A header is read only if `is_proxy` says that the peer is a
-/// trusted proxy.
+/// Serves the connection until it closes, and returns why. A PROXY protocol header is read only if `is_proxy`
+/// says that the peer is trusted.
 pub(super) async fn serve_connection(
     mut socket: TcpStream,
     mut endpoints: ExchangeEndpoints,

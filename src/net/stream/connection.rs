@@ -44,7 +44,6 @@ const MAX_TRANSFERS_PER_CONNECTION: usize = 4;
 /// The maximum number of zone transfers per thread, since each holds a zone version and a message.
 const MAX_TRANSFERS_PER_THREAD: usize = 64;
 
-/// A DNS connection over TCP or TLS.
 pub(super) struct DnsConnection<S> {
     stream: S,
     endpoints: ExchangeEndpoints,
@@ -66,7 +65,6 @@ pub(super) struct DnsConnection<S> {
     is_eof: bool,
 }
 
-/// Bytes that still have to be sent.
 #[derive(Default)]
 struct PendingOutput {
     bytes: Vec<u8>,
@@ -107,8 +105,7 @@ struct ActiveTransfer {
 }
 
 impl ActiveTransfer {
-    /// Logs a completed zone transfer (AXFR or IXFR) to the secondary at `peer`, and records which SOA serial
-    /// that secondary now has.
+    /// Logs the transfer, and records which SOA serial the secondary at `peer` now has.
     #[cold]
     fn record_completion(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
         let (peer, ActiveTransfer { transfer, messages_sent: messages, bytes_sent: octets, .. }) =
@@ -144,23 +141,18 @@ struct DeferredReplySender {
 }
 
 impl DeferredReplySender {
-    /// Hands the response `message` for a deferred query back to its TCP or TLS connection. It is stored here
-    /// and delivered when `self` is dropped.
     fn send_response(mut self, message: &[u8]) {
         self.response = Some(message.into());
     }
 }
 
 impl Drop for DeferredReplySender {
-    /// Passes the response to a deferred query to its TCP or TLS connection, or `None` if no response was
-    /// set.
     fn drop(&mut self) {
         // An error means that the connection has closed.
         let _ = self.tx.try_send(self.response.take());
     }
 }
 
-/// Why a connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CloseReason {
     /// The client closed the connection, or sent something other than DNS.
@@ -175,23 +167,23 @@ pub(crate) enum CloseReason {
     HandshakeFailed,
 }
 
-/// An event on a connection.
 enum IoEvent {
     /// Input was processed. `made_progress`: a query was answered or deferred. `has_more`: more messages may
     /// be waiting.
-    InputProcessed { made_progress: bool, has_more: bool },
+    InputProcessed {
+        made_progress: bool,
+        has_more: bool,
+    },
     /// The slow path answered or discarded a query.
     DeferredResponse(Option<Box<[u8]>>),
     /// The next message of a transfer can be sent.
     TransferReady,
-    /// The client has closed its sending side.
     Eof,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
-    /// Creates the state for serving DNS on an accepted TCP or TLS `stream`. `is_client_known` is `false` if
-    /// `endpoints` has a proxy's address instead of the client's own. All connections of a thread share
-    /// `responder`.
+    /// `is_client_known` is `false` if `endpoints` has a proxy's address instead of the client's own. A
+    /// thread's connections share `responder`.
     pub(super) fn new(
         stream: S,
         endpoints: ExchangeEndpoints,
@@ -232,9 +224,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         reason
     }
 
-    /// Reads queries and writes responses and zone transfers until the client closes, a timeout expires, or
-    /// nothing is pending after `draining` has turned true at server shutdown. `slot` is the connection's
-    /// entry in the table of open connections, which tracks its last activity.
+    /// Runs until the client closes, a timeout expires, or nothing is pending after `draining` has turned
+    /// true.
     async fn run_event_loop(
         &mut self,
         slot: &ConnectionSlot,
@@ -309,8 +300,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         }
     }
 
-    /// Polls for the next event: the response to a query that was deferred because it could not be answered
-    /// immediately, or input from the client.
+    /// Polls for a deferred response or for input from the client.
     fn poll_event(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
         if let Some(deferred_responses) = &mut self.deferred_responses
             && let Poll::Ready(Some(answer)) = deferred_responses.rx.poll_recv(cx)
@@ -320,9 +310,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         if self.is_eof { Poll::Pending } else { self.poll_read_and_respond(cx) }
     }
 
-    /// Reads once from the client's stream, answers the complete DNS queries received, and writes the
-    /// responses once. This all happens within one poll, because all connections of a thread share the
-    /// buffers of one [`ThreadResponder`].
+    /// Reads once, answers the complete queries, and writes once. This all happens within one poll, because
+    /// all connections of a thread share the buffers of one [`ThreadResponder`].
     fn poll_read_and_respond(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
         let responder = Rc::clone(&self.responder);
         let responder = &mut *responder.borrow_mut();
@@ -347,9 +336,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Poll::Ready(Ok(IoEvent::InputProcessed { made_progress, has_more }))
     }
 
-    /// Answers the length-prefixed DNS queries in the first `input_len` bytes of `responder`'s input buffer,
-    /// appending the responses to its output buffer until that is full enough to be flushed. Returns the
-    /// number of input bytes consumed and of output bytes written.
+    /// Answers the queries in the first `input_len` bytes of `responder`'s input buffer, until its output
+    /// buffer is full enough to be flushed. Returns the number of input bytes consumed and of output bytes
+    /// written.
     fn answer_buffered_queries(
         &mut self,
         responder: &mut ThreadResponder,
@@ -446,9 +435,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Ok(())
     }
 
-    /// Hands a query that cannot be answered immediately to the slow path queue and returns `None`. If that
-    /// is full, writes SERVFAIL to `buf` and returns its length, because a TCP client would otherwise keep
-    /// waiting.
+    /// Queues the query and returns `None`. If the slow path is full, writes SERVFAIL to `buf` and returns
+    /// its length, because a TCP client would otherwise keep waiting.
     #[cold]
     fn defer_query(
         &mut self,

@@ -83,22 +83,17 @@ impl ConnectionTable {
         }
     }
 
-    /// Empties the table of open client connections, and returns the handles of the tasks that serve them.
     pub(super) fn take_all_tasks(&mut self) -> Vec<JoinHandle<()>> {
         (self.by_client, self.by_activity) = Default::default();
         self.entries.drain().map(|(_, entry)| entry.task).collect()
     }
 
-    /// Adds an open client connection under `id`, and indexes it by client address and by time of last
-    /// activity, so that the longest-idle connection can be found for eviction.
     fn insert(&mut self, id: u64, entry: ConnectionEntry) {
         self.by_client.entry(entry.client).or_default().insert(id);
         self.by_activity.insert((entry.indexed_at, id));
         self.entries.insert(id, entry);
     }
 
-    /// Removes the client connection `id` from the table and its indexes by client and by last activity.
-    /// Returns the task that serves it, or `None` if the ID is unknown.
     fn remove(&mut self, id: u64) -> Option<JoinHandle<()>> {
         let entry = self.entries.remove(&id)?;
         self.by_activity.remove(&(entry.indexed_at, id));
@@ -112,8 +107,7 @@ impl ConnectionTable {
     }
 }
 
-/// Registers a connection from `peer` in `shared_table`, and spawns the future that `run` returns on this
-/// thread. `run` receives the handle to the connection's table entry.
+/// Registers a connection from `peer`, and spawns on this thread the future that `run` returns for its slot.
 pub(super) fn spawn_connection<F>(
     shared_table: &Rc<RefCell<ConnectionTable>>,
     peer: IpAddr,
@@ -139,15 +133,12 @@ pub(super) fn spawn_connection<F>(
 }
 
 impl ConnectionSlot {
-    /// Returns this thread's counters of connection events, such as connections accepted, evicted or closed
-    /// for being idle.
     pub(super) fn event_counters(&self) -> &[Counter; ConnectionEvent::LEN] {
         &self.counters.events
     }
 }
 
 impl Drop for ConnectionSlot {
-    /// Removes the connection from the table of open connections, and counts it as closed.
     fn drop(&mut self) {
         self.table.borrow_mut().remove(self.id);
         self.counters.closed.increment();

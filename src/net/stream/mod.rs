@@ -63,8 +63,6 @@ pub struct ConnectionLimits {
 }
 
 impl Default for ConnectionLimits {
-    /// Allows 1,000 connections, 100 per client, with 10-second idle and write timeouts and 2 seconds to
-    /// drain at shutdown.
     fn default() -> ConnectionLimits {
         ConnectionLimits {
             max_connections: 1000,
@@ -89,14 +87,12 @@ pub(crate) enum ConnectionEvent {
 }
 
 impl ConnectionEvent {
-    /// The number of variants.
     pub(crate) const LEN: usize = ConnectionEvent::AcceptFailed as usize + 1;
 }
 
 impl<T> std::ops::Index<ConnectionEvent> for [T; ConnectionEvent::LEN] {
     type Output = T;
 
-    /// Returns the array element, such as a counter, that belongs to this kind of connection event.
     #[inline]
     fn index(&self, event: ConnectionEvent) -> &T {
         &self[event as usize]
@@ -113,7 +109,6 @@ pub struct ConnectionCounters {
 }
 
 impl ConnectionCounters {
-    /// Returns the number of open connections across all threads.
     pub(crate) fn count_open(threads: &[Arc<ConnectionCounters>]) -> u64 {
         // Read `closed` first, so that a connection opened in the meantime cannot make the difference
         // negative.

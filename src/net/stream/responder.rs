@@ -33,8 +33,6 @@ enum ResponderOutcome {
 }
 
 impl ThreadResponder {
-    /// Creates the state with which one thread answers DNS queries for all of its connections: allocates the
-    /// shared input and output buffers, and starts a cached clock.
     pub(crate) fn new(handler: HandlerContext, worker: Worker) -> ThreadResponder {
         let input = vec![0; PREFIX_LEN + MAX_MESSAGE_LEN + READ_CHUNK_LEN].into();
         let output = vec![0; FLUSH_THRESHOLD + PREFIX_LEN + MAX_MESSAGE_LEN].into();
@@ -48,16 +46,14 @@ impl ThreadResponder {
         }
     }
 
-    /// Returns the state that all transports share for answering queries, such as the current snapshot of the
-    /// served data and the queue for deferred queries.
     pub(crate) fn handler_context(&self) -> &HandlerContext {
         &self.handler
     }
 }
 
 impl ThreadResponder {
-    /// Answers `query` immediately, or queues it for the slow path (the task for queries that need signing or
-    /// disk access, or must wait). Responds with SERVFAIL if that queue is full.
+    /// Answers `query` immediately, or queues it for the slow path. Responds with SERVFAIL if that queue is
+    /// full.
     fn handle_query(
         &mut self,
         counters: &QueryCounters,
@@ -89,8 +85,8 @@ impl ThreadResponder {
     }
 }
 
-/// Answers one query for a transport that does its own framing, waiting if it is deferred to the slow path
-/// (for example, for DNSSEC signing). Returns `None` if the query gets no response.
+/// For a transport that does its own framing. Waits if the query is deferred. Returns `None` if it gets no
+/// response.
 pub(crate) async fn answer_single_query(
     responder: &RefCell<ThreadResponder>,
     counters: &QueryCounters,

@@ -79,9 +79,7 @@ pub(super) struct MmsgBatch<const BUFFER: usize> {
 }
 
 impl<const BUFFER: usize> MmsgBatch<BUFFER> {
-    /// Allocates the buffers and headers for receiving and sending a batch of datagrams with `recvmmsg` and
-    /// `sendmmsg` on a socket bound to `local`. With a wildcard address, responses are sent from the address
-    /// that was queried.
+    /// If `local` is a wildcard address, responses are sent from the address that was queried.
     pub(super) fn new(local: SocketAddr) -> MmsgBatch<BUFFER> {
         let memory = Box::into_raw(Box::<BatchMemory<BUFFER>>::new_uninit()).cast::<BatchMemory<BUFFER>>();
         let is_ipv4 = local.is_ipv4();
@@ -198,8 +196,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         }
     }
 
-    /// Clears the network interface index in each response's `sendmmsg` control message, so that routing
-    /// chooses the outgoing interface. It may differ from the one on which the query arrived.
+    /// Clears the interface index in each response's control message, so that routing chooses the outgoing
+    /// interface. It may differ from the one on which the query arrived.
     fn clear_interfaces(&mut self) {
         for i in 0..self.response_count {
             // SAFETY: the kernel filled this header, since `i` is less than `received`.
@@ -236,8 +234,6 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
 }
 
 impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
-    /// Returns the sender, length and whole buffer of received datagram `index`. Returns `None` if the
-    /// datagram was truncated, or must not get a response because the source port is 0 or equals our own.
     #[inline]
     fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
         assert!(index < self.received);
@@ -254,8 +250,7 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         }
     }
 
-    /// Marks the first `len` bytes of datagram `index`'s buffer as a response to send, and moves it next to
-    /// the earlier responses for `sendmmsg`.
+    /// Also moves the response next to the earlier ones, for `sendmmsg`.
     #[inline]
     fn commit_response(&mut self, index: usize, len: usize) {
         assert!(index < self.received && self.response_count <= index && len <= BUFFER);
@@ -269,7 +264,6 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         self.response_count += 1;
     }
 
-    /// Copies `bytes` to the start of datagram `index`'s buffer, overwriting the query.
     fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
         assert!(index < self.received && bytes.len() <= BUFFER);
         // SAFETY: as in `query_mut`.
@@ -279,8 +273,6 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         buffer.0[..bytes.len()].copy_from_slice(bytes);
     }
 
-    /// Returns the client and server addresses of received datagram `index`, or `None` if it must not get a
-    /// response because the source port is 0 or equals our own.
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let peer = self.peer_address(index)?;
         // SAFETY: the kernel filled this header and wrote `msg_controllen` bytes of control data, or none if
@@ -291,8 +283,6 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         Some(ExchangeEndpoints { peer, local, transport: Transport::Udp })
     }
 
-    /// Returns the `sendmsg` control message that sends a response from the address to which datagram `index`
-    /// was sent. It is empty if the socket has only one address.
     fn control_message(&self, index: usize) -> Box<[u8]> {
         assert!(index < self.received);
         if self.control_len == 0 {
@@ -311,7 +301,6 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
 }
 
 impl<const BUFFER: usize> Drop for MmsgBatch<BUFFER> {
-    /// Frees the batch's message headers and buffers.
     fn drop(&mut self) {
         // SAFETY: the pointer is from `Box::into_raw` in `new`, has the same layout, and is not used after
         // this.

@@ -273,11 +273,9 @@ fn answer_batch_individually(
     }
 }
 
-/// Queues the query of datagram `index` for the slow path (the task for queries that cannot be answered at
-/// once), which responds through `socket`. Drops and counts it if the queue is full.
-///
-/// `query_endpoints` replaces the datagram's own endpoints for answering, as when a load balancer reported
-/// the client. The response always goes to the datagram's sender.
+/// Drops and counts the query if the slow path is full. `query_endpoints` replaces the datagram's own
+/// endpoints for answering, as when a load balancer reported the client. The response always goes to the
+/// datagram's sender, through `socket`.
 #[cold]
 fn defer_query(
     batch: &impl DatagramBatch,

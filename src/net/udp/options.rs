@@ -50,7 +50,6 @@ pub fn kernel_drop_count(socket: &UdpSocket) -> Option<u32> {
     (result == 0 && len as usize > drops_index * size_of::<u32>()).then_some(meminfo[drops_index])
 }
 
-/// Sets an integer socket option with `setsockopt`.
 fn set_int_option(socket: &Socket, level: c_int, option: c_int, value: c_int) -> io::Result<()> {
     let len = size_of::<c_int>() as socklen_t;
     // SAFETY: `value` is `len` bytes long, and lives until the call returns.

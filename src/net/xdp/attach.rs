@@ -199,7 +199,7 @@ impl XdpAttachment {
 }
 
 impl Drop for XdpAttachment {
-    /// Detaches the XDP program from the interface, then signals that to the threads that serve its queues.
+    /// Detaches the program, then signals that to the queue threads.
     fn drop(&mut self) {
         // In this order, so that the threads answer everything that the filter has redirected.
         self.bpf_link = None;
@@ -208,8 +208,7 @@ impl Drop for XdpAttachment {
 }
 
 impl DestinationMap {
-    /// Updates the BPF map of addresses whose packets the XDP filter redirects to us, so that it contains
-    /// exactly `destinations`.
+    /// Updates the BPF map so that it contains exactly `destinations`.
     fn replace_entries(&mut self, destinations: BTreeSet<SocketAddr>) -> Result<(), XdpError> {
         let update_error = |error| XdpError::Syscall("failed to update the XDP filter's address list", error);
         for removed in self.entries.difference(&destinations) {

@@ -5,7 +5,6 @@ use std::io;
 use super::kernel::socket::ZERO_COPY_MAX_MTU;
 use super::return_path::monitor::MAX_ROUTES;
 
-/// Why XDP cannot be used, or had to stop.
 #[derive(Debug)]
 pub enum XdpError {
     /// The machine has no interface of that name.
@@ -41,7 +40,6 @@ pub enum XdpError {
 }
 
 impl XdpError {
-    /// Converts an error from reading the kernel's routes.
     pub(super) fn from_route_error(error: io::Error) -> XdpError {
         match error.kind() {
             io::ErrorKind::QuotaExceeded => XdpError::TooManyRoutes,

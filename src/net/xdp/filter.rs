@@ -20,8 +20,7 @@ pub(super) const MAX_REDIRECTED_LEN: usize = 1280;
 /// The length of a [`destination_key`] in bytes.
 pub(super) const KEY_LEN: usize = 20;
 
-/// Encodes `address` as a key of the BPF map that lists the addresses whose packets the XDP program redirects
-/// to this server: the IP address padded to 16 bytes, the port, and the EtherType.
+/// The key is the IP address padded to 16 bytes, the port, and the EtherType.
 pub(super) fn destination_key(address: SocketAddr) -> [u8; KEY_LEN] {
     let mut key = [0; KEY_LEN];
     match address.ip() {
@@ -126,7 +125,6 @@ fn to_network_order(value: u16) -> i32 {
     value.to_be().into()
 }
 
-/// An eBPF program being assembled.
 #[derive(Default)]
 struct BpfAssembler {
     instructions: Vec<BpfInstruction>,
@@ -139,8 +137,8 @@ struct BpfAssembler {
 struct PendingJump(usize);
 
 impl BpfAssembler {
-    /// Emits eBPF code that leaves a frame to the kernel's network stack if it is too long or not addressed
-    /// to `mac`. For all other frames, the code advances past any VLAN tags.
+    /// Emits code that passes a frame to the kernel if it is too long or not addressed to `mac`, and
+    /// otherwise advances past any VLAN tags.
     fn emit_ethernet_checks(&mut self, mac: [u8; 6]) {
         self.emit(LOAD | U32, FRAME, CONTEXT, DATA, 0);
         self.emit(LOAD | U32, FRAME_END, CONTEXT, DATA_END, 0);
@@ -191,30 +189,29 @@ impl BpfAssembler {
         self.emit_length_comparison(JGT_REG, len);
     }
 
-    /// Emits code that passes the frame to the kernel's network stack if the eBPF jump `condition` holds with
-    /// `len` on the left and the frame's length on the right.
+    /// Emits code that passes the frame to the kernel if `condition` holds with `len` on the left and the
+    /// frame's length on the right.
     fn emit_length_comparison(&mut self, condition: u8, len: usize) {
         self.emit(MOV_REG, VALUE, FRAME, 0, 0);
         self.emit(ADD_IMM, VALUE, 0, 0, len as i32);
         self.emit_pass_if(condition, VALUE, FRAME_END, 0);
     }
 
-    /// Emits eBPF code that leaves the frame to the kernel's network stack unless its field at `offset`
-    /// equals `value`. `size` is the eBPF size modifier for the field's width.
+    /// Emits code that passes the frame to the kernel unless its field at `offset` equals `value`. `size` is
+    /// the eBPF size modifier.
     fn emit_field_check(&mut self, size: u8, offset: i16, value: i32) {
         self.emit(LOAD | size, VALUE, FRAME, offset, 0);
         self.emit_pass_if(JNE_IMM, VALUE, 0, value);
     }
 
-    /// Emits eBPF code that copies the field at `frame_offset` in the packet to `key_offset` in the BPF map
-    /// lookup key on the stack. `size` is the eBPF size modifier for the field's width.
+    /// Emits code that copies a field of the frame to the lookup key on the stack. `size` is the eBPF size
+    /// modifier.
     fn emit_copy_to_key(&mut self, size: u8, frame_offset: i16, key_offset: i16) {
         self.emit(LOAD | size, VALUE, FRAME, frame_offset, 0);
         self.emit(STORE | size, STACK, VALUE, KEY_OFFSET + key_offset, 0);
     }
 
-    /// Emits eBPF code that loads the BPF map `map` into register R1, as the first argument of the next
-    /// helper call.
+    /// Emits code that loads `map` into R1, as the first argument of the next helper call.
     fn emit_load_map(&mut self, map: BorrowedFd<'_>) {
         self.emit(LOAD_IMM64, R1, PSEUDO_MAP_FD, 0, map.as_raw_fd());
         self.emit(0, 0, 0, 0, 0);

@@ -11,13 +11,9 @@ use std::net::{IpAddr, SocketAddr};
 
 /// The EtherTypes of VLAN tags: IEEE 802.1Q and 802.1ad.
 pub const VLAN_ETHERTYPES: [u16; 2] = [0x8100, 0x88a8];
-/// The maximum number of VLAN tags in a frame.
 pub(crate) const MAX_VLAN_TAGS: usize = 2;
-/// The EtherType of IPv4.
 pub(crate) const ETHERTYPE_IPV4: u16 = 0x0800;
-/// The EtherType of IPv6.
 pub(crate) const ETHERTYPE_IPV6: u16 = 0x86dd;
-/// The IP protocol number of UDP.
 pub(crate) const UDP_PROTOCOL: u8 = 17;
 /// The first byte (version and IHL) of an IPv4 header without options.
 pub(crate) const IPV4_VERSION_IHL: u8 = 0x45;
@@ -26,13 +22,10 @@ pub(crate) const FRAGMENT_BITS: u16 = 0x3fff;
 
 /// The length of an Ethernet header without VLAN tags.
 pub const ETHERNET_HEADER_LEN: usize = 14;
-/// The length of a VLAN tag.
 pub const VLAN_TAG_LEN: usize = 4;
 /// The length of an IPv4 header without options.
 pub const IPV4_HEADER_LEN: usize = 20;
-/// The length of an IPv6 header.
 pub const IPV6_HEADER_LEN: usize = 40;
-/// The length of a UDP header.
 pub const UDP_HEADER_LEN: usize = 8;
 /// The minimum length of an Ethernet frame, without its check sequence. Not every driver pads what AF_XDP
 /// sends.
@@ -40,7 +33,6 @@ const MIN_FRAME_LEN: usize = 60;
 /// The TTL and hop limit of responses: the Linux default.
 const HOP_LIMIT: u8 = 64;
 
-/// An Ethernet address.
 pub(crate) type MacAddress = [u8; 6];
 /// The VLAN IDs of a frame, outermost first, followed by zeros.
 pub(crate) type VlanIds = [u16; MAX_VLAN_TAGS];
@@ -66,9 +58,9 @@ pub struct UdpFrame {
 }
 
 impl UdpFrame {
-    /// Parses the headers of an Ethernet frame received through XDP. Returns `None` unless it holds a
-    /// complete UDP datagram in an unfragmented IP packet without options or extension headers, with valid
-    /// checksums and a source address that is valid on a network (not multicast or loopback, for example).
+    /// Returns `None` unless `frame` holds a complete UDP datagram in an unfragmented IP packet without
+    /// options or extension headers, with valid checksums and a source address that is not
+    /// [martian](is_martian).
     #[inline]
     pub fn parse(frame: &[u8]) -> Option<UdpFrame> {
         let mut ip_offset = ETHERNET_HEADER_LEN;
@@ -169,7 +161,6 @@ impl UdpFrame {
         end.max(MIN_FRAME_LEN)
     }
 
-    /// Returns the length of the frame's IPv4 or IPv6 header, which has no options or extension headers.
     #[inline]
     fn ip_header_len(&self) -> usize {
         if self.local.is_ipv4() { IPV4_HEADER_LEN } else { IPV6_HEADER_LEN }
@@ -271,7 +262,6 @@ fn fold_checksum(sum: u64) -> u16 {
     (sum.wrapping_add(sum.rotate_left(16)) >> 16) as u16
 }
 
-/// Reads a big-endian `u16` at `offset`. Returns `None` if `bytes` is too short.
 #[inline]
 fn read_u16_be(bytes: &[u8], offset: usize) -> Option<u16> {
     bytes.get(offset..)?.first_chunk().copied().map(u16::from_be_bytes)

@@ -17,7 +17,6 @@ pub(super) const MAX_ADDRESSES: usize = 1024;
 /// An Ethernet interface that is suitable for XDP.
 #[derive(Clone, Debug)]
 pub struct XdpInterface {
-    /// The interface name.
     pub name: String,
     /// The number of receive queues that XDP can serve. An AF_XDP socket sends through the transmit queue with
     /// the same index, and the kernel reports no error if there is none.

@@ -64,7 +64,6 @@ impl SocketSendReason {
     pub const ALL: [SocketSendReason; 3] =
         [SocketSendReason::Route, SocketSendReason::Unresolved, SocketSendReason::Size];
 
-    /// Returns the value of the `reason` label in metrics.
     pub fn label(self) -> &'static str {
         match self {
             SocketSendReason::Route => "route",

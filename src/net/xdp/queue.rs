@@ -61,13 +61,10 @@ pub(super) struct LinkState {
 /// A `listen` address as served by one queue's thread. As with sockets, each has its own counters.
 #[derive(Debug)]
 pub struct XdpListener {
-    /// The bound address.
     pub address: SocketAddr,
     /// A regular socket bound to that address, for responses that XDP cannot send.
     pub socket: Arc<UdpSocket>,
-    /// The query handler's per-thread state.
     pub worker: Worker,
-    /// The query counters.
     pub counters: Arc<QueryCounters>,
 }
 
@@ -85,7 +82,6 @@ impl XdpListener {
 /// One receive queue of an interface. Once it is dropped, its queries go to the regular sockets.
 #[derive(Debug)]
 pub struct XdpQueue {
-    /// The queue's counters.
     pub counters: Arc<XdpQueueCounters>,
     socket: XdpSocket,
     link_state: Arc<LinkState>,
@@ -98,7 +94,6 @@ pub struct XdpQueue {
     watchdog: TransmitWatchdog,
 }
 
-/// A query frame in the current batch.
 #[derive(Debug)]
 struct QueryFrame {
     frame: XdpFrame,
@@ -110,8 +105,6 @@ struct QueryFrame {
 }
 
 impl XdpQueue {
-    /// Creates the state for serving the receive queue that `socket` is bound to, with an empty batch and
-    /// zeroed counters.
     pub(super) fn new(socket: XdpSocket, link_state: Arc<LinkState>) -> XdpQueue {
         let queries = Vec::with_capacity(BATCH_SIZE);
         XdpQueue {
@@ -125,8 +118,8 @@ impl XdpQueue {
         }
     }
 
-    /// Answers the queries on this XDP receive queue until shutdown or until the XDP program is detached.
-    /// Fails if the interface goes away or stops sending. Blocks, so run it on its own thread.
+    /// Answers queries until shutdown or until the program is detached. Fails if the interface goes away or
+    /// stops sending. Blocks, so run it on its own thread.
     ///
     /// `listeners` must not be empty. `max_message_len` is the maximum response length in bytes, and `seed`
     /// is a random seed for the ID field of IPv4 headers.
@@ -210,8 +203,7 @@ impl XdpQueue {
         if self.watchdog.detect_stall(progress, now) { Err(XdpError::TransmitStalled) } else { Ok(()) }
     }
 
-    /// Parses the received Ethernet `frame` and adds it to the batch of queries to answer. Discards and
-    /// counts it if it is invalid or not addressed to any of `listeners`.
+    /// Discards and counts `frame` if it is invalid or not addressed to any of `listeners`.
     #[inline]
     fn add_to_batch(&mut self, frame: XdpFrame, listeners: &[XdpListener]) {
         let bytes = self.socket.frame_buffer_mut(&frame);
@@ -320,8 +312,8 @@ struct ListenerBatch<'q> {
 }
 
 impl<'q> ListenerBatch<'q> {
-    /// Borrows the queries of `queue` from index `first` on as one batch. If the queue has separate buffers
-    /// for responses too large for a frame, copies the queries into them.
+    /// Borrows the queries from index `first` on. If the queue has large buffers, copies the queries into
+    /// them.
     #[inline]
     fn new(queue: &'q mut XdpQueue, first: usize) -> ListenerBatch<'q> {
         let XdpQueue { socket, link_state, queries, large_buffers, .. } = queue;
@@ -336,8 +328,6 @@ impl<'q> ListenerBatch<'q> {
 }
 
 impl DatagramBatch for ListenerBatch<'_> {
-    /// Returns the sender, length and writable buffer of query `index`. The response is written over the
-    /// query, and may be longer.
     #[inline]
     fn query_mut(&mut self, index: usize) -> Option<(IpAddr, usize, &mut [u8])> {
         let QueryFrame { frame, datagram, .. } = &self.queries[index];
@@ -348,20 +338,17 @@ impl DatagramBatch for ListenerBatch<'_> {
         Some((datagram.peer.ip(), datagram.payload_len, buffer))
     }
 
-    /// Marks the first `len` bytes of the buffer of query `index` as the response to send.
     #[inline]
     fn commit_response(&mut self, index: usize, len: usize) {
         self.queries[index].response_len = Some(len);
     }
 
-    /// Copies `bytes` to the start of the buffer of query `index`.
     fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
         if let Some((_, _, buffer)) = self.query_mut(index) {
             buffer[..bytes.len()].copy_from_slice(bytes);
         }
     }
 
-    /// Returns the client and server addresses of query `index`.
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let datagram = &self.queries[index].datagram;
         Some(ExchangeEndpoints {
@@ -371,8 +358,6 @@ impl DatagramBatch for ListenerBatch<'_> {
         })
     }
 
-    /// Returns the packet info control message that makes a socket reply from the address to which query
-    /// `index` was sent.
     fn control_message(&self, index: usize) -> Box<[u8]> {
         build_pktinfo_message(self.queries[index].datagram.local.ip())
     }

@@ -9,7 +9,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many frames the driver must drop, without delivering any, for the queue to count as stalled.
 const MIN_DROPPED_FRAMES: u32 = 16;
 
-/// The state of an AF_XDP socket's transmit side.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TransmitProgress {
     /// The number of frames that the driver has sent; wraps.
@@ -20,7 +19,6 @@ pub(crate) struct TransmitProgress {
     pub(super) is_backlogged: bool,
 }
 
-/// Watches the progress of one transmit queue.
 #[derive(Debug, Default)]
 pub(super) struct TransmitWatchdog {
     /// The last time that the queue was working or idle, and its state then.

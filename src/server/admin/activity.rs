@@ -18,8 +18,7 @@ const MAX_BYTES_PER_REQUEST: u64 = 16 << 20;
 pub(super) struct ActivityCache(Mutex<(HistoryTail, Arc<ActivityIndex>)>);
 
 impl ActivityCache {
-    /// Returns the index of recent events and node outages, after adding what the server has written to its
-    /// history log in `state_dir` since the previous call. Blocks on the disk.
+    /// First adds what the server has written to its history since the previous call. Blocks on the disk.
     pub(super) fn read_index(&self, state_dir: &Path) -> Result<Arc<ActivityIndex>, AdminError> {
         let directory = state_dir.join(HISTORY_DIR);
         let mut state = lock_ignore_poison(&self.0);

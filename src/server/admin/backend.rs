@@ -49,7 +49,6 @@ pub(crate) struct ServerBackend {
     context: ServerContext,
     handle: ServerHandle,
     world_map: Arc<WorldMapBuilder>,
-    /// The addresses of the DNS listeners.
     addresses: Vec<SocketAddr>,
     allowed_hosts: Vec<String>,
     authenticator: TokenAuthenticator,
@@ -57,8 +56,7 @@ pub(crate) struct ServerBackend {
 }
 
 impl ServerBackend {
-    /// Creates the backend that executes admin API requests on the running server. `addresses` are the DNS
-    /// listen addresses, to which the test queries of a failover drill are sent.
+    /// `addresses` are the DNS listen addresses, to which the test queries of a drill are sent.
     pub(crate) fn new(
         config: &ServerConfig,
         handle: ServerHandle,
@@ -78,8 +76,6 @@ impl ServerBackend {
         ServerBackend { context, handle, world_map, addresses, allowed_hosts, authenticator, activity }
     }
 
-    /// Executes an operator's change request (such as a reload, node override, record change, rollback or
-    /// failover drill) by calling the handler for its kind.
     async fn dispatch_change(
         &self,
         request: ChangeRequest,
@@ -116,23 +112,18 @@ impl ServerBackend {
 
 #[async_trait]
 impl AdminBackend for ServerBackend {
-    /// Returns the host names that the admin listener accepts in requests, besides IP addresses and
-    /// `localhost`.
     fn allowed_hosts(&self) -> &[String] {
         &self.allowed_hosts
     }
 
-    /// Returns the authenticator for admin API tokens.
     fn authenticator(&self) -> &TokenAuthenticator {
         &self.authenticator
     }
 
-    /// Returns the log of recent server events.
     fn events(&self) -> &Arc<EventLog> {
         self.context.stats.events()
     }
 
-    /// Collects the server, fleet and process metrics.
     fn metrics(&self) -> Exposition {
         let mut text = self.context.stats.render_metrics(&self.context.snapshot_cell.load(), Instant::now());
         if let Some(fleet) = self.handle.fleet.get() {
@@ -151,7 +142,6 @@ impl AdminBackend for ServerBackend {
         }
     }
 
-    /// Builds the `/status` response, including its fleet section.
     fn status(&self) -> ServerStatus {
         let fleet = self.handle.fleet.status_json();
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
@@ -160,7 +150,6 @@ impl AdminBackend for ServerBackend {
         status
     }
 
-    /// Returns the status of the node health overrides (such as drains) that operators set at run time.
     fn overrides(&self) -> Vec<OverrideStatus> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let mut overrides = self.context.stats.override_statuses(&snapshot, Instant::now());
@@ -168,12 +157,10 @@ impl AdminBackend for ServerBackend {
         overrides
     }
 
-    /// Predicts which clients would move if the nodes in `target` were drained, or their override cleared.
     fn preview_override(&self, action: OverrideAction, target: &str) -> Result<OverridePreview, AdminError> {
         self.handle.preview_override(action, target)
     }
 
-    /// Returns the health check status of the nodes that match the selector `target`, or of all nodes.
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let resolve_target = |target| {
@@ -186,13 +173,11 @@ impl AdminBackend for ServerBackend {
         Ok(status::target_statuses(&snapshot, &mismatches, selector.as_ref(), Instant::now()))
     }
 
-    /// Returns the active compiled configuration as JSON.
     fn plan(&self) -> Value {
         let snapshot = self.context.snapshot_cell.load();
         snapshot.plan.to_json(snapshot.commit.as_ref())
     }
 
-    /// Explains which DNS answer the client and name in `request` would get, and why.
     fn explain(&self, request: &ExplainRequest) -> Result<AnswerExplanation, AdminError> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let sources = self.context.stats.state.geo_sources();
@@ -202,12 +187,10 @@ impl AdminBackend for ServerBackend {
             .map_err(AdminError::not_found)
     }
 
-    /// Computes the world map that shows which cluster serves each client location.
     fn routing_map(&self, request: &MapRequest) -> Result<CoverageMap, AdminError> {
         self.world_map.build_map(request)
     }
 
-    /// Returns the recorded traffic and health for the period and clusters that `request` selects.
     fn series(&self, request: &SeriesRequest) -> Result<SeriesView, AdminError> {
         let view = SeriesView::new(&self.context.stats.series(), request, unix_now());
         let is_configured =
@@ -220,23 +203,18 @@ impl AdminBackend for ServerBackend {
         }
     }
 
-    /// Returns the records added at run time, such as by DNS UPDATE, that match `query`.
     fn dynamic_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
         self.handle.updates.list_records(query)
     }
 
-    /// Returns the latest `count` audit log entries, oldest first.
     fn audit_entries(&self, count: usize) -> Result<Vec<Value>, AdminError> {
         self.context.audit_log.read_recent(count)
     }
 
-    /// Returns the index of the events and node outages in this server's history on disk.
     fn activity(&self) -> Result<Arc<ActivityIndex>, AdminError> {
         self.activity.read_index(&self.context.state_dir)
     }
 
-    /// Returns a page of the event history behind `steerdns report`, from this server or from the fleet peer
-    /// that `request` names.
     async fn history(&self, request: HistoryRequest) -> Result<HistoryPage, AdminError> {
         let HistoryRequest { server, period, cursor } = request;
         match (server, self.handle.fleet.wait_for_join().await) {
@@ -248,26 +226,18 @@ impl AdminBackend for ServerBackend {
         }
     }
 
-    /// Returns the status of the latest drill (a simulated node failure). Passing its `id` also keeps it from
-    /// ending early.
     async fn poll_drill(&self, id: Option<u64>) -> Result<DrillStatus, AdminError> {
         self.context.requests.call(|reply| PublisherRequest::PollDrill(id, reply)).await
     }
 
-    /// Returns the state that DNS answers are currently based on: node health, operator overrides, which
-    /// clusters await a manual failback, and the nodes from service discovery. Commands such as
-    /// `drill --live` start their predictions from it.
     async fn live_state(&self) -> Result<LiveState, AdminError> {
         self.context.requests.call(PublisherRequest::ExportLiveState).await
     }
 
-    /// Returns the state of the current or latest handover to a new server process.
     fn replace_status(&self) -> ReplaceStatus {
         self.handle.handover.status()
     }
 
-    /// Applies an operator's change request and records it in the audit log, even if the caller drops the
-    /// future.
     async fn apply_change(
         self: Arc<Self>,
         request: ChangeRequest,
@@ -278,7 +248,6 @@ impl AdminBackend for ServerBackend {
         task.await.unwrap_or_else(|_| Err(shutting_down()))
     }
 
-    /// Records in the audit log, under the name `action`, a change request that could not be parsed.
     async fn audit_malformed_change(&self, action: &'static str, audit: AuditContext, error: &AdminError) {
         self.context.audit_log.record(action, audit.actor, audit.params, Err(error.to_string())).await;
     }
@@ -294,8 +263,8 @@ impl AdminBackend for ServerBackend {
     }
 }
 
-/// Validates the utilization that a node pushed to the admin API, and records it in `quality` for load
-/// balancing. Returns the keys of the reporting node's cluster and of the node.
+/// Validates the report, and records it in `quality`. Returns the keys of the reporting node's cluster and of
+/// the node.
 fn record_load_report(
     report: &PushedLoad,
     plan: &Plan,

@@ -15,9 +15,8 @@ use steerdns_io::admin::requests::WithdrawalRequest;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, WITHDRAWAL_FILE};
 
-/// Withdraws this nameserver from its routers and load balancers by making `/readyz` fail until an operator
-/// undoes it, and records the request in the audit log. Returns the message for the operator. Fails if the
-/// request has no reason, or if the change cannot be saved.
+/// Makes `/readyz` fail, and audits the request. Fails if the request has no reason, or if the change cannot
+/// be saved.
 pub(super) async fn withdraw_server(
     context: &ServerContext,
     request: &WithdrawalRequest,
@@ -36,9 +35,7 @@ pub(super) async fn withdraw_server(
     context.audit_log.record_change("withdraw", audit, result).await
 }
 
-/// Undoes `steerdns withdraw`, which makes `/readyz` fail so that routers and load balancers send no queries
-/// here, and records the request in the audit log. Returns the message for the operator. Fails if the change
-/// cannot be saved.
+/// Undoes a withdrawal, and audits the request. Fails if the change cannot be saved.
 pub(super) async fn announce_server(
     context: &ServerContext,
     request: &WithdrawalRequest,
@@ -55,8 +52,7 @@ pub(super) async fn announce_server(
     context.audit_log.record_change("announce", audit, result).await
 }
 
-/// Saves to the state directory whether an operator has withdrawn this nameserver (made `/readyz` fail), and
-/// waits for the first write attempt. Returns `outcome`, the message for the operator, or an error that
+/// Waits for the first write attempt. Returns `outcome`, the message for the operator, or an error that
 /// includes it.
 async fn save_withdrawal(context: &ServerContext, outcome: &str) -> Result<String, AdminError> {
     let (stats, state_dir) = (Arc::clone(&context.stats), context.state_dir.clone());

@@ -24,7 +24,6 @@ const LOCATION_CACHE_TTL: Duration = Duration::from_secs(600);
 /// How many minutes of recent queries the map includes.
 const QUERY_WINDOW_MINUTES: u16 = 15;
 
-/// Computes world maps and caches the client locations that they need.
 pub(crate) struct WorldMapBuilder {
     snapshot_cell: Arc<SnapshotCell>,
     stats: Arc<ServerStats>,
@@ -43,7 +42,6 @@ struct ClientLocationCache {
     last_used: Instant,
 }
 
-/// The locations of a route's clients.
 struct RouteClients {
     locations: Arc<ClientLocations>,
     clients: Arc<[AreaPopulation]>,
@@ -52,8 +50,6 @@ struct RouteClients {
 }
 
 impl WorldMapBuilder {
-    /// Creates a builder for the world map that shows which cluster serves each location. Client locations
-    /// are not read until the first request.
     pub(crate) fn new(snapshot_cell: &Arc<SnapshotCell>, stats: &Arc<ServerStats>) -> WorldMapBuilder {
         WorldMapBuilder {
             snapshot_cell: Arc::clone(snapshot_cell),
@@ -87,8 +83,7 @@ impl WorldMapBuilder {
         Ok(if is_country_level { map.with_country_only_hint() } else { map })
     }
 
-    /// Returns where in the world the clients of `route` (one service in one address family) are, loading the
-    /// GeoIP locations if they are not cached. Concurrent callers wait for the load.
+    /// Loads the GeoIP locations if they are not cached. Concurrent callers wait for the load.
     fn load_route_clients(&self, snapshot: &Snapshot, route: &ServiceRoute) -> Result<RouteClients, String> {
         let mut cache = lock_ignore_poison(&self.cache);
         let plan = &snapshot.plan;
@@ -116,8 +111,7 @@ impl WorldMapBuilder {
         Ok(RouteClients { locations, clients, is_country_level: cache.is_country_level })
     }
 
-    /// Frees the cached GeoIP client locations whenever no world map has been requested for
-    /// `LOCATION_CACHE_TTL`. Never returns.
+    /// Frees the cached locations whenever no map has been requested for `LOCATION_CACHE_TTL`. Never returns.
     pub(crate) async fn evict_idle_cache(self: Arc<WorldMapBuilder>) {
         let mut tick = tokio::time::interval(LOCATION_CACHE_TTL / 10);
         loop {
@@ -134,9 +128,8 @@ impl WorldMapBuilder {
     }
 }
 
-/// Finds the route (how one service is answered in one address family) for `service` and `family`. Without a
-/// service name, picks the service with the highest demand, excluding names that always answer with a single
-/// cluster.
+/// Without a `service`, picks the one with the highest demand, excluding names that always answer with a
+/// single cluster.
 fn find_route<'s>(
     snapshot: &'s Snapshot,
     service: Option<&str>,

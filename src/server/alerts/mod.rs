@@ -196,8 +196,7 @@ fn finish_dispatch(DispatchActions { gossip, skipped }: DispatchActions, fleet: 
     }
 }
 
-/// Collects the alert conditions of this server itself, which do not depend on node health, such as a
-/// rejected reload, lagging health checks or outdated GeoIP databases. `now` is Unix time.
+/// Collects the conditions that do not depend on node health, such as a rejected reload. `now` is Unix time.
 fn collect_server_conditions(
     snapshot_cell: &SnapshotCell,
     stats: &ServerStats,
@@ -243,7 +242,6 @@ fn collect_server_conditions(
     conditions
 }
 
-/// Logs that an alert has fired, is still firing or has resolved, and adds this to the server's event stream.
 fn log_notification(notification: &Notification, stats: &ServerStats) {
     let payload = EventPayload::Alert {
         alert: notification.kind.name().into(),
@@ -276,8 +274,7 @@ struct SnapshotConditions {
 }
 
 impl HealthConditionCache {
-    /// Returns the alert conditions that arise from the health and certificates of the nodes in `snapshot`,
-    /// reusing a recent result for the same snapshot, and what `alerts` has for unchanged clusters. Returns
+    /// Reuses a recent result for the same snapshot, and what `alerts` has for unchanged clusters. Returns
     /// `None` while the first probes after startup are still running. `now` is Unix time.
     fn get_or_compute(
         &mut self,

@@ -39,8 +39,6 @@ struct RunningNotifier {
 }
 
 impl NotifierSet {
-    /// Creates an empty set of alert delivery tasks; `reconfigure` starts them. They count deliveries in
-    /// `active_alerts` and record them in `history_writer`.
     pub(crate) fn new(active_alerts: Arc<ActiveAlerts>, history_writer: Arc<HistoryWriter>) -> NotifierSet {
         NotifierSet {
             active_alerts,
@@ -50,9 +48,7 @@ impl NotifierSet {
         }
     }
 
-    /// Starts and stops the alert delivery tasks to match the configured alert receivers (such as webhooks
-    /// and email). The task of an unchanged receiver keeps running, and a changed one is restarted but keeps
-    /// its queue.
+    /// The task of an unchanged receiver keeps running, and a changed one is restarted but keeps its queue.
     pub(crate) fn reconfigure(&mut self, inputs: &AlertInputs) {
         let receivers = inputs.config.receivers.values();
         let wanted =
@@ -105,8 +101,8 @@ impl NotifierSet {
         }
     }
 
-    /// Requeues the alert notifications that were still undelivered when the server restarted. `undelivered`
-    /// has them by destination name.
+    /// Requeues the notifications that were undelivered before a restart. `undelivered` has them by
+    /// destination name.
     pub(crate) fn requeue_undelivered(&self, undelivered: QueuedNotifications) {
         for (name, notifications) in undelivered {
             if let Some(running) = self.notifiers.get(&name) {
@@ -129,8 +125,7 @@ impl NotifierSet {
         }
     }
 
-    /// Adds an alert notification to the queue of the delivery task `running`, and counts and logs any
-    /// notifications that are dropped because the queue is full.
+    /// Counts and logs any notifications that are dropped because the queue is full.
     fn enqueue(&self, running: &RunningNotifier, notification: Arc<Notification>) {
         let notifier = &running.notifier;
         for dropped in running.queue.push(notification) {
@@ -225,7 +220,6 @@ impl NotifierQueues for NotifierSet {
 }
 
 impl Drop for NotifierSet {
-    /// Aborts all alert delivery tasks.
     fn drop(&mut self) {
         self.notifiers.values().for_each(|running| running.task.abort());
     }

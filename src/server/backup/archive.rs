@@ -50,7 +50,6 @@ pub(super) struct BackupManifest {
     pub(super) files: Vec<ManifestEntry>,
 }
 
-/// A git commit as stored in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ManifestCommit {
     id: String,
@@ -58,14 +57,12 @@ pub(super) struct ManifestCommit {
 }
 
 impl From<&GitCommit> for ManifestCommit {
-    /// Converts a git commit to the form stored in a backup's manifest.
     fn from(commit: &GitCommit) -> ManifestCommit {
         ManifestCommit { id: commit.id.to_string(), modified: commit.is_modified }
     }
 }
 
 impl From<ManifestCommit> for GitCommit {
-    /// Converts a git commit as stored in a backup's manifest to its in-memory form.
     fn from(ManifestCommit { id, modified }: ManifestCommit) -> GitCommit {
         GitCommit { id: id.into(), is_modified: modified }
     }
@@ -86,8 +83,6 @@ pub(super) struct ManifestEntry {
 }
 
 impl BackupManifest {
-    /// Creates a backup archive's manifest in the current format version, with no files and no git commit.
-    /// `made_by` names the program and its version, and `config` is the path of steerdns.toml.
     pub(super) fn new(made_by: &str, config: String, made_unix_ms: u64) -> BackupManifest {
         BackupManifest {
             steerdns_backup: FORMAT_VERSION,
@@ -100,10 +95,7 @@ impl BackupManifest {
     }
 }
 
-/// Writes an archive of `files` to `writer`, after filling in the manifest's file list.
-///
-/// # Errors
-/// Writing fails, or the files exceed the archive's size limits.
+/// Fills in the manifest's file list first. Fails if the files exceed the archive's size limits.
 pub(super) fn write_archive(
     mut manifest: BackupManifest,
     files: &[(EntryPath, FileOwnership, Vec<u8>)],
@@ -167,10 +159,8 @@ pub(super) struct BackupArchive {
 }
 
 impl BackupArchive {
-    /// Opens an archive and verifies all of it, without keeping file contents in memory.
-    ///
-    /// # Errors
-    /// The file is not a backup, or is corrupt. The message does not include the path.
+    /// Verifies all of the archive, without keeping file contents in memory. An error does not include the
+    /// path.
     pub(super) fn open(path: &Path) -> Result<BackupArchive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
         let (manifest, files) =
@@ -178,7 +168,6 @@ impl BackupArchive {
         Ok(BackupArchive { file, manifest, files })
     }
 
-    /// Returns the user who owns the archive file.
     pub(super) fn owner_uid(&self) -> Result<Uid, String> {
         self.file.metadata().map(|metadata| Uid::from_raw(metadata.uid())).map_err(|error| error.to_string())
     }

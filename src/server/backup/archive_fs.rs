@@ -14,13 +14,11 @@ pub(super) struct ArchiveFs<'a> {
 }
 
 impl<'a> ArchiveFs<'a> {
-    /// Creates a read-only file system view of a backup archive. `paths` has the absolute path at which each
-    /// archived file appears, in archive order.
+    /// `paths` has the absolute path at which each archived file appears, in archive order.
     pub(super) fn new(archive: &'a BackupArchive, paths: &'a [PathBuf]) -> ArchiveFs<'a> {
         ArchiveFs { archive, index_by_path: paths.iter().map(|path| &**path).zip(0..).collect() }
     }
 
-    /// Reads the archived file whose local path is `path`.
     pub(super) fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let index = self.index_by_path.get(&*normalize_path(path)).ok_or(io::ErrorKind::NotFound)?;
         self.archive.read_file(*index)

@@ -22,8 +22,7 @@ pub(super) enum EntryPath {
 }
 
 impl EntryPath {
-    /// Parses the untrusted name of a file in a backup archive, such as `state/NAME`, whose first component
-    /// says which directory the file is restored to. Returns `None` if the name is invalid or unsafe.
+    /// Parses an untrusted name such as `state/NAME`. Returns `None` if it is invalid or unsafe.
     pub(super) fn parse(name: &str) -> Option<EntryPath> {
         let entry_path = match name.split_once('/') {
             None if name == "steerdns.toml" => return Some(EntryPath::Config),
@@ -40,16 +39,14 @@ impl EntryPath {
         Some(entry_path)
     }
 
-    /// Returns whether this path within a backup archive is well formed and safe, so that
-    /// [`EntryPath::parse`] reads it back unchanged. The backup could not be restored otherwise.
+    /// Returns whether [`EntryPath::parse`] reads this path back unchanged. The backup could not be restored
+    /// otherwise.
     pub(super) fn is_valid(&self) -> bool {
         EntryPath::parse(&self.to_string()).as_ref() == Some(self)
     }
 }
 
 impl fmt::Display for EntryPath {
-    /// Writes the file's name within a backup archive, such as `state/NAME` for a file in the state
-    /// directory.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             EntryPath::Config => f.write_str("steerdns.toml"),

@@ -35,12 +35,9 @@ use steerdns_io::load::{ConfigLoader, LoadedConfig};
 /// The name of the last known good archive in the state directory.
 pub(crate) const LAST_GOOD_FILE: &str = "last-good.tar";
 
-/// Archives the active configuration in the state directory, as a fallback for a later start with invalid
-/// files. `seen` describes the files as they were loaded, and `unusable` lists those whose last good version
-/// is being served.
-///
-/// # Errors
-/// Usually, a file has changed since it was loaded. The old archive is then left in place.
+/// `seen` describes the files as they were loaded, and `unusable` lists those whose last good version is
+/// being served. An error usually means that a file has changed since it was loaded; the old archive is then
+/// left in place.
 pub(crate) fn save_last_good(
     server: &ServerConfig,
     seen: &FileStamps,
@@ -87,7 +84,6 @@ pub(crate) fn save_last_good(
     Ok(())
 }
 
-/// Returns the path of steerdns.toml.
 fn config_path(server: &ServerConfig) -> PathBuf {
     PathBuf::from(&*server.zones.span.source.path)
 }
@@ -131,8 +127,7 @@ fn read_config_lossy(config: &Path) -> String {
     read_file(config).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
-/// Returns a hint for an error message that names the state directories in which [`find_last_good`] looked
-/// for the last known good configuration. Returns `None` if the steerdns.toml at `config` sets the state
+/// Names the state directories in which [`find_last_good`] looked. Returns `None` if `config` sets the state
 /// directory explicitly.
 pub(crate) fn search_hint(config: &Path) -> Option<String> {
     let source = SourceFile { path: config.to_string_lossy().into(), text: read_config_lossy(config) };
@@ -147,11 +142,7 @@ pub(crate) fn search_hint(config: &Path) -> Option<String> {
     ))
 }
 
-/// Finds the last known good configuration for the steerdns.toml at `config`. Returns `None` if there is no
-/// archive.
-///
-/// # Errors
-/// The archive is unusable.
+/// Returns `None` if there is no archive for the steerdns.toml at `config`.
 pub(crate) fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, String> {
     for path in
         candidate_state_dirs(config, read_config_lossy(config)).map(|state| state.join(LAST_GOOD_FILE))
@@ -165,8 +156,7 @@ pub(crate) fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, St
     Ok(None)
 }
 
-/// Opens the archived copy of the last good configuration at `path`. Returns `None` if it does not exist or
-/// belongs to a steerdns.toml other than `config`.
+/// Returns `None` if the archive does not exist or belongs to a steerdns.toml other than `config`.
 fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, String> {
     if !path.exists() {
         return Ok(None);
@@ -236,29 +226,24 @@ pub(crate) fn with_last_good_data<T>(
 }
 
 impl LastGoodConfig {
-    /// Returns the content that the file at `path` had in the last good configuration, or `None` if the saved
-    /// copy lacks it or cannot be read.
+    /// Returns `None` if the archive lacks the file or cannot be read.
     fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
         let index = self.paths.iter().position(|known| *known == normalize_path(path))?;
         self.archive.read_file(index).ok()
     }
 
-    /// Returns whether the file at `path` had any content other than whitespace in the last good
-    /// configuration.
+    /// Returns whether the archived file has any content other than whitespace.
     pub(crate) fn has_content(&self, path: &Path) -> bool {
         self.read_file(path).is_some_and(|bytes| has_content(&bytes))
     }
 
-    /// Returns when this copy of the last good configuration was saved, as Unix time.
+    /// Returns Unix time.
     pub(crate) fn created_at(&self) -> Duration {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }
 
-    /// Loads and compiles the archived configuration. If a GeoIP database is missing or corrupt, the cached
-    /// routing maps that were compiled from it are still used.
-    ///
-    /// # Errors
-    /// The configuration is invalid, for example after an upgrade or because its repository is gone.
+    /// If a GeoIP database is missing or corrupt, the cached maps that were compiled from it are still used.
+    /// The configuration can be invalid, for example after an upgrade or because its repository is gone.
     pub(crate) fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
         let (archive_fs, server) = (ArchiveFs::new(&self.archive, &self.paths), &self.server);
         let file = |path: &Path| match is_geoip_database(server, path) || is_in_repository(server, path) {

@@ -21,7 +21,6 @@ mod server_dirs;
 pub use restore::{RestorePlan, plan_restore};
 pub use save::{BackupSummary, create_backup};
 
-/// Returns `path` with `suffix` appended to its file name.
 fn append_suffix(path: &std::path::Path, suffix: &str) -> std::path::PathBuf {
     let mut extended = path.as_os_str().to_owned();
     extended.push(suffix);

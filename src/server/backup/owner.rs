@@ -45,7 +45,6 @@ impl FileOwnership {
         fchown(file, user.map(|user| user.uid.as_raw()), group.map(|group| group.gid.as_raw()))
     }
 
-    /// Sets the file's permissions to the saved ones.
     pub(super) fn apply_permissions(&self, file: &File) -> io::Result<()> {
         file.set_permissions(PermissionsExt::from_mode(self.mode & MODE_MASK))
     }

@@ -52,13 +52,10 @@ pub struct RestorePlan {
     is_certificate_outside: bool,
 }
 
-/// Verifies the archive at `backup` and resolves the destination of each file, without writing anything.
+/// Verifies the archive and resolves the destination of each file, without writing anything.
 ///
 /// steerdns.toml is restored to `config`. The other files go next to it or to the paths that it specifies,
 /// but only inside its directory, `/var/lib/steerdns`, and `allowed_dirs`.
-///
-/// # Errors
-/// The backup cannot be restored.
 pub fn plan_restore(backup: &Path, config: &Path, allowed_dirs: &[PathBuf]) -> Result<RestorePlan, String> {
     let try_plan = || {
         let archive = BackupArchive::open(backup)?;
@@ -143,16 +140,12 @@ fn resolve_destinations(
     Ok((paths, is_certificate_outside))
 }
 
-/// Returns whether any component of `path` starts with a dot.
 fn is_hidden(path: &Path) -> bool {
     path.iter().any(|part| part.as_encoded_bytes().starts_with(b"."))
 }
 
-/// Loads the configuration from the backup `archive` the way a server will after the restore. `paths` has the
-/// destination of each archived file, `roots` provides the path of steerdns.toml, and `tree` is the git
-/// working copy, if any.
-///
-/// Fails if the configuration is invalid, or if the archive has a file that is neither referenced by it nor a
+/// Loads the configuration from `archive` the way a server will after the restore. `tree` is the git working
+/// copy, if any. Also fails if the archive has a file that is neither referenced by the configuration nor a
 /// known state file.
 fn load_and_validate(
     archive: &BackupArchive,
@@ -205,8 +198,8 @@ fn load_and_validate(
 }
 
 impl RestorePlan {
-    /// Returns the number of files that will be restored. `replace` says whether existing files are replaced,
-    /// which affects whether the TLS certificate and key are skipped.
+    /// Counts the files that will be restored. `replace` affects whether the TLS certificate and key are
+    /// skipped.
     pub fn file_count(&self, replace: bool) -> usize {
         self.paths.len() - self.skipped_tls_files(replace).len()
     }
@@ -228,7 +221,6 @@ impl RestorePlan {
         Duration::from_millis(self.archive.manifest.made_unix_ms)
     }
 
-    /// Returns the version of steerdns that created the backup.
     pub fn created_by(&self) -> &str {
         &self.archive.manifest.made_by
     }
@@ -326,9 +318,8 @@ impl RestorePlan {
             .find(|path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()))
     }
 
-    /// Returns the existing files that conflict with the restore: those at the destination paths, and others
-    /// that a server would read as zones or state. `replace` says whether existing files are replaced, which
-    /// affects whether the TLS certificate and key are skipped.
+    /// Returns the files at the destination paths, and others that a server would read as zones or state.
+    /// `replace` affects whether the TLS certificate and key are skipped.
     fn find_conflicts(&self, replace: bool) -> io::Result<BTreeSet<PathBuf>> {
         let skipped = self.skipped_tls_files(replace);
         let restored = self.paths.iter().filter(|path| !skipped.contains(&&***path));
@@ -349,9 +340,8 @@ impl RestorePlan {
         Ok(conflicts)
     }
 
-    /// Writes each file of the backup to a temporary file next to its destination, and appends `audit_entry`
-    /// to the restored audit log. `replace` affects whether the TLS certificate and key are skipped. Records
-    /// the new paths in `created`, for cleanup after a failure.
+    /// Also appends `audit_entry` to the restored audit log. Records the new paths in `created`, for cleanup
+    /// after a failure.
     fn write_temp_files(
         &self,
         replace: bool,
@@ -382,9 +372,8 @@ impl RestorePlan {
         }
     }
 
-    /// Writes `bytes` from the backup to a temporary file next to the destination `path`, with the owner and
-    /// permissions in `owner`, creating missing directories. Records what it creates in `created`, for
-    /// cleanup after a failure.
+    /// Writes next to the destination `path`, creating missing directories. Records the new paths in
+    /// `created`, for cleanup after a failure.
     fn write_temp_file(
         &self,
         path: &Path,
@@ -434,8 +423,8 @@ fn append_audit_entry(mut log: Vec<u8>, audit_entry: &Value) -> Vec<u8> {
     log
 }
 
-/// Returns a file name suffix with which the existing files in `conflicts` can be renamed out of a restore's
-/// way, without overwriting any that an earlier restore renamed.
+/// Returns a suffix with which `conflicts` can be moved aside without overwriting any that an earlier restore
+/// moved.
 fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
     let is_free = |suffix: &String| {
         conflicts.iter().all(|path| append_suffix(path, suffix).symlink_metadata().is_err())
@@ -447,7 +436,6 @@ fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
         .expect("an unused file name suffix should exist")
 }
 
-/// The files and directories that a restore has created so far.
 #[derive(Default)]
 struct CreatedPaths {
     /// The final path of each file. Until all files are written, its name ends in [`TEMP_SUFFIX`].
@@ -456,7 +444,7 @@ struct CreatedPaths {
 }
 
 impl CreatedPaths {
-    /// Deletes the temporary files and the directories that a restore has created so far, ignoring errors.
+    /// Ignores errors.
     fn remove_all(&self) {
         self.files.iter().for_each(|path| _ = fs::remove_file(append_suffix(path, TEMP_SUFFIX)));
         self.directories.iter().rev().for_each(|path| _ = fs::remove_dir(path));

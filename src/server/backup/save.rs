@@ -18,7 +18,6 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::load::ConfigLoader;
 use steerdns_io::state;
 
-/// A summary of a completed backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupSummary {
     /// The number of configuration files and GeoIP databases.
@@ -38,15 +37,11 @@ pub(super) struct FileCollector {
     pub(super) files: BTreeMap<EntryPath, (FileOwnership, Vec<u8>)>,
 }
 
-/// Backs up the steerdns.toml at `config`, the files that it references, and the state directory. GeoIP
-/// databases are included only if `with_databases` is set. The server may be running.
+/// Backs up the steerdns.toml at `config`, the files that it references, and the state directory. The server
+/// may be running.
 ///
 /// The backup is written atomically to `output`, a new file that only its owner can read, or to standard
-/// output if `output` is `None`.
-///
-/// # Errors
-/// A file cannot be read or written, or the configuration is invalid. In that case the message has all
-/// diagnostics.
+/// output if `output` is `None`. If the configuration is invalid, the error has all diagnostics.
 pub fn create_backup(
     config: &Path,
     output: Option<&Path>,
@@ -114,7 +109,7 @@ pub fn create_backup(
 }
 
 impl FileCollector {
-    /// Adds the file at `path` to the backup with `bytes` as its content, unless it has already been added.
+    /// Does nothing if `path` has already been added.
     pub(super) fn add_content(&mut self, path: &Path, bytes: Vec<u8>) -> Result<(), String> {
         let display_path = path.display();
         let entry_path = self.dirs.entry_path(path).ok_or_else(|| {

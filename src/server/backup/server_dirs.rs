@@ -11,7 +11,6 @@ use steerdns_config::server::ServerConfig;
 #[derive(Debug)]
 pub(super) struct ServerDirs {
     pub(super) config: PathBuf,
-    /// The directory of steerdns.toml.
     pub(super) config_dir: PathBuf,
     pub(super) state_dir: PathBuf,
     /// The active working copy, if zones come from a git repository.
@@ -19,8 +18,6 @@ pub(super) struct ServerDirs {
 }
 
 impl ServerDirs {
-    /// Collects the normalized paths that files in a backup are relative to: the configuration file `config`,
-    /// its directory, the state directory, and the git working copy, if any.
     pub(super) fn new(config: &Path, server: &ServerConfig) -> ServerDirs {
         ServerDirs {
             config: normalize_path(config),
@@ -30,8 +27,7 @@ impl ServerDirs {
         }
     }
 
-    /// Returns the name under which the local file `path` is stored in a backup archive. Returns `None` if
-    /// the path is not UTF-8, has control characters, or enters `.git`.
+    /// Returns `None` if `path` is not UTF-8, has control characters, or enters `.git`.
     pub(super) fn entry_path(&self, path: &Path) -> Option<EntryPath> {
         let path = normalize_path(path);
         let relative_to = |root: &Path| path.strip_prefix(root).ok()?.to_str().map(str::to_owned);
@@ -50,8 +46,7 @@ impl ServerDirs {
         entry_path.is_valid().then_some(entry_path)
     }
 
-    /// Returns the path on this machine for a file in a backup archive. Returns `None` if the file belongs to
-    /// a git working copy but steerdns.toml configures no repository.
+    /// Returns `None` if the file belongs to a git working copy but steerdns.toml configures no repository.
     pub(super) fn local_path(&self, entry_path: &EntryPath) -> Option<PathBuf> {
         Some(match entry_path {
             EntryPath::Config => self.config.clone(),

@@ -18,7 +18,6 @@ use steerdns_io::load::file_stamps::FileStamps;
 /// Minimum and maximum polling interval.
 const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// The files to watch.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchedFiles {
     /// The state of the files at the last load, even if that load was rejected.
@@ -29,9 +28,8 @@ pub(crate) struct WatchedFiles {
     pub(crate) config: Arc<ServerConfig>,
 }
 
-/// Starts the thread that triggers a reload when configuration files change, initially watching those loaded
-/// at startup. Send the files of each later load from disk through the returned sender, before replying to
-/// that reload.
+/// Initially watches the files loaded at startup. Send those of each later load from disk through the
+/// returned sender, before replying to that reload.
 pub(crate) fn start_file_watcher(
     initial: WatchedFiles,
     requests: &PublisherSender,
@@ -44,8 +42,7 @@ pub(crate) fn start_file_watcher(
     Ok(sender)
 }
 
-/// Polls the configuration files in `watched` for changes and triggers reloads, until shutdown. `loads`
-/// delivers the new set of files to watch after each load.
+/// Runs until shutdown. `loads` delivers the new set of files to watch after each load.
 fn watch_files(
     mut watched: WatchedFiles,
     loads: &std_mpsc::Receiver<WatchedFiles>,

@@ -15,8 +15,8 @@ use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::mirror::GitMirror;
 use steerdns_io::state::{self, COMMITS_FILE, StoredCommits};
 
-/// Reads from the state directory which git commits loaded successfully and which one, if any, a rollback
-/// pinned. If that file is lost, reconstructs them from the audit log, stored fleet commands and `mirror`.
+/// If the state file is lost, reconstructs the commits from the audit log, stored fleet commands and
+/// `mirror`.
 pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCommits {
     let read = state::read_commits(state_dir);
     let is_damaged = read.is_err() || state_dir.join(format!("{COMMITS_FILE}.unusable")).exists();
@@ -40,8 +40,8 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
     StoredCommits { known_good: state::recover_good_commits_from_audit(&audit_entries), pin }
 }
 
-/// Recovers which git commit a rollback pinned, from the last pin command sent to any server in the fleet.
-/// `None` means that there was no such command, and `Some(None)` that the pin was removed.
+/// Uses the last pin command sent to any server in the fleet. `None` means that there was none, and
+/// `Some(None)` that the pin was removed.
 fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
     let (credentials, now) = (read_credentials(state_dir).ok()?, unix_now());
     let commands = state::read_fleet_commands(state_dir).ok()?;
@@ -60,9 +60,8 @@ fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
     })
 }
 
-/// Guesses whether a rollback had pinned the `active` git commit, after the record of that was lost: returns
-/// a pin if the branch has a newer commit. If that guess is wrong, the `CommitPinned` alert notifies
-/// operators, who can remove the pin.
+/// Guesses that the `active` commit was pinned if the branch has a newer one. If that is wrong, the
+/// `CommitPinned` alert notifies operators, who can remove the pin.
 fn infer_pin_from_mirror(active: String, mirror: &GitMirror) -> Option<CommitPin> {
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let newest = mirror.branch_tip(limit).ok()?;

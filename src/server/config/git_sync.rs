@@ -55,7 +55,6 @@ pub(crate) fn configured_mirror(config: &ServerConfig) -> Option<GitMirror> {
     config.git.as_ref().map(|git| GitMirror::new(git.value.clone(), user))
 }
 
-/// The state of the thread that syncs the configuration from a git repository.
 pub(crate) struct GitSync {
     pub(crate) mirror: GitMirror,
     /// The waiting operator's confirmation for a destructive commit.
@@ -88,8 +87,7 @@ pub(crate) struct CommitError {
 }
 
 impl From<GitError> for CommitError {
-    /// Converts a failed git command to an error about activating a commit, marked as not caused by the
-    /// configuration in that commit.
+    /// A failed git command is not a configuration error.
     fn from(error: GitError) -> CommitError {
         CommitError {
             kind: git_error_kind(&error),
@@ -100,8 +98,6 @@ impl From<GitError> for CommitError {
     }
 }
 
-/// Returns the kind of admin API error (conflict, unavailable or internal) to report when an operator's
-/// request fails with this git error.
 pub(super) fn git_error_kind(error: &GitError) -> AdminErrorKind {
     match error {
         GitError::Exited { .. } | GitError::InvalidCommitId(_) | GitError::UnverifiedSignature(_) => {
@@ -113,8 +109,7 @@ pub(super) fn git_error_kind(error: &GitError) -> AdminErrorKind {
 }
 
 impl GitSync {
-    /// Creates the state for keeping the configuration in sync with its git repository, or returns `None` if
-    /// no repository is configured.
+    /// Returns `None` if no repository is configured.
     pub(crate) fn new(
         config: &ServerConfig,
         requests: PublisherSender,
@@ -152,16 +147,13 @@ impl GitSync {
         Some(git_sync)
     }
 
-    /// Creates the channel for sending commands (such as poll, rollback or shutdown) to the git sync thread.
-    /// Returns the sending handle and the thread's receiver.
     pub(crate) fn command_channel(&self) -> (GitSyncHandle, std_mpsc::Receiver<GitSyncCommand>) {
         let (commands, receiver) = std_mpsc::channel();
         let (interrupt, poll_pending) = (Arc::clone(&self.interrupt), Arc::clone(&self.poll_pending));
         (GitSyncHandle { commands, interrupt, poll_pending }, receiver)
     }
 
-    /// Runs the git sync thread until shutdown: polls the configuration's repository for new commits, and
-    /// executes `commands` such as rollbacks.
+    /// Runs the git sync thread until shutdown.
     pub(crate) fn run(mut self, commands: &std_mpsc::Receiver<GitSyncCommand>) {
         let GitSyncState { good_commits: good, active_commit: active, pin, .. } = &self.status;
         if pin.is_none() && !good.contains(active) {
@@ -312,8 +304,7 @@ impl GitSync {
         }
     }
 
-    /// Activates `newest`, the latest commit of the configuration's git branch, or records and reports why it
-    /// was rejected.
+    /// Activates `newest`, or records and reports why it was rejected.
     pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<(), AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
@@ -354,10 +345,8 @@ impl GitSync {
         }
     }
 
-    /// Verifies, checks out and activates the configuration in git commit `id`, now and for the next start.
-    /// `expectation_mode` says whether to reject it if it violates an expectation (an operator's assertion
-    /// about how clients are routed). Returns any warnings about destructive changes and about zones whose
-    /// secondaries will not see the change.
+    /// Verifies, checks out and activates commit `id`, now and for the next start. Returns any warnings about
+    /// destructive changes and about zones whose secondaries will not see the change.
     pub(crate) fn apply_commit(
         &mut self,
         id: &Arc<str>,
@@ -398,8 +387,7 @@ impl GitSync {
         Ok(stale_serials + &self.removal_notice)
     }
 
-    /// Adds the active git commit to the persisted list of commits that loaded successfully, and deletes
-    /// working copies that are no longer needed for rollbacks.
+    /// Also deletes working copies that are no longer needed for rollbacks.
     pub(crate) fn record_good_commit(&mut self) {
         let GitSyncState { good_commits: good, active_commit: active, .. } = &mut self.status;
         if active.is_empty() || good.first() == Some(active) {
@@ -414,8 +402,7 @@ impl GitSync {
         self.mirror.collect_garbage(&retained.collect::<BTreeSet<_>>(), self.git_limit());
     }
 
-    /// Writes the list of commits that loaded successfully, and the commit pinned by a rollback (if any), to
-    /// the state directory. Waits for the first write attempt.
+    /// Waits for the first write attempt.
     pub(crate) fn persist_commits(&self) -> Result<(), String> {
         let GitSyncState { good_commits: good, pin, .. } = &self.status;
         let (state_dir, stored) =
@@ -425,8 +412,7 @@ impl GitSync {
         })
     }
 
-    /// Copies the git sync status (such as the active commit and any fetch error) into the server stats,
-    /// where `/status` and the metrics read it.
+    /// Copies the status into the server stats, where `/status` and the metrics read it.
     fn publish_status(&self) {
         self.stats.state.set_repository_state(self.status.clone());
     }
@@ -445,14 +431,13 @@ impl GitSync {
         );
     }
 
-    /// Returns the default timeout and the interrupt flag for a git command.
     pub(crate) fn git_limit(&self) -> GitLimits<'_> {
         GitLimits { timeout: GIT_TIMEOUT, cancel: &self.interrupt }
     }
 }
 
-/// Checks that the git commit `newest` may replace `active` as the source of the configuration. If signatures
-/// are required, it must descend from the active commit, which prevents replay of an old signed commit.
+/// If signatures are required, `newest` must descend from `active`, which prevents replay of an old signed
+/// commit.
 pub(crate) fn check_ancestry(
     mirror: &GitMirror,
     newest: &str,

@@ -46,11 +46,7 @@ pub struct InitialConfig {
 }
 
 impl InitialConfig {
-    /// Creates the startup configuration from the result of loading the files on disk, without falling back
-    /// to the last good configuration.
-    ///
-    /// # Errors
-    /// Returns all errors in the configuration.
+    /// Does not fall back to the last good configuration.
     pub fn from_load(load_result: TrackedLoad) -> Result<InitialConfig, StartError> {
         let TrackedLoad { result: loaded, stamps: file_versions } = load_result;
         loaded
@@ -64,17 +60,13 @@ impl InitialConfig {
     }
 }
 
-/// Renders `diagnostics` in the full format as a startup error.
 fn diagnostics_to_error(diagnostics: &[Diagnostic]) -> StartError {
     StartError(render::render_diagnostics(diagnostics, render::DiagnosticFormat::Full))
 }
 
-/// Loads the configuration at startup. If it is invalid or has an unconfirmed destructive change, falls back
-/// to the last good configuration, or for an invalid one to another git commit.
-///
-/// # Errors
-/// If no configuration can be served, returns the errors in the files on disk, or why the repository provided
-/// none.
+/// If the configuration is invalid or has an unconfirmed destructive change, falls back to the last good one,
+/// or for an invalid one to another git commit. If none can be served, returns the errors in the files on
+/// disk, or why the repository provided none.
 pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<InitialConfig, StartError> {
     tune_allocator();
     ensure_git_checkout(config_path, loader)?;
@@ -134,14 +126,9 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
     }
 }
 
-/// Loads the configuration for a new server process that is replacing an old one. Fails wherever a reload
-/// would, instead of falling back to an earlier configuration, because the old process keeps serving. Unlike
-/// [`load_initial_config`], this leaves the Git checkout alone.
-///
-/// # Errors
-///
-/// Returns the configuration's errors and the failed tests that it declares (its expectations), or a
-/// destructive change that no operator has confirmed.
+/// Loads the configuration for the new process of a handover. Fails wherever a reload would, instead of
+/// falling back, because the old process keeps serving. Unlike [`load_initial_config`], this leaves the Git
+/// checkout alone.
 pub(crate) fn load_without_fallback(
     config_path: &Path,
     loader: &ConfigLoadFn,
@@ -169,9 +156,8 @@ fn find_unsigned_too_early(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     too_early.into_iter().map(Diagnostic::global_error).collect()
 }
 
-/// Checks at startup whether `loaded` removes so many services or addresses, compared with the last accepted
-/// configuration, that an operator must confirm it. If so, returns the removals as diagnostics and as alert
-/// data.
+/// If `loaded` is a destructive change that an operator must confirm, returns the removals as diagnostics and
+/// as alert data.
 fn find_unconfirmed_removals(loaded: &LoadedConfig) -> Option<(Vec<Diagnostic>, LargeRemoval)> {
     let baseline = read_baseline(&loaded.server.state);
     let mut check = RemovalCheck::evaluate_at_startup(&baseline, loaded);
@@ -179,8 +165,8 @@ fn find_unconfirmed_removals(loaded: &LoadedConfig) -> Option<(Vec<Diagnostic>, 
     Some((errors, check.pending_removals?))
 }
 
-/// Rejects the configuration if, under it, the stored dynamic records (added by DNS UPDATE) would give a
-/// cluster more nodes to health check than its limit allows.
+/// Rejects the configuration if the stored dynamic records would give a cluster more nodes to probe than its
+/// limit allows.
 fn check_stored_record_limits(loaded: LoadedConfig) -> Result<LoadedConfig, Vec<Diagnostic>> {
     let mut zones = loaded.plan.served_zones.iter().filter_map(|zone| zone.dynamic.as_ref());
     if !zones.any(|dynamic| dynamic.may_multiply_nodes()) {
@@ -197,8 +183,8 @@ fn reject_emptied_files(config_path: &Path, loaded: LoadedConfig) -> Result<Load
     loaded.reject_emptied_files(|path| last.as_ref().is_some_and(|last| last.has_content(path)))
 }
 
-/// Loads the saved copy of the last good configuration, if it exists and is still valid. `reason` is logged
-/// to explain why the files on disk are not used.
+/// Returns `None` unless the copy exists and is still valid. `reason` is logged to explain why the files on
+/// disk are not used.
 fn load_last_good(config_path: &Path, reason: &str) -> Option<LoadedConfig> {
     let found = last_good::find_last_good(config_path).unwrap_or_else(|message| {
         tracing::error!(target: "steerdns::server::first", "{message}");
@@ -224,11 +210,8 @@ fn load_last_good(config_path: &Path, reason: &str) -> Option<LoadedConfig> {
     }
 }
 
-/// Fetches, validates and activates a commit if a repository is configured and no commit is active yet.
-///
-/// # Errors
-/// Fails if the commit cannot be fetched or has errors, or if ownership of the state directory cannot be
-/// given to the server's user.
+/// Fetches, validates and activates a commit if a repository is configured and no commit is active yet. Also
+/// fails if ownership of the state directory cannot be given to the server's user.
 fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), StartError> {
     // The load that follows reports any errors in steerdns.toml.
     let Ok(server_config) = load::read_server_config(config_path) else { return Ok(()) };
@@ -261,9 +244,9 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
     result.map_err(|message| StartError(format!("no commit is checked out yet; {message}")))
 }
 
-/// Replaces the configuration's active git commit, which no longer loads (for example after an upgrade), with
-/// the newest commit, or else with the most recent good commit that loads. Returns whether it succeeded. Does
-/// nothing if a rollback has pinned a commit.
+/// Replaces the active commit, which no longer loads (for example after an upgrade), with the newest one, or
+/// else with the most recent good one that loads. Returns whether it succeeded. Does nothing if a commit is
+/// pinned.
 fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool {
     let Ok(server_config) = load::read_server_config(config_path) else { return false };
     let Some(mirror) = configured_mirror(&server_config) else { return false };
@@ -299,12 +282,8 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     })
 }
 
-/// Fetches the configuration's git repository and activates the commit that a rollback pinned (`pin`), or
-/// else the newest one. If signatures are required, it must descend from the `active` commit; see
+/// Activates `pin`, or else the newest commit. If signatures are required, it must descend from `active`; see
 /// [`check_ancestry`].
-///
-/// # Errors
-/// Returns a message, or all errors in the commit's configuration.
 fn fetch_and_activate(
     mirror: &GitMirror,
     pin: Option<&CommitPin>,
@@ -320,11 +299,7 @@ fn fetch_and_activate(
     activate_commit(mirror, &id, loader, limit)
 }
 
-/// Checks out the git commit `id` and makes it the active configuration, if its signature is valid and its
-/// configuration loads.
-///
-/// # Errors
-/// Returns a message, or all errors in the commit's configuration.
+/// Checks out commit `id` and makes it active, if its signature is valid and its configuration loads.
 fn activate_commit(
     mirror: &GitMirror,
     id: &str,

@@ -23,16 +23,14 @@ pub(crate) struct LastGoodSource {
     pub(crate) config: Arc<ServerConfig>,
     /// The state of the files at load time.
     pub(crate) file_versions: FileStamps,
-    /// The git commit of the configuration.
     pub(crate) commit: Option<GitCommit>,
     /// GeoIP files whose last good versions are in use.
     pub(crate) unusable_sources: Vec<FileFault>,
 }
 
-/// Starts the background work for a newly activated configuration: caches its compiled routing maps and
-/// client locations (`work`), archives its files as the last good configuration (`source`), and frees memory.
-/// Also verifies that GeoIP databases that the load did not reread are unchanged, and reloads if they are
-/// not.
+/// Caches the compiled maps and locations (`work`), archives the last good configuration (`source`), and
+/// frees memory. Also verifies that GeoIP databases that the load did not reread are unchanged, and reloads
+/// if they are not.
 pub(crate) fn spawn_post_load_work(
     work: Option<MapCacheUpdate>,
     source: Option<LastGoodSource>,
@@ -71,9 +69,8 @@ pub(crate) fn spawn_post_load_work(
     }
 }
 
-/// Saves the compiled routing maps (from client network to preferred clusters) for the next start, and
-/// verifies that the GeoIP databases they came from are unchanged. Logs a failed write, and reloads if a
-/// database has changed unnoticed. Does nothing if `permit` to write the state directory has been revoked.
+/// Saves the compiled maps for the next start, and reloads if a database has changed unnoticed. Logs a failed
+/// write. Does nothing if `permit` to write the state directory has been revoked.
 fn run_map_maintenance(
     work: MapCacheUpdate,
     permit: &WritePermit,

@@ -90,9 +90,7 @@ pub(crate) struct ConfigReloader {
     pub(crate) queue: VecDeque<ReloadJob>,
 }
 
-/// The progress of the current reload.
 pub(crate) enum ReloadStage {
-    /// No reload is in progress.
     Idle,
     /// A background thread is loading the configuration.
     Loading,
@@ -109,8 +107,7 @@ impl ConfigReloader {
         self.start_next();
     }
 
-    /// Starts loading the configuration on a background thread for the next queued reload request, unless a
-    /// reload is in progress.
+    /// Starts the next queued reload on a background thread, unless one is in progress.
     fn start_next(&mut self) {
         while matches!(self.stage, ReloadStage::Idle) {
             let Some(reload) = self.queue.pop_front() else { return };
@@ -131,9 +128,8 @@ impl ConfigReloader {
         }
     }
 
-    /// Returns the closure that loads, compiles and validates the configuration for `reload` on a background
-    /// thread, so that the task that publishes snapshots is not blocked. The closure receives ownership of
-    /// the request through `request_rx`.
+    /// Returns the closure that loads and validates the configuration on a background thread, so that the
+    /// publisher is not blocked. It receives ownership of the request through `request_rx`.
     fn build_load_job(
         &self,
         reload: &ReloadJob,
@@ -228,10 +224,8 @@ impl ConfigReloader {
         }
     }
 
-    /// Handles the result of loading the configuration for a reload: activates a valid configuration through
-    /// `publisher`, or sends the errors to whoever requested the reload. Returns whether it was accepted.
-    /// `removal_check` lists what the configuration stops serving, and `stale_serials` warns about zones that
-    /// changed without a serial increase.
+    /// Activates a valid configuration, or sends the errors to the requester. Returns whether it was
+    /// accepted. `stale_serials` warns about zones that changed without a serial increase.
     pub(crate) fn handle_load_result(
         &mut self,
         load_result: TrackedLoad,
@@ -280,13 +274,8 @@ impl ConfigReloader {
         is_accepted
     }
 
-    /// Activates a reloaded, valid configuration by handing it to `publisher`, which builds the snapshots
-    /// that queries are answered from. Also updates the state that depends on the configuration, such as the
-    /// record of what is served that later reloads are checked against for mass removals, and prepares the
-    /// operator's reply.
-    ///
-    /// `file_versions` identifies the files as they were read, `removal_check` lists what the configuration
-    /// stops serving, and `stale_serials` warns about zones that changed without a serial increase.
+    /// Hands a valid configuration to `publisher`, updates the state that depends on it, such as the removal
+    /// baseline, and prepares the operator's reply.
     fn activate_config(
         &mut self,
         mut loaded: LoadedConfig,
@@ -401,10 +390,8 @@ fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     TrackedLoad { result: loaded, stamps: FileStamps::default() }
 }
 
-/// Returns the details for the `ReloadHeld` alert (the configuration on disk is not being served) after an
-/// operator has run `steerdns reload --last-good`. The details describe the services or addresses that the
-/// configuration on disk removes, if `inputs` has them, and otherwise just say that the last good
-/// configuration was restored.
+/// Returns the details for the `ReloadHeld` alert after `steerdns reload --last-good`: what the configuration
+/// on disk removes, if `inputs` has that, and otherwise just that the last good configuration was restored.
 fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     let previous = inputs.applied_removals.as_ref().or(inputs.pending_removals.as_ref()).cloned();
     let message = "an operator restored the last known good configuration".into();
@@ -415,7 +402,6 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     })
 }
 
-/// What a new configuration removes.
 struct ReloadRemovals<'l> {
     services: &'l [Arc<str>],
     /// Messages about dynamic records that are no longer served.
@@ -425,9 +411,8 @@ struct ReloadRemovals<'l> {
     destructive: Option<&'l LargeRemoval>,
 }
 
-/// Logs a successful reload and what it changes, such as added or removed zones, and returns that text as the
-/// reply for the operator. `startup_config` is used to list the changed settings that require a restart,
-/// which are also recorded in `stats`.
+/// Logs what a successful reload changes, and returns that text as the reply. Settings that differ from
+/// `startup_config` and require a restart are listed, and recorded in `stats`.
 fn report_reload(
     loaded: &LoadedConfig,
     old_plan: &Plan,
@@ -489,14 +474,11 @@ fn report_reload(
     message
 }
 
-/// Returns the zones that the compiled configuration `plan` serves but `other` does not, in configuration
-/// order.
 fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
     let zones = plan.served_zones.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
     zones.map(|zone| zone.origin.to_string()).collect()
 }
 
-/// Builds the reply for a rejected configuration from its `diagnostics` and their rendering in `message`.
 fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
     let error = AdminError::conflict(message);
     let errors = render::rendered_errors(diagnostics);
@@ -506,8 +488,8 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
     ReloadError { error, first_error, other_errors: others.len() }
 }
 
-/// Logs why a configuration reload was rejected, counts it, and adds it to the event stream. Returns the
-/// rendered `diagnostics` as the reply for the operator.
+/// Logs and counts the rejection, and adds it to the event stream. Returns the rendered `diagnostics` as the
+/// reply.
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.metrics.record_reload(false, Instant::now());
     let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);

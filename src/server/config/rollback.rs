@@ -14,8 +14,8 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitError;
 
 impl GitSync {
-    /// Activates the requested git commit, or the previous good one if none is given, and pins it so that
-    /// newer commits on the branch are not applied. Returns the reply for the operator.
+    /// Activates and pins the requested commit, or the previous good one if none is given. Returns the reply
+    /// for the operator.
     pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
         if why.is_empty() {
@@ -57,8 +57,7 @@ impl GitSync {
         })
     }
 
-    /// Returns the default commit for a rollback: the one that preceded the active commit among the git
-    /// commits that loaded successfully. Fails if there is none.
+    /// Returns the good commit that preceded the active one. Fails if there is none.
     fn previous_good_commit(&self) -> Result<Arc<str>, AdminError> {
         let GitSyncState { good_commits: good, active_commit: active, .. } = &self.status;
         let index = good.iter().position(|id| id == active);
@@ -88,8 +87,7 @@ impl GitSync {
         }
     }
 
-    /// Unpins the commit that a rollback pinned, and resumes applying the branch's newest commit. Returns the
-    /// reply for the operator.
+    /// Removes the pin, and applies the branch's newest commit. Returns the reply for the operator.
     pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
         let Some(pin) = self.status.pin.take() else {
             return Err(AdminError::conflict(format!(
@@ -130,8 +128,7 @@ impl GitSync {
     }
 }
 
-/// Converts a failed git lookup of a commit ID to an admin API error. If git exited with an error status, the
-/// commit counts as not found.
+/// If git exited with an error status, the commit counts as not found.
 fn lookup_error(error: &GitError) -> AdminError {
     match error {
         GitError::Exited { .. } | GitError::InvalidCommitId(_) => AdminError::not_found(error.to_string()),

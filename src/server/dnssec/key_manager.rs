@@ -61,8 +61,7 @@ struct KeyFileCache {
 }
 
 impl KeyManager {
-    /// Creates a manager for the DNSSEC keys in the state directory, and loads the stored status of the
-    /// parents' DS records. Keys are read on first use.
+    /// Loads the stored status of the parents' DS records. Keys are read on first use.
     pub(crate) fn new(config: &ServerConfig) -> KeyManager {
         let (state_dir, is_in_fleet) = (config.state.clone(), config.fleet.is_some());
         KeyManager {
@@ -75,12 +74,10 @@ impl KeyManager {
         }
     }
 
-    /// Adds DNSSEC zone signers to the compiled configuration `plan`. `previous` is the snapshot being
-    /// served, if any. Generates keys for each newly signed zone that has none; in a fleet,
-    /// `run_key_maintenance` does that later.
+    /// `previous` is the snapshot being served, if any. Generates keys for each newly signed zone that has
+    /// none; in a fleet, `run_key_maintenance` does that later.
     ///
-    /// # Errors
-    /// Returns a message for each newly signed zone whose keys are unusable, and for each zone that must not
+    /// Returns an error for each newly signed zone whose keys are unusable, and for each zone that must not
     /// go unsigned yet. All other zones are still signed.
     pub(crate) fn attach_signers(
         &self,
@@ -114,8 +111,7 @@ impl KeyManager {
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Clears the in-memory cache of DNSSEC keys if any key file in the state directory has changed, so that
-    /// the keys are read again.
+    /// Clears the cache if any key file has changed.
     fn refresh_cache(&self) -> Result<(), String> {
         let (files, mut cache) = (list_key_files(&self.state_dir)?, lock_ignore_poison(&self.cache));
         if cache.files != files {
@@ -124,8 +120,6 @@ impl KeyManager {
         Ok(())
     }
 
-    /// Returns the DNSSEC keys of the zone `origin`, from the in-memory cache or else from the state
-    /// directory.
     fn zone_keys(&self, origin: &Name) -> Result<Vec<ZoneKey>, String> {
         let mut cache = lock_ignore_poison(&self.cache);
         if let Some(keys) = cache.keys_by_zone.get(origin) {
@@ -138,10 +132,9 @@ impl KeyManager {
         Ok(keys)
     }
 
-    /// Builds the DNSSEC signers for the zones of the compiled configuration `plan`, and returns them with
-    /// any key errors by zone. `may_generate` says which zones may get their first keys. A zone that is
-    /// signed in `previous` never gets new keys, because that would break the chain of trust, and it keeps
-    /// its previous signer while its keys are unusable.
+    /// Returns the signers and any key errors by zone. `may_generate` says which zones may get their first
+    /// keys. A zone that is signed in `previous` never gets new keys, because that would break the chain of
+    /// trust, and it keeps its previous signer while its keys are unusable.
     fn build_signers(
         &self,
         plan: &Plan,
@@ -194,8 +187,8 @@ impl KeyManager {
         (SigningState { zones, cache: Arc::clone(&self.signatures) }, errors)
     }
 
-    /// Builds the DNSSEC signer of the zone `origin`, generating its first keys according to `policy` if it
-    /// has none and `may_generate` is set. Returns `None` if the zone still has no keys.
+    /// Generates the zone's first keys if it has none and `may_generate` is set. Returns `None` if it still
+    /// has no keys.
     fn build_signer(
         &self,
         origin: &Name,
@@ -304,9 +297,6 @@ impl KeyManager {
 }
 
 /// Generates the first keys of a zone and writes them to the state directory. `now` is in Unix seconds.
-///
-/// # Errors
-/// Fails if a key cannot be generated or written.
 pub fn generate_zone_keys(
     state_dir: &std::path::Path,
     origin: &Name,

@@ -46,7 +46,6 @@ pub(crate) struct ParentDsTracker {
     /// The zones whose parents did not respond to the last query.
     unresponsive: Mutex<HashSet<Name>>,
     trusted: Mutex<TrustedZoneState>,
-    /// Limits the number of concurrent queries.
     query_permits: Semaphore,
 }
 
@@ -78,7 +77,6 @@ impl TrustedZoneState {
 }
 
 impl ParentDsTracker {
-    /// Loads from the state directory the zones whose DS records validators may have.
     pub(crate) fn new(state_dir: PathBuf) -> ParentDsTracker {
         let zones = read_parent_ds(&state_dir).unwrap_or_else(|error| {
             tracing::warn!(target: "steerdns::server::parents", "{error}");
@@ -93,14 +91,11 @@ impl ParentDsTracker {
         }
     }
 
-    /// Returns the parent zone's latest response to a DS query for the zone `origin`, or `None` if there has
-    /// been none.
     pub(crate) fn last_response(&self, origin: &Name) -> Option<Arc<ParentDs>> {
         lock_ignore_poison(&self.responses).get(origin).map(|(_, parent)| Arc::clone(parent))
     }
 
-    /// Returns whether validating resolvers may still see DS records for the zone `origin`, because its
-    /// parent publishes them or removed ones may still be cached.
+    /// Returns whether the parent publishes DS records for `origin`, or removed ones may still be cached.
     pub(crate) fn may_have_ds(&self, origin: &Name) -> bool {
         let is_published = lock_ignore_poison(&self.responses)
             .get(origin)
@@ -109,17 +104,15 @@ impl ParentDsTracker {
             || is_ds_in_effect(lock_ignore_poison(&self.trusted).zones.get(origin), unix_now().as_secs())
     }
 
-    /// Returns whether it is unknown if the parent zone has DS records for the zone `origin`, because there
-    /// is neither stored state nor a recent response.
+    /// Returns whether there is neither stored state nor a recent response for `origin`.
     pub(crate) fn is_ds_status_unknown(&self, origin: &Name) -> bool {
         let is_fresh = |(queried_at, _): &(Instant, Arc<ParentDs>)| queried_at.elapsed() < FAST_POLL_INTERVAL;
         !lock_ignore_poison(&self.trusted).zones.contains_key(origin)
             && !lock_ignore_poison(&self.responses).get(origin).is_some_and(is_fresh)
     }
 
-    /// Checks whether DNSSEC can safely be disabled for the zones that are signed in `previous` but unsigned
-    /// in the new configuration `plan`, by querying their parents for DS records. Returns an error message
-    /// for each zone that must stay signed.
+    /// Queries the parents of the zones that are signed in `previous` but not in `plan`. Returns an error for
+    /// each that must stay signed.
     pub(crate) fn check_unsigning(
         self: &Arc<ParentDsTracker>,
         plan: &Plan,
@@ -229,8 +222,7 @@ impl ParentDsTracker {
         }
     }
 
-    /// Spawns a DS query to the parent of each signed zone that is due for one, according to the Unix times
-    /// in `last_queried`. Parents that a key rollover is waiting on are queried more often.
+    /// `last_queried` holds Unix times. Parents that a key rollover is waiting on are queried more often.
     pub(crate) fn spawn_due_queries(
         self: &Arc<ParentDsTracker>,
         snapshot: &Snapshot,
@@ -265,8 +257,8 @@ impl ParentDsTracker {
         }
     }
 
-    /// Returns a fault for each DNSSEC zone of the compiled configuration `plan` whose parent has DS records
-    /// that match none of its keys in `signing`. Validation fails for such a zone.
+    /// Returns a fault for each zone whose parent has DS records that match none of its keys, so that
+    /// validation fails.
     pub(crate) fn find_untrusted_zones(&self, signing: &SigningState, plan: &Plan) -> Vec<SigningFault> {
         let responses = lock_ignore_poison(&self.responses);
         let zones = plan.served_zones.iter().zip(&signing.zones).filter(|(zone, _)| zone.dnssec.is_some());
@@ -292,22 +284,18 @@ impl ParentDsTracker {
     }
 }
 
-/// Returns whether the compiled configuration `plan` serves the zone `origin` without DNSSEC. Returns `false`
-/// if it does not serve the zone at all.
+/// Returns `false` if `plan` does not serve the zone at all.
 fn is_unsigned(plan: &Plan, origin: &Name) -> bool {
     plan.apexes.get(origin).is_some_and(|zone| plan.served_zones[*zone as usize].dnssec.is_none())
 }
 
-/// Returns whether validators may have a zone's DS records at `now` (Unix seconds). `until` is the zone's
-/// entry in [`ParentDsExpiry`], if any: when the removed records expire from caches, or `None` while the
-/// parent still publishes them.
+/// `until` is the zone's entry in [`ParentDsExpiry`], if any. `now` is in Unix seconds.
 fn is_ds_in_effect(until: Option<&Option<u64>>, now: u64) -> bool {
     until.is_some_and(|until| until.is_none_or(|until| until > now))
 }
 
-/// Returns an error message for each zone that the compiled configuration `plan` serves unsigned although
-/// validators may still have its DS records. `trusted` says, per zone, until when they may, and `now` is in
-/// Unix seconds.
+/// Returns an error for each zone that `plan` serves unsigned although validators may still have its DS
+/// records. `now` is in Unix seconds.
 pub(crate) fn find_premature_unsigning(plan: &Plan, trusted: &ParentDsExpiry, now: u64) -> Vec<String> {
     let early = trusted
         .iter()

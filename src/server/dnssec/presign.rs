@@ -33,11 +33,8 @@ const FULL_PASS_INTERVAL_SECS: u64 = 600;
 /// Notifies the presigning thread that a new snapshot is current.
 pub(crate) type PresignTrigger = SyncSender<()>;
 
-/// Starts the thread that computes DNSSEC signatures ahead of queries, and returns the trigger that makes it
-/// sign the current answers again. The thread exits when the last trigger is dropped.
-///
-/// # Errors
-/// Fails if the thread cannot be spawned.
+/// Returns the trigger that makes the thread sign the current answers again. The thread exits when the last
+/// trigger is dropped.
 pub(crate) fn start_presigner(
     snapshot_cell: &Arc<SnapshotCell>,
     stats: &Arc<ServerStats>,
@@ -50,8 +47,7 @@ pub(crate) fn start_presigner(
     Ok(trigger)
 }
 
-/// Computes DNSSEC signatures for the current snapshot's answers ahead of queries, each time `changes`
-/// receives a message. Returns when the channel closes.
+/// Signs the current snapshot each time `changes` receives a message. Returns when the channel closes.
 fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Receiver<()>) {
     let mut last_counts = HashMap::new();
     // The last snapshot that was presigned to the end, and the Unix time of the last pass over all responses.
@@ -85,8 +81,8 @@ fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Re
     }
 }
 
-/// Returns the indexes in `plan.routes` (one per service and address family) of the DNSSEC-signed services,
-/// ordered by responses since the last call, busiest first. Updates `last_counts`.
+/// Returns the indexes of the signed routes, ordered by responses since the last call, busiest first. Updates
+/// `last_counts`.
 fn routes_by_demand(
     snapshot: &Snapshot,
     stats: &ServerStats,
@@ -113,9 +109,9 @@ fn routes_by_demand(
     routes.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Fills the DNSSEC signature cache ahead of queries for the A and AAAA RRsets of `routes` (indexes in
-/// `plan.routes`), up to `MAX_PRESIGNED` signatures. `changed` says, by cluster and kind of pool, which
-/// addresses to sign. Returns `Break` if it stopped because `is_outdated` reported a newer snapshot.
+/// Signs the A and AAAA RRsets of `routes`, up to `MAX_PRESIGNED` signatures. `changed` says, by cluster and
+/// pool kind, which addresses to sign. Returns `Break` if it stopped because `is_outdated` reported a newer
+/// snapshot.
 fn presign_addresses(
     snapshot: &Snapshot,
     routes: &[usize],
@@ -150,8 +146,8 @@ fn presign_addresses(
     ControlFlow::Continue(())
 }
 
-/// Fills the DNSSEC signature cache ahead of queries for the NSEC and NSEC3 records, up to `MAX_PRESIGNED` for
-/// each zone. Returns `Break` if it stopped because `is_outdated` reported a newer snapshot.
+/// Signs up to `MAX_PRESIGNED` NSEC or NSEC3 records per zone. Returns `Break` if `is_outdated` reported a
+/// newer snapshot.
 fn presign_denials(snapshot: &Snapshot, is_outdated: &dyn Fn() -> bool) -> ControlFlow<()> {
     let plan = &snapshot.plan;
     // Names in a dynamic zone are signed on demand.

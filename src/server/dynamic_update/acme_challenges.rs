@@ -67,9 +67,8 @@ fn parse_change(
     Ok((name, lifetime, change))
 }
 
-/// Finds the configured ACME DNS-01 challenge for the certificate name `text`, which may have a `*.` or
-/// `_acme-challenge.` prefix. Returns the owner name of its TXT records and how long a token stays published,
-/// or `None` if none is configured.
+/// `text` is a certificate name, which may have a `*.` or `_acme-challenge.` prefix. Returns the owner name
+/// of its TXT records and how long a token stays published, or `None` if no challenge is configured.
 fn find_challenge(snapshot: &Snapshot, text: &str) -> Option<(Name, Duration)> {
     let name = Name::parse(text.trim_start_matches("*."), Some(&Name::root())).ok()?;
     let prefixed = name.prepend_label(b"_acme-challenge");

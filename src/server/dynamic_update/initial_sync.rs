@@ -16,8 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum time that an UPDATE is delayed.
 const MAX_UPDATE_DELAY: Duration = Duration::from_secs(8);
 
-/// Tracks whether this server is still waiting for dynamic records from its fleet peers, as after a start or
-/// partition, and updates the serving state whenever that changes, until shutdown.
+/// Updates the serving state whenever this server starts or stops waiting for records, as after a start or
+/// partition, until shutdown.
 pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
     let mut was_waiting = shared.snapshot_cell.load().dynamic.is_catching_up;
     loop {
@@ -48,8 +48,7 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
     }
 }
 
-/// Waits up to `MAX_UPDATE_DELAY` until this server has received the dynamic records that it is missing from
-/// its fleet peers. Call this before changing records.
+/// Waits up to `MAX_UPDATE_DELAY` for the missing records. Call this before changing records.
 pub(super) async fn wait_for_sync(shared: &ServerContext) {
     let started_at = Instant::now();
     while shared.snapshot_cell.load().dynamic.is_catching_up && started_at.elapsed() < MAX_UPDATE_DELAY {

@@ -54,7 +54,6 @@ const REPLICATION_FAILED: UpdateResponse = UpdateResponse {
     }),
 };
 
-/// Handles record changes that clients and operators request from this server.
 #[derive(Clone, Debug)]
 pub(crate) struct UpdateService {
     context: ServerContext,
@@ -62,14 +61,11 @@ pub(crate) struct UpdateService {
 }
 
 impl UpdateService {
-    /// Creates the service that applies DNS UPDATEs and operators' record changes, and replicates them to
-    /// `fleet`.
     pub(crate) fn new(context: &ServerContext, fleet: FleetHandle) -> UpdateService {
         UpdateService { context: context.clone(), fleet }
     }
 
-    /// Processes a DNS UPDATE (RFC 2136) `message` from `client_ip` that was signed with the TSIG key named
-    /// `key`, and returns the response code.
+    /// Processes an UPDATE (RFC 2136) that was signed with the TSIG key named `key`.
     pub(crate) async fn handle_update(
         &self,
         message: Box<[u8]>,
@@ -121,8 +117,8 @@ impl UpdateService {
         }
     }
 
-    /// Atomically applies the edits that `derive_edits` computes from the current records, and replicates
-    /// them to the fleet. `action`, `actor` and `request` describe the change in the audit log.
+    /// Atomically applies the edits that `derive_edits` computes from the current records, then audits and
+    /// replicates them.
     async fn apply_change(
         &self,
         action: &'static str,
@@ -177,8 +173,8 @@ impl UpdateService {
     }
 }
 
-/// Converts the rejection of an operator's change to dynamic records into an admin API error: a storage error
-/// if it could not be saved, "unavailable" for any other SERVFAIL, and otherwise a conflict.
+/// Returns a storage error if the change could not be saved, "unavailable" for any other SERVFAIL, and
+/// otherwise a conflict.
 fn to_admin_error(rejection: &UpdateRejection) -> AdminError {
     let kind = match rejection.response {
         response if response == PERSIST_FAILED => AdminErrorKind::Storage,

@@ -33,11 +33,7 @@ pub struct RecordFilter {
 }
 
 impl RecordFilter {
-    /// Builds a filter for dynamic records from the parameters of an admin request: name, type, data and who
-    /// added the record. An empty parameter matches everything.
-    ///
-    /// # Errors
-    /// A parameter is invalid. The message names it.
+    /// An empty parameter matches everything. An error names the invalid parameter.
     pub fn parse(query: &RecordQuery) -> Result<RecordFilter, AdminError> {
         let non_empty = |param: &Option<String>| param.clone().filter(|param| !param.is_empty());
         let parse_name = |name: String| {
@@ -75,9 +71,8 @@ impl RecordFilter {
         self.data.as_ref().is_none_or(|data| trim(data) == trim(&format_wire_rdata(rtype, rdata)))
     }
 
-    /// Lists the records in the dynamic RRsets `writes` that match the filter, sorted by name, type and who
-    /// added them (a cluster, the zone's TSIG keys or an ACME client). `zones` and the compiled configuration
-    /// `plan` determine whether each record is served, and whether it is subject to traffic steering.
+    /// The result is sorted by name, type and writer. `zones` and `plan` determine whether each record is
+    /// served and steered.
     pub fn matching_records(
         &self,
         writes: &[Arc<RrsetWrite>],
@@ -111,8 +106,7 @@ impl RecordFilter {
     }
 }
 
-/// Returns the name that requests and listings use for whoever added a dynamic record: the cluster's key,
-/// `keys` for the zone's own TSIG keys, or `acme`.
+/// Returns the cluster's key, `keys` for the zone's own TSIG keys, or `acme`.
 fn writer_name(writer: &RrsetWriter) -> &str {
     match writer {
         RrsetWriter::ZoneKeys => "keys",
@@ -122,7 +116,6 @@ fn writer_name(writer: &RrsetWriter) -> &str {
 }
 
 impl UpdateService {
-    /// Returns the dynamic records that match `query`.
     pub(crate) fn list_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
         let (filter, snapshot) = (RecordFilter::parse(query)?, self.context.snapshot_cell.load());
         let writes: Vec<Arc<RrsetWrite>> =
@@ -130,8 +123,7 @@ impl UpdateService {
         Ok(filter.matching_records(&writes, &snapshot.dynamic, &snapshot.plan))
     }
 
-    /// Deletes the dynamic records that match `query`. They must all have been added by the same party: one
-    /// cluster, the zone's TSIG keys, or ACME. Returns a message that describes the outcome.
+    /// All matching records must have the same writer. Returns a message that describes the outcome.
     pub(crate) async fn delete_records(
         &self,
         query: &RecordQuery,

@@ -38,14 +38,12 @@ const EVAL_INTERVAL: Duration = Duration::from_millis(125);
 /// How long a shutdown or handover waits for running hooks. The next process repeats the unfinished ones.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of running a hook once.
 struct FinishedAttempt {
     key: EvictionKey,
     claim_id: u64,
     result: Result<(), EvictionError>,
 }
 
-/// The state of the eviction task.
 struct EvictionRunner {
     context: ServerContext,
     fleet: FleetHandle,
@@ -60,8 +58,7 @@ struct EvictionRunner {
     published: Option<EvictionClaims>,
 }
 
-/// Runs the task that calls eviction hooks, which disconnect the clients of drained or failed nodes, until
-/// shutdown. Restarts the task after a panic.
+/// Runs the eviction task until shutdown, restarting it after a panic.
 pub(crate) async fn supervise_eviction(
     context: ServerContext,
     fleet: FleetHandle,
@@ -72,8 +69,7 @@ pub(crate) async fn supervise_eviction(
         .await;
 }
 
-/// Calls the eviction hooks, which disconnect the clients of drained or failed nodes, until shutdown. Checks
-/// what is due periodically and whenever a hook call ends.
+/// Checks what is due periodically and whenever a hook call ends, until shutdown.
 async fn run_eviction(
     context: ServerContext,
     fleet: FleetHandle,
@@ -104,9 +100,7 @@ async fn run_eviction(
 }
 
 impl EvictionRunner {
-    /// Creates the state of the task that calls eviction hooks, which disconnect the clients of drained or
-    /// failed nodes. Loads the previous run's claims (its records of the evictions that have started) from
-    /// the state directory.
+    /// Loads the previous run's claims from the state directory.
     fn new(context: ServerContext, fleet: FleetHandle) -> EvictionRunner {
         let persisted = state::read_evictions(&context.state_dir).unwrap_or_else(|error| {
             tracing::warn!(target: "steerdns::server::eviction", "{error}");
@@ -124,9 +118,8 @@ impl EvictionRunner {
         }
     }
 
-    /// Determines which evictions (hook calls that disconnect the clients of a drained or failed node) are
-    /// due, and starts, retries or cancels them. `finished` is the result of a hook call that has just ended,
-    /// if any, and is recorded first.
+    /// Starts, retries or cancels the evictions that are due. `finished`, the result of a hook call that has
+    /// just ended, is recorded first.
     fn evaluate(&mut self, inputs: &AlertInputs, fleet: &FleetEvictions, finished: Option<FinishedAttempt>) {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let now = Instant::now();
@@ -176,8 +169,7 @@ impl EvictionRunner {
         }
     }
 
-    /// Gossips and persists this server's eviction claims, if they have changed. A claim records that a hook
-    /// call to disconnect the clients of a drained or failed node has started, and how far it has progressed.
+    /// Gossips and persists this server's claims, if they have changed.
     fn share_claims(&mut self) {
         let claims = self.manager.claims();
         if let Some(fleet) = self.fleet.get()
@@ -196,9 +188,7 @@ impl EvictionRunner {
     }
 }
 
-/// Makes one attempt to deliver `request` to its eviction hook, which disconnects the clients of a drained or
-/// failed node. `claim_id` identifies the eviction in the result, and `server` is the name of this
-/// nameserver.
+/// Makes one attempt. `server` is the name of this nameserver.
 async fn run_hook(request: Arc<EvictionRequest>, claim_id: u64, server: Arc<str>) -> FinishedAttempt {
     let body = request.render_body(&server);
     let result = notifier::deliver_body(&request.hook.delivery, body).await.map_err(|error| {

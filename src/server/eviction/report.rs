@@ -12,8 +12,7 @@ use steerdns_core::observability::eviction::manager::{EvictionEvent, EvictionObs
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::clock::unix_now;
 
-/// Logs one step of an eviction (a hook call that disconnects the clients of a drained or failed node) and
-/// adds it to the event stream. If the eviction has ended, counts it, and records it in the audit log if its
+/// Logs the step and adds it to the event stream. If the eviction has ended, counts it, and audits it if its
 /// hook was run.
 pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
     let EvictionKey { hook, cluster, node } = &event.request.key;
@@ -47,8 +46,7 @@ pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
     }
 }
 
-/// Returns the event stream name (such as `started` or `retrying`) and a message for one step of an eviction,
-/// in which a hook is called to disconnect the clients of a drained or failed node.
+/// Returns the step's name in the event stream (such as `started` or `retrying`) and a message.
 fn describe_event(EvictionEvent { request, step }: &EvictionEvent) -> (EvictionEventStep, String) {
     let EvictionKey { hook, cluster, node } = &request.key;
     let clients = format!("the clients of {cluster}/{node} (hook {hook}, cause {})", request.cause.keyword());

@@ -17,18 +17,12 @@ use steerdns_io::state::{self, HISTORY_DIR};
 /// The maximum page size. A page and its header fit in one mesh frame.
 const MAX_PAGE_BYTES: usize = 64 << 10;
 
-/// A peer's request for one page of history.
 #[derive(Serialize, Deserialize)]
 struct HistoryPageRequest {
     period: ReportPeriod,
     from: u64,
 }
 
-/// Reads the page that starts at `offset` of this server's event history (the log behind `steerdns report`)
-/// for `period`.
-///
-/// # Errors
-/// The history cannot be read.
 pub(crate) async fn read_local_page(
     state_dir: &Path,
     period: ReportPeriod,
@@ -42,11 +36,6 @@ pub(crate) async fn read_local_page(
 }
 
 impl Fleet {
-    /// Fetches from the peer `server` the page that starts at `offset` of its event history (the log behind
-    /// `steerdns report`) for `period`.
-    ///
-    /// # Errors
-    /// The call fails, the peer returns an error, or its reply is malformed.
     pub(crate) async fn fetch_history_page(
         &self,
         server: &str,
@@ -66,8 +55,6 @@ impl Fleet {
         Ok(HistoryPage { lines: lines.into(), next })
     }
 
-    /// Returns the encoded reply to a peer's request for a page of this server's event history (the log
-    /// behind `steerdns report`).
     pub(super) async fn serve_history(&self, request: &[u8]) -> Vec<u8> {
         let page = match serde_json::from_slice(request) {
             Ok(HistoryPageRequest { period, from: offset }) => {

@@ -153,8 +153,6 @@ impl Fleet {
     }
 }
 
-/// Returns the action name, such as `override` or `rollback`, under which the audit log records an operator
-/// command received from a fleet peer.
 fn audit_action(command: &FleetCommand) -> &'static str {
     match command {
         FleetCommand::Override { .. } | FleetCommand::Scheduled { .. } => "override",

@@ -80,8 +80,8 @@ impl Fleet {
         }
     }
 
-    /// Saves to the state directory a DNSSEC key that the fleet peer `owner` gossiped as the JSON `value`,
-    /// unless the stored version is at least as new. Retries in the background if the write fails.
+    /// Saves the key that `owner` gossiped as the JSON `value`, unless the stored one is at least as new.
+    /// Retries a failed write in the background.
     pub(super) fn store_peer_key(&self, owner: Arc<str>, value: Arc<str>) {
         let (state, write_lock) = (self.shared.state_dir.clone(), Arc::clone(&self.key_write_lock));
         let member = Arc::clone(&self.member);

@@ -46,7 +46,6 @@ struct LegacyRequestHeader {
     is_upgraded: bool,
 }
 
-/// The reply to a batch of writes.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct LegacyReply {
     /// Changes each time the server starts.
@@ -73,9 +72,8 @@ struct LegacyProgress {
 }
 
 impl LegacyProgress {
-    /// Updates how far a peer on an older release has replicated our dynamic records, from its `reply` to the
-    /// writes up to sequence number `sent`. Starts over if the digests differ and the peer has restarted or
-    /// stayed different too long. `head` and `digest` are the local journal's revision and digest.
+    /// `reply` is to the writes up to sequence number `sent`. Starts over if the digests differ and the peer
+    /// has restarted or stayed different too long. `head` and `digest` are those of the local journal.
     fn record_reply(
         &mut self,
         reply: &LegacyReply,
@@ -109,8 +107,8 @@ pub(super) struct LegacyStream {
 }
 
 impl Fleet {
-    /// Sends the changed RRsets `new_writes` to a peer on an older release, along with the next page of the
-    /// record journal if the peer is behind. Returns `None` if the request failed.
+    /// Sends `new_writes`, along with the next page of the journal if the peer is behind. Returns `None` if
+    /// the request failed.
     pub(super) async fn send_legacy(
         &self,
         peer: &ReplicationPeer,
@@ -148,9 +146,8 @@ impl Fleet {
         Some(())
     }
 
-    /// Sends dynamic RRsets to a peer that uses the legacy replication protocol, in as few requests as
-    /// possible, and returns its last reply. Returns `None` if the peer is unreachable or runs an even older
-    /// release.
+    /// Uses as few requests as possible, and returns the last reply, or `None` if the peer is unreachable or
+    /// runs an even older release.
     async fn send_writes(
         &self,
         peer_name: &str,
@@ -181,8 +178,8 @@ impl Fleet {
         last
     }
 
-    /// Commits the dynamic RRsets that a peer on an older release sent in `request`, and returns the encoded
-    /// reply. Returns `None` if the request is rejected or this server is shutting down.
+    /// Commits the RRsets in `request`, and returns the encoded reply, or `None` if it is rejected or this
+    /// server is shutting down.
     pub(super) async fn serve_legacy(&self, peer: &ReplicationPeer, request: &[u8]) -> Option<Vec<u8>> {
         let mut lines = request.split_inclusive(|byte| *byte == b'\n');
         let header = serde_json::from_slice(lines.next()?)
@@ -207,8 +204,8 @@ impl Fleet {
     }
 }
 
-/// Takes about `MAX_PAGE_WRITES` RRset writes, with their sequence numbers, from `remaining` to send to a
-/// peer. The page never splits the writes of one change, so that the peer applies each change atomically.
+/// Takes about `MAX_PAGE_WRITES` writes. A page never splits the writes of one change, so that the peer
+/// applies each change atomically.
 fn next_page<'j>(remaining: impl Iterator<Item = (u64, &'j Arc<RrsetWrite>)>) -> Vec<(u64, Arc<RrsetWrite>)> {
     let mut page: Vec<(u64, Arc<RrsetWrite>)> = Vec::new();
     for (sequence, write) in remaining {

@@ -142,12 +142,7 @@ struct JoinContext {
     gossip: Arc<OnceLock<GossipHandle>>,
 }
 
-/// Prepares this server to join its fleet (the nameservers that share state): loads its certificate and key,
-/// and creates from them the signer for the values that it gossips and the manager of its connections to
-/// peers.
-///
-/// # Errors
-/// The credentials are missing or unusable.
+/// Loads this server's credentials, and creates the signer and the mesh from them.
 fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinContext, String> {
     let credentials = Arc::new(identity::load_credentials(state_dir, settings)?);
     let gossip = Arc::new(OnceLock::<GossipHandle>::new());
@@ -163,8 +158,8 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
     Ok(JoinContext { credentials, signer, mesh, inbox, gossip })
 }
 
-/// Starts gossip and the fleet's background tasks, then runs the fleet's main loop, which handles the values
-/// that peers gossip, and publishes this server's heartbeats and votes on node health.
+/// Starts gossip and the background tasks, then handles the peers' values, and publishes this server's
+/// heartbeats and votes.
 async fn run_event_loop(
     shared: ServerContext,
     settings: files::FleetConfig,
@@ -300,7 +295,6 @@ impl Fleet {
         }
     }
 
-    /// Returns this server's name in its fleet.
     pub(crate) fn name(&self) -> Arc<str> {
         Arc::clone(&self.signer.name)
     }

@@ -28,17 +28,13 @@ pub(crate) struct CommandGuard<'f> {
 }
 
 impl Fleet {
-    /// Waits for the lock that serializes this server's fleet-wide operator commands, such as overrides and
-    /// rollbacks. The guard issues them.
+    /// Waits for the lock that serializes this server's fleet-wide commands. The guard issues them.
     pub(crate) async fn lock_commands(&self) -> CommandGuard<'_> {
         CommandGuard { fleet: self, _guard: self.command_lock.lock().await }
     }
 
-    /// Removes a server from the fleet. Returns a message that describes the effect and says which servers
-    /// have the change.
-    ///
-    /// # Errors
-    /// No peer has this name, or its certificate is unknown.
+    /// Returns a message that describes the effect and says which servers have the change. Fails if no peer
+    /// has this name, or its certificate is unknown.
     pub(crate) async fn remove_member(
         &self,
         server: &str,

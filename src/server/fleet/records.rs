@@ -55,7 +55,6 @@ const TRANSFER_RETENTION: Duration = Duration::from_secs(120);
 /// A change that a client is waiting for, and a channel for the names of the peers that are done with it.
 type PendingPush = (CommittedChange, mpsc::UnboundedSender<Arc<str>>);
 
-/// The state of replication with the other servers.
 #[derive(Default)]
 pub(super) struct ReplicationState {
     peers: Mutex<HashMap<Arc<str>, Arc<ReplicationPeer>>>,
@@ -83,36 +82,34 @@ struct PeerSyncState {
 }
 
 impl ReplicationPeer {
-    /// Resets the time for which replication of dynamic records from this peer has been idle. Call this when
-    /// the peer sends records, and while it is disconnected, so that idle time counts from the connection.
+    /// Resets the idle time. Call this when the peer sends records, and while it is disconnected, so that
+    /// idle time counts from the connection.
     pub(super) fn record_progress(&self) {
         lock_ignore_poison(&self.state).last_progress = Instant::now();
     }
 
-    /// Records the digest of the peer's dynamic records from a message in the legacy protocol, and marks the
-    /// peer as using that protocol. `has_all_records` says that this server now has all of the peer's
-    /// records.
+    /// Also marks the peer as using the legacy protocol. `has_all_records` says that this server now has all
+    /// of the peer's records.
     pub(super) fn record_legacy_digest(&self, digest: u64, has_all_records: bool) {
         let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::Legacy), Some(digest));
         state.has_legacy_records |= has_all_records;
     }
 
-    /// Records the digest of the peer's dynamic records, and marks the peer as using the current replication
-    /// protocol rather than the legacy one.
+    /// Also marks the peer as using the current protocol.
     fn record_digest(&self, digest: u64) {
         let mut state = lock_ignore_poison(&self.state);
         (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
     }
 
-    /// Returns whether this fleet peer is known to replicate changes to dynamic records by the rules of older
-    /// releases, which replace entire RRsets instead of adding and deleting single records.
+    /// Returns whether the peer is known to replace entire RRsets, as older releases do, instead of adding
+    /// and deleting single records.
     fn is_legacy(&self) -> bool {
         lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
     }
 
-    /// Interrupts any transfer of dynamic records with this peer, and discards what was learned about it on
-    /// the current connection, such as its protocol and record digest.
+    /// Interrupts any transfer with this peer, and discards what was learned on the current connection, such
+    /// as its protocol and digest.
     fn reset_connection(&self) {
         let mut state = lock_ignore_poison(&self.state);
         state.session.mark_interrupted();
@@ -121,8 +118,7 @@ impl ReplicationPeer {
 }
 
 impl Fleet {
-    /// Returns the record replication state of the peer `name`. On first use, starts the tasks that push
-    /// dynamic records to it and pull them from it, which run until the server shuts down.
+    /// On first use, starts the push and pull tasks for `name`, which run until the server shuts down.
     pub(super) fn get_or_start_peer(self: &Arc<Fleet>, name: &Arc<str>) -> Arc<ReplicationPeer> {
         let mut peers = lock_ignore_poison(&self.replication.peers);
         Arc::clone(peers.entry(Arc::clone(name)).or_insert_with(|| {
@@ -141,8 +137,7 @@ impl Fleet {
         }))
     }
 
-    /// Returns the record replication state of each fleet nameserver that is currently connected, starting
-    /// replication with any that is new.
+    /// Starts replication with any connected peer that is new.
     pub(super) fn connected_peers(self: &Arc<Fleet>) -> Vec<Arc<ReplicationPeer>> {
         self.mesh.connected_peers().iter().map(|(name, _)| self.get_or_start_peer(name)).collect()
     }
@@ -177,9 +172,8 @@ impl Fleet {
         servers.iter().filter(|name| **name != self.name()).count()
     }
 
-    /// Chooses how local changes to dynamic records are merged across the fleet: record by record, or by the
-    /// legacy rule that the last write replaces the RRset. The legacy rule applies as long as any server may
-    /// need it, even one that is down.
+    /// Chooses between merging record by record and the legacy rule that the last write replaces the RRset.
+    /// The legacy rule applies as long as any server may need it, even one that is down.
     pub(crate) fn update_replication_policy(self: &Arc<Fleet>) {
         let announced = |(name, member): (&Arc<str>, &FleetMember)| {
             (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
@@ -203,7 +197,6 @@ impl Fleet {
         *lock_ignore_poison(&self.shared.committer.policy) = ReplicationPolicy { rules, has_all_dots };
     }
 
-    /// Returns the digest of this server's dynamic records.
     pub(super) fn records_digest(&self) -> u64 {
         lock_ignore_poison(&self.shared.committer.journal).digest()
     }
@@ -222,8 +215,8 @@ impl Fleet {
         peers.iter().filter_map(comparable).collect()
     }
 
-    /// Pushes a committed change to dynamic records, made by `who`, to all connected peers, and waits a
-    /// limited time for them to apply it. Returns the peers that are reachable but did not confirm it.
+    /// Pushes a change to all connected peers, and waits a limited time. Returns the peers that are reachable
+    /// but did not confirm it.
     pub(crate) async fn replicate(
         self: &Arc<Fleet>,
         committed: &CommittedChange,
@@ -264,16 +257,14 @@ impl Fleet {
         }
     }
 
-    /// Returns whether the nameserver `name` in this server's fleet is currently reachable. One that is not
-    /// among the known members counts as reachable.
+    /// A nameserver that is not among the known members counts as reachable.
     fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
         let member = self.member();
         member.peers().get(name).is_none_or(|peer| member.is_reachable(name, peer, Instant::now()))
     }
 
-    /// Returns whether ACME challenges must also be gossiped because record replication cannot reach every
-    /// fleet server. That is the case if one runs an old release without a record journal, or is reachable
-    /// but not among the directly connected `peers`.
+    /// Returns whether replication cannot reach every server: one runs an old release without a journal, or
+    /// is reachable but not in `peers`.
     fn needs_challenge_gossip(&self, peers: &[Arc<ReplicationPeer>]) -> bool {
         let (local, now) = (self.member(), Instant::now());
         local.peers().iter().any(|(name, member)| {
@@ -358,8 +349,8 @@ impl Fleet {
         }
     }
 
-    /// Asks a peer once for the dynamic record changes that this server is missing, and applies them when the
-    /// transfer is complete. Returns the pause before the next request, or `None` on failure.
+    /// Applies the changes when the transfer is complete. Returns the pause before the next request, or
+    /// `None` on failure.
     async fn pull_once(&self, peer: &ReplicationPeer) -> Option<Duration> {
         let request = {
             let journal = lock_ignore_poison(&self.shared.committer.journal);
@@ -390,8 +381,7 @@ impl Fleet {
         })
     }
 
-    /// Sends a record replication request to a peer, and returns the reply's header and body. Returns `None`
-    /// if the peer is unreachable or runs a legacy release.
+    /// Returns the reply's header and body, or `None` if the peer is unreachable or runs a legacy release.
     async fn send_sync_request(
         &self,
         peer: &ReplicationPeer,
@@ -408,8 +398,7 @@ impl Fleet {
         None
     }
 
-    /// Serves a fleet peer's request to replicate dynamic records, and returns the encoded reply. Returns
-    /// `None` if the request is malformed or this server is shutting down.
+    /// Returns the encoded reply, or `None` if the request is malformed or this server is shutting down.
     pub(super) async fn serve_sync(&self, peer: &ReplicationPeer, request: &[u8]) -> Option<Vec<u8>> {
         let (request, body) = decode_message(request)?;
         let (reply, body) = match request {
@@ -452,8 +441,8 @@ impl Fleet {
         Some(encode_message("", &reply, &body))
     }
 
-    /// Decodes and commits the dynamic record changes received from a peer, and writes them to the audit log.
-    /// Returns `None` if they are malformed or the server is shutting down.
+    /// Decodes, commits and audits the changes. Returns `None` if they are malformed or the server is
+    /// shutting down.
     async fn apply_transfer(&self, received: ReceivedTransfer) -> Option<CommittedChange> {
         let deltas = spawn_blocking(move || received.decode(duration_to_millis(unix_now()))).await.ok()??;
         let mut committed = self.shared.committer.commit_remote(deltas).await?;
@@ -464,14 +453,13 @@ impl Fleet {
     }
 }
 
-/// Encodes a record replication message for a fleet peer as `prefix`, the JSON of `header`, a newline, and
-/// `body`.
+/// Encodes `prefix`, the JSON of `header`, a newline, and `body`.
 fn encode_message(prefix: &str, header: &impl Serialize, body: &[u8]) -> Vec<u8> {
     [prefix.as_bytes(), &serde_json::to_vec(header).unwrap_or_default(), b"\n", body].concat()
 }
 
-/// Splits a record replication message from a fleet peer into its parsed JSON header (the first line) and its
-/// body. Returns `None` if it is malformed.
+/// Splits a message into its parsed JSON header (the first line) and its body. Returns `None` if it is
+/// malformed.
 fn decode_message<Head: DeserializeOwned>(message: &[u8]) -> Option<(Head, &[u8])> {
     let (header, body) = message.split_at(message.iter().position(|byte| *byte == b'\n')? + 1);
     Some((serde_json::from_slice(header).ok()?, body))

@@ -15,8 +15,8 @@ use steerdns_io::clock::{read_clocks, unix_now};
 /// How often the progress is updated between requests.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Periodically updates the progress of drains and other operator overrides, to notice when their nodes have
-/// left rotation on every nameserver in the fleet. Runs until the runtime shuts down.
+/// Updates the progress periodically, to notice when nodes have left rotation on every nameserver. Runs until
+/// the runtime shuts down.
 pub(crate) async fn track_drains(handle: ServerHandle) {
     loop {
         tokio::time::sleep(UPDATE_INTERVAL).await;
@@ -46,18 +46,15 @@ impl ServerHandle {
         }
     }
 
-    /// Adds to each operator override (such as a drain) in `statuses` its drain progress: whether, and for
-    /// how long, clients can still reach its nodes. `statuses` must list the overrides of `snapshot` in
-    /// order.
+    /// `statuses` must list the overrides of `snapshot` in order.
     pub(crate) fn add_drain_progress(&self, snapshot: &Snapshot, statuses: &mut [OverrideStatus]) {
         for (status, progress) in statuses.iter_mut().zip(self.update_drain_progress(snapshot)) {
             status.progress = progress;
         }
     }
 
-    /// Returns a line for the operator who has just set the override `runtime` (such as a drain), which says
-    /// how long cached answers can still send clients to its nodes. Returns `None` if the override takes no
-    /// node out of rotation.
+    /// Returns a line that says how long cached answers can still send clients to the nodes, or `None` if
+    /// `runtime` takes none out of rotation.
     pub(crate) fn describe_cache_time(&self, runtime: &RuntimeOverride) -> Option<String> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let mut overrides = snapshot.overrides.iter().chain(&snapshot.scheduled);
@@ -67,9 +64,8 @@ impl ServerHandle {
         (progress.cache_time_s > 0).then(|| format_cache_time(runtime, node_count, &progress))
     }
 
-    /// Updates and returns, for each operator override (such as a drain) in `snapshot`, whether and for how
-    /// long clients can still reach its nodes. Active overrides come first, then scheduled ones. An entry is
-    /// `None` for an `up` override, or if its nodes are no longer configured.
+    /// Active overrides come first, then scheduled ones. An entry is `None` for an `up` override, or if its
+    /// nodes are no longer configured.
     fn update_drain_progress(&self, snapshot: &Snapshot) -> Vec<Option<DrainProgress>> {
         let pending_servers = |runtime: &RuntimeOverride| match self.fleet.get() {
             Some(fleet) => fleet.member().peers_without_override(runtime, read_clocks()),
@@ -91,8 +87,6 @@ impl ServerHandle {
     }
 }
 
-/// Formats a line that tells the operator how long cached answers can still send clients to the `node_count`
-/// nodes of the new override `runtime` (such as a drain), or that the nodes are still in rotation.
 fn format_cache_time(runtime: &RuntimeOverride, node_count: usize, progress: &DrainProgress) -> String {
     if !progress.in_rotation.is_empty() {
         return format!("not safe to stop: {}", progress.describe_rotation());

@@ -21,12 +21,8 @@ use steerdns_io::admin::responses::{DrillDescription, DrillStatus, DrillTestQuer
 /// [`DRILL_POLL_TIMEOUT`](steerdns_core::health::drill::DRILL_POLL_TIMEOUT).
 pub const DRILL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts a drill (a simulated node failure) and records it in the audit log, or only reports its effect in a
-/// dry run. The report lists queries whose answers contain the affected nodes, so that a client can measure
-/// the drill over DNS.
-///
-/// # Errors
-/// Fails if the request is invalid or the drill cannot start.
+/// Starts and audits a drill, or only reports its effect in a dry run. The report lists queries whose answers
+/// contain the affected nodes, so that a client can measure the drill over DNS.
 pub(crate) async fn start_drill(
     request: &DrillRequest,
     audit: AuditContext,
@@ -45,9 +41,8 @@ pub(crate) async fn start_drill(
     description
 }
 
-/// Submits a request for a drill (a simulated node failure) and returns its description. Adds to it the DNS
-/// queries with which a client can observe the failover, and where to send them, based on the first of the
-/// listen `addresses`.
+/// Adds test queries to the drill's description, and where to send them, based on the first of the listen
+/// `addresses`.
 async fn try_start_drill(
     request: &DrillRequest,
     handle: &ServerHandle,
@@ -69,10 +64,7 @@ async fn try_start_drill(
     Ok(DrillDescription { queries, query_addr: Some(query_addr), ..description })
 }
 
-/// Stops a drill (a simulated node failure), and records that in the audit log.
-///
-/// # Errors
-/// Fails if the ID is missing or does not match the latest drill.
+/// Stops a drill and audits that. Fails if the ID is missing or does not match the latest drill.
 pub(crate) async fn stop_drill(
     request: &StopDrillRequest,
     audit: AuditContext,
@@ -98,8 +90,8 @@ fn local_query_address(listen_addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen_addr.port())
 }
 
-/// Returns DNS queries with which to observe a drill (a simulated node failure): when sent from `resolver`,
-/// they are currently answered with the nodes that `kill` selects to fail.
+/// Returns queries that, when sent from `resolver`, are currently answered with the nodes that `kill`
+/// selects.
 fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAddr) -> Vec<DrillTestQuery> {
     let failing: Vec<IpAddr> = matching_addresses(&snapshot.plan, kill).into_keys().collect();
     // For a dynamic zone, among the names that point to a failing node, pick the one that the most clusters

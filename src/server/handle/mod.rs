@@ -81,8 +81,7 @@ impl ServerHandle {
         self.context.audit_log.record_change("reload", audit, result).await
     }
 
-    /// Rolls the configuration back to an earlier git commit and pins it there, or resumes following the
-    /// branch. Records this in the audit log.
+    /// Pins an earlier commit or resumes following the branch, and records this in the audit log.
     pub(crate) async fn roll_back(
         &self,
         request: RollbackRequest,
@@ -92,8 +91,8 @@ impl ServerHandle {
         self.context.audit_log.record_outcome("rollback", audit, result).await
     }
 
-    /// Rolls the configuration back to an earlier git commit, or resumes following the branch, and replicates
-    /// that to the fleet unless the request is for this server only. Returns the reply for the operator.
+    /// Also replicates the rollback to the fleet, unless it is for this server only. Returns the reply for
+    /// the operator.
     async fn apply_rollback(&self, request: RollbackRequest) -> Result<ChangeOutcome, AdminError> {
         let no_git_message = "nothing to roll back: `[git]` is not configured in steerdns.toml";
         let git_sync = self.context.git_sync.as_ref().ok_or_else(|| AdminError::conflict(no_git_message))?;
@@ -120,7 +119,6 @@ impl ServerHandle {
         Ok(ChangeOutcome { outcome: format!("{message}\n{}", replication.await), resolved })
     }
 
-    /// Removes a server from the fleet, and records this in the audit log.
     pub(crate) async fn remove_server(
         &self,
         request: &RemoveServerRequest,
@@ -148,9 +146,8 @@ impl ServerHandle {
         self.context.audit_log.record_change("fleet", audit, result).await
     }
 
-    /// Sets or clears an operator's override of node health (`drain`, `down` or `up`), waits until it is
-    /// active and persisted, and records it in the audit log. The returned text describes the effect on
-    /// clients.
+    /// Sets or clears an override, waits until it is active and persisted, and audits it. The returned text
+    /// describes the effect on clients.
     pub(crate) async fn override_nodes(
         &self,
         request: &OverrideRequest,
@@ -160,8 +157,8 @@ impl ServerHandle {
         self.context.audit_log.record_outcome("override", audit, result).await
     }
 
-    /// Validates and applies an operator's request to set or clear a node override (such as a drain), and
-    /// replicates it to the fleet unless it is for this server only. Returns the reply for the operator.
+    /// Also replicates the override to the fleet, unless it is for this server only. Returns the reply for
+    /// the operator.
     async fn apply_override(&self, request: &OverrideRequest) -> Result<ChangeOutcome, AdminError> {
         let mut change =
             validate_request(request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
@@ -210,9 +207,8 @@ impl ServerHandle {
         Ok(ChangeOutcome { outcome, resolved })
     }
 
-    /// Appends a warning to the operator's reply `message` if a change reached only this server because it
-    /// has failed to join its fleet of nameservers. `local_only` means that the change was meant for this
-    /// server only, and suppresses the warning.
+    /// Warns if a change reached only this server because it has failed to join its fleet, unless the change
+    /// was meant to be `local_only`.
     fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
         match self.fleet.join_error().filter(|_| !local_only) {
             Some(reason) => {

@@ -12,11 +12,7 @@ use steerdns_io::admin::requests::OverrideRequest;
 use steerdns_io::clock::unix_now;
 
 impl ServerHandle {
-    /// Predicts which clients would move if an operator now drained the nodes that `target` selects, or
-    /// cleared their override. Changes nothing. Blocks, and can be slow.
-    ///
-    /// # Errors
-    /// Fails if the change itself would be rejected, for example because the target matches nothing.
+    /// Changes nothing. Blocks, and can be slow. Fails if the change itself would be rejected.
     pub(crate) fn preview_override(
         &self,
         action: OverrideAction,

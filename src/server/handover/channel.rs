@@ -67,14 +67,10 @@ pub(super) struct PredecessorInfo {
 pub(super) struct HandoverChannel(Arc<UnixStream>);
 
 impl HandoverChannel {
-    /// Creates the channel over which an old server process and the new one that replaces it exchange
-    /// messages and sockets. `stream` is this process's end of their socket pair.
     pub(super) fn new(stream: UnixStream) -> HandoverChannel {
         HandoverChannel(Arc::new(stream))
     }
 
-    /// Sends `message` as length-prefixed JSON to the other process of a handover, in which a new server
-    /// process replaces the old one.
     pub(super) fn send(&self, message: &HandoverMessage) -> io::Result<()> {
         let json = serde_json::to_vec(message)?;
         let len = u32::try_from(json.len()).map_err(io::Error::other)?;

@@ -46,8 +46,8 @@ pub(super) fn find_supervisor_obstacle() -> Option<&'static str> {
         .then_some("the server's systemd unit does not have `Type=notify`")
 }
 
-/// Returns the reason why a server with the settings `config` cannot pass its sockets to another process or
-/// receive them, if there is one.
+/// Returns why a server with `config` cannot pass its sockets to another process or receive them, if there is
+/// a reason.
 pub(super) fn find_config_obstacle(config: &ServerConfig) -> Option<&'static str> {
     if config.udp.xdp.is_some() {
         return Some("XDP is configured, and two processes cannot share an interface's XDP queues");

@@ -41,7 +41,6 @@ pub struct PredecessorProcess {
     channel: HandoverChannel,
 }
 
-/// The transport protocol of a listening socket.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ListenerProtocol {
     Udp,
@@ -60,9 +59,9 @@ impl PredecessorProcess {
         Ok(Some(PredecessorProcess { channel: HandoverChannel::new(stream) }))
     }
 
-    /// Loads the configuration at `config_path` with `loader`, receives the old process's sockets into
-    /// `sockets`, and starts the server. Blocks until this process is the service's main process. A failure
-    /// is also reported to the old process, which keeps serving.
+    /// Loads the configuration, receives the old process's sockets, and starts the server. Blocks until this
+    /// process is the service's main process. A failure is also reported to the old process, which keeps
+    /// serving.
     pub fn take_over(
         self,
         config_path: &Path,
@@ -92,9 +91,7 @@ impl PredecessorProcess {
         Ok(server)
     }
 
-    /// Performs the steps of a handover that can fail: loads the configuration at `config_path` with
-    /// `loader`, waits for the old process's sockets, adds them to `sockets`, and starts the server. Also
-    /// returns the old process's description of itself.
+    /// Performs the steps of a handover that can fail. Also returns the old process's description of itself.
     fn start_server(
         &self,
         config_path: &Path,
@@ -129,8 +126,6 @@ impl PredecessorProcess {
     }
 }
 
-/// Returns the Unix user, and optionally the group, that the `user` setting in `config` tells the server to
-/// drop privileges to, or `None` if it is not set.
 pub(super) fn configured_user(config: &ServerConfig) -> Option<(String, Option<String>)> {
     config.user.as_ref().map(|user| (user.value.user.clone(), user.value.group.clone()))
 }
@@ -149,9 +144,8 @@ pub(super) fn configured_listeners(config: &ServerConfig) -> Vec<(SocketAddr, Li
     udp.chain(tcp.into_iter().map(|address| (address, ListenerProtocol::Tcp))).collect()
 }
 
-/// Loads the configuration at `config_path` with `loader`, for a new server process that is replacing an old
-/// one. Repeats the load if the configuration changed in the meantime, because the old process may have
-/// applied that change.
+/// Repeats the load if the configuration changed in the meantime, because the old process may have applied
+/// that change.
 fn load_stable_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<InitialConfig, StartError> {
     for _ in 0..MAX_LOADS {
         let initial = load_without_fallback(config_path, loader)?;

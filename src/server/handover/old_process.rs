@@ -47,9 +47,8 @@ pub struct SuspendedServer {
 }
 
 impl Server {
-    /// Makes the server accept `steerdns replace`, which hands its sockets over to a new process without
-    /// downtime, unless its supervisor or settings rule that out. The caller must then run
-    /// [`Server::wait_for_successor`].
+    /// Makes the server accept `steerdns replace`, unless its supervisor or settings rule that out. The
+    /// caller must then run [`Server::wait_for_successor`].
     pub fn enable_handover(&self) {
         let tracker = &self.handle.handover;
         tracker.enable(find_supervisor_obstacle().or_else(|| find_config_obstacle(&tracker.startup_config)));
@@ -113,8 +112,7 @@ impl SuspendedServer {
     }
 
     /// Makes this process fully operational again, with the configuration `initial`, after the new process
-    /// for the handover `job` has failed for `reason` and has been killed. `loader` loads the configuration
-    /// for each reload.
+    /// has failed and been killed.
     pub fn resume(
         self,
         initial: InitialConfig,
@@ -140,7 +138,6 @@ impl SuspendedServer {
 }
 
 impl SuccessorProcess {
-    /// Returns the PID of the new server process that is to replace this one.
     pub fn pid(&self) -> u32 {
         self.pid
     }
@@ -151,8 +148,8 @@ impl SuccessorProcess {
         self.job.clone()
     }
 
-    /// Starts the executable at `program` with this process's arguments, for the handover request `job`, and
-    /// waits until it has loaded the configuration. The error says why it has not.
+    /// Starts `program` with this process's arguments, and waits until it has loaded the configuration. The
+    /// error says why it has not.
     async fn launch(
         program: &Path,
         job: HandoverJob,
@@ -223,7 +220,7 @@ impl SuccessorProcess {
 }
 
 impl Drop for SuccessorProcess {
-    /// Kills the new process of a handover unless it has taken over, and closes the connection to it.
+    /// Kills the new process unless it has taken over, and closes the connection to it.
     fn drop(&mut self) {
         if let Some(process) = self.process.take() {
             process.kill();
@@ -232,8 +229,6 @@ impl Drop for SuccessorProcess {
     }
 }
 
-/// Returns the message that tells the operator that the handover to a new server process failed for `reason`,
-/// and that the old process is still serving.
 fn format_failure(reason: &str) -> String {
     format!("handover failed, and the old process is still serving: {reason}")
 }

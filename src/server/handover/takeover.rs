@@ -15,12 +15,9 @@ use steerdns_net::socket_pool::SocketPool;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts this process's server with the configuration `initial` during a handover from an old process, which
-/// is suspended: it only answers queries. Uses the old process's listening `sockets` and its control socket,
-/// `control_listener`. `loader` loads the configuration for each reload.
-///
-/// Queries are left to the old process until the new one can answer all of them immediately, and this
-/// function blocks until then.
+/// Starts this process's server on the suspended old process's `sockets` and `control_listener`. Queries are
+/// left to the old process until the new one can answer all of them immediately, and this function blocks
+/// until then.
 pub(super) fn start_next_to_suspended(
     initial: InitialConfig,
     loader: &ConfigLoadFn,

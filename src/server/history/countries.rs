@@ -29,8 +29,6 @@ type CountryShares = Vec<BTreeMap<Option<Country>, f64>>;
 pub(super) struct MoveLocator(mpsc::SyncSender<(TrafficShiftState, ShiftedClients)>);
 
 impl MoveLocator {
-    /// Starts the background thread that looks up which countries the clients are in when traffic moves
-    /// between clusters, and records them in `history`.
     pub(super) fn start(history: &Arc<HistoryWriter>, stats: &Arc<ServerStats>) -> MoveLocator {
         let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(MAX_QUEUED_MOVES);
         let (history, stats) = (Arc::clone(history), Arc::clone(stats));
@@ -64,16 +62,12 @@ impl MoveLocator {
         MoveLocator(sender)
     }
 
-    /// Queues a traffic move (clients shifting between clusters), so that its clients' countries are looked
-    /// up and added to the history. Drops it if the queue is full.
+    /// Drops the move if the queue is full.
     pub(super) fn queue_move(&self, moved: TrafficShiftState, clients: ShiftedClients) {
         let _ = self.0.try_send((moved, clients));
     }
 }
 
-/// Computes, for each cluster preference order in `map` (a list of clusters, in the order that some clients
-/// are routed to them), the fraction of all clients that use that order and are in each country.
-/// `distribution` says where the clients are.
 fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> CountryShares {
     let mut by_list = vec![BTreeMap::new(); map.policy_map.lists.len()];
     for residents in distribution.compute_populations(&map.policy_map) {
@@ -83,9 +77,8 @@ fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> C
     by_list
 }
 
-/// Returns the main countries of the clients that moved between clusters, largest first, each with its share
-/// of those clients. `by_list` has the clients per country for each cluster preference order, and `lists`
-/// pairs the index of each affected order with the fraction of its clients that moved.
+/// Returns the main countries, largest first, each with its share of the moved clients. `lists` pairs the
+/// index of each affected ranked list with the fraction of its clients that moved.
 fn top_countries(by_list: &CountryShares, lists: &[(u32, f64)]) -> Vec<(String, f64)> {
     let mut shares: BTreeMap<Option<Country>, f64> = BTreeMap::new();
     for (list, fraction) in lists {

@@ -14,9 +14,8 @@ use steerdns_core::observability::history::entry::{
 };
 use steerdns_io::notifier::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination};
 
-/// Returns a callback that records in `history` each attempt to deliver an alert to the destination
-/// `notifier`. Only the first of consecutive failures is recorded. For the alert lists that Alertmanager
-/// receives repeatedly, only changes are recorded.
+/// Records only the first of consecutive failures and, for the alert lists that Alertmanager receives
+/// repeatedly, only changes.
 pub(crate) fn delivery_callback(
     history: &Arc<HistoryWriter>,
     notifier: &NotifyDestination,
@@ -54,8 +53,6 @@ pub(crate) fn delivery_callback(
     })
 }
 
-/// Records in the event history that an alert notification was dropped because the queue of the alert
-/// receiver named `receiver` was full.
 pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notification: &Notification) {
     let (alerted, since_ms) = summarize_notification(notification);
     let delivery = DeliveryRecord {
@@ -68,8 +65,7 @@ pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notificati
     history.record(HistoryEvent::Notification(delivery.into()));
 }
 
-/// Returns the event history's summary of an alert notification, and the time (in Unix milliseconds) at which
-/// the alert's condition started.
+/// Also returns when the alert's condition started, in Unix milliseconds.
 fn summarize_notification(notification: &Notification) -> (AlertRecord, u64) {
     let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
     (AlertRecord { alert, event: notification.event, summary }, duration_to_millis(notification.since))

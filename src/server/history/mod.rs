@@ -79,8 +79,8 @@ struct HistoryFiles {
 }
 
 impl HistoryWriter {
-    /// Creates the writer of the event history behind `steerdns report`, queues a start entry, and subscribes
-    /// it to the server's events. Nothing reaches the disk until `start_writing` is called.
+    /// Queues a start entry, and subscribes to the server's events. Nothing reaches the disk until
+    /// `start_writing` is called.
     pub(crate) fn new(stats: &ServerStats) -> Arc<HistoryWriter> {
         let history = Arc::<HistoryWriter>::default();
         history.record(HistoryEvent::Start);
@@ -93,8 +93,8 @@ impl HistoryWriter {
         history
     }
 
-    /// Starts the background thread that writes the event history to the state directory of `server`. This is
-    /// separate from `new`, because a second server that is denied the state directory must not write to it.
+    /// This is separate from `new`, because a second server that is denied the state directory must not write
+    /// to it.
     fn start_writing(&self, server: &ServerConfig, stats: &Arc<ServerStats>) {
         let state_writer = StateWriter::start(stats, |body| {
             Some(spawn_named("history", || {
@@ -110,12 +110,12 @@ impl HistoryWriter {
         self.flush();
     }
 
-    /// Adds `event` to the on-disk event history with the current time, without waiting for the write.
+    /// Adds `event` with the current time, without waiting for the write.
     fn record(&self, event: HistoryEvent) {
         self.record_all([event]);
     }
 
-    /// Copies a summary of the audit log entry `change` to the event history, with its original timestamp.
+    /// Records a summary of `change`, with its original timestamp.
     pub(crate) fn record_audit_entry(&self, change: &Value) {
         let time = change["at"].as_str().and_then(parse_rfc3339);
         if let Some((time, change)) = time.zip(AuditSummary::from_audit_entry(change)) {
@@ -127,8 +127,7 @@ impl HistoryWriter {
         }
     }
 
-    /// Records in the event history that the server is stopping, writes all queued entries, and stops the
-    /// thread that writes them.
+    /// Records the stop, writes all queued entries, and stops the writer thread.
     fn shutdown(&self) {
         self.record(HistoryEvent::Stop);
         if let Some(sink) = self.sink.get() {
@@ -136,7 +135,7 @@ impl HistoryWriter {
         }
     }
 
-    /// Adds events to the on-disk event history with the current time, without waiting for the write.
+    /// Adds the events with the current time, without waiting for the write.
     fn record_all(&self, happenings: impl IntoIterator<Item = HistoryEvent>) {
         let count = happenings
             .into_iter()
@@ -147,7 +146,7 @@ impl HistoryWriter {
         }
     }
 
-    /// Queues an entry for the on-disk event history, or counts it as dropped if the queue is full.
+    /// Counts `entry` as dropped if the queue is full.
     fn enqueue(&self, entry: &HistoryEntry) {
         let line = entry.to_json_line();
         let mut queue = lock_ignore_poison(&self.queue);
@@ -159,13 +158,11 @@ impl HistoryWriter {
         queue.lines.extend(line);
     }
 
-    /// Returns how many bytes of event history entries have been queued since startup, and how many times the
-    /// queue has recovered after being full and dropping entries.
     fn counters(&self) -> HistoryCounters {
         lock_ignore_poison(&self.queue).counters
     }
 
-    /// Schedules a background write of all queued event history entries to disk.
+    /// Schedules a background write of all queued entries.
     fn flush(&self) {
         let Some(HistorySink { state_writer, files }) = self.sink.get() else { return };
         let (files, queue) = (Arc::clone(files), Arc::clone(&self.queue));
@@ -175,8 +172,7 @@ impl HistoryWriter {
 }
 
 impl HistoryFiles {
-    /// Appends to the event history on disk any lines that a failed write left over, and then everything in
-    /// `queue`.
+    /// Appends any lines that a failed write left over, and then everything in `queue`.
     fn write_queued(&self, queue: &Mutex<HistoryQueue>) -> std::io::Result<()> {
         let mut buffer = lock_ignore_poison(&self.buffer);
         loop {
@@ -197,8 +193,7 @@ impl HistoryFiles {
 }
 
 impl HistoryQueue {
-    /// Removes and returns all queued event history entries as JSON lines. If entries were dropped because
-    /// the queue was full, the last line records how many.
+    /// If entries were dropped because the queue was full, the last line records how many.
     fn drain_lines(&mut self) -> Vec<u8> {
         if let Some((since_ms, count)) = self.dropped.take() {
             self.lines.extend(

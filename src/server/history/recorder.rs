@@ -69,14 +69,12 @@ struct SnapshotUpdate {
     skipped_since_ms: Option<u64>,
 }
 
-/// Reads the monotonic clock and the system clock together.
 fn read_clocks() -> ClockReading {
     ClockReading { instant: Instant::now(), unix_ms: duration_to_millis(unix_now()) }
 }
 
 impl RecorderHandle {
-    /// Starts writing the event history to disk, and starts the thread that records outages and traffic moves
-    /// between clusters in it, beginning with the current snapshot.
+    /// Starts writing the history to disk, and starts the recorder thread with the current snapshot.
     pub(crate) fn start(
         snapshot_cell: &Arc<SnapshotCell>,
         stats: &Arc<ServerStats>,
@@ -102,8 +100,7 @@ impl RecorderHandle {
         handle
     }
 
-    /// Queues a newly published snapshot, and the node failures in `changes`, for the thread that records
-    /// outages and traffic moves in the event history. Never waits for that thread.
+    /// Also queues the node failures in `changes`. Never waits for the recorder thread.
     pub(crate) fn queue_snapshot(&self, snapshot: Arc<Snapshot>, changes: &StateChanges) {
         let failures =
             changes.verdicts.iter().filter_map(|change| Some((Arc::clone(&change.spec), change.failure?)));
@@ -125,8 +122,7 @@ impl RecorderHandle {
         self.inbox.changed.notify_one();
     }
 
-    /// Waits for the recorder thread to write the outages and traffic moves in the queued snapshots to the
-    /// event history, then records the server's stop and closes the history.
+    /// Waits until the queued snapshots are recorded, then records the server's stop and closes the history.
     pub(crate) fn shutdown(&self) {
         lock_ignore_poison(&self.inbox.queue).is_stopping = true;
         self.inbox.changed.notify_one();
@@ -138,7 +134,6 @@ impl RecorderHandle {
     }
 }
 
-/// The state of the recorder thread.
 struct HistoryRecorder {
     history: Arc<HistoryWriter>,
     stats: Arc<ServerStats>,
@@ -154,9 +149,7 @@ struct HistoryRecorder {
 }
 
 impl HistoryRecorder {
-    /// Writes to the history the outages and traffic moves between clusters that the snapshots in `inbox`
-    /// show, plus periodic heartbeats and checkpoints, at reduced thread priority. Returns once a stop is
-    /// requested and `inbox` is empty.
+    /// Runs at reduced thread priority. Returns once a stop is requested and `inbox` is empty.
     fn run(mut self, inbox: &RecorderInbox) {
         lower_thread_priority();
         loop {
@@ -180,8 +173,6 @@ impl HistoryRecorder {
         }
     }
 
-    /// Records in the history the outages and traffic moves between clusters that one newly published
-    /// snapshot starts, changes or ends.
     fn process_update(
         &mut self,
         SnapshotUpdate { snapshot, time, failures, skipped_since_ms }: SnapshotUpdate,
@@ -196,8 +187,8 @@ impl HistoryRecorder {
         self.record_due_moves(time);
     }
 
-    /// Writes to the history the traffic moves (clients shifting between clusters) whose start, change or end
-    /// is due to be reported at `now`. Queues a lookup of their clients' countries.
+    /// Records the moves whose start, change or end is due at `now`, and queues a lookup of their clients'
+    /// countries.
     fn record_due_moves(&mut self, now: ClockReading) {
         if self.moves.next_scan_at().is_some_and(|due| due <= now.instant) {
             self.count_answers(Instant::now());
@@ -210,8 +201,8 @@ impl HistoryRecorder {
         }
     }
 
-    /// Samples how many DNS answers have sent clients to each cluster, so that the history log can say what
-    /// share of queries a later failover moved. Also writes the query rate to that log when it is due.
+    /// Samples the answer counters, so that a later move has a share of queries. Also records the query rate
+    /// when it is due.
     fn count_answers(&mut self, now: Instant) {
         if self.last_count.is_some_and(|last| now < last + MIN_COUNT_INTERVAL) {
             return;
@@ -221,8 +212,8 @@ impl HistoryRecorder {
         self.history.record_all(rate.map(|queries_per_s| HistoryEvent::Traffic { queries_per_s }));
     }
 
-    /// Writes a heartbeat entry to the history when one is due. Also repeats all ongoing outages and traffic
-    /// moves between clusters if their earlier entries are old or may have been lost.
+    /// Writes a heartbeat when one is due. Also repeats all ongoing outages and moves if their entries are
+    /// old or may have been lost.
     fn write_periodic_entries(&mut self, now: Instant) {
         if now >= self.last_heartbeat + HISTORY_HEARTBEAT_INTERVAL {
             self.last_heartbeat = now;

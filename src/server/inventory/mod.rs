@@ -41,8 +41,7 @@ struct RefreshSettings {
 }
 
 impl RefreshSettings {
-    /// Returns the settings for fetching the nodes of `cluster`, which is part of the compiled configuration
-    /// `plan`, or `None` if the cluster has no external inventory.
+    /// Returns `None` if the cluster has no inventory.
     fn from_cluster(plan: &Plan, cluster: &Cluster) -> Option<RefreshSettings> {
         let discovery = Arc::clone(cluster.discovery.as_ref()?);
         Some(RefreshSettings { discovery, default_resolvers: Arc::clone(&plan.settings.resolvers) })
@@ -57,8 +56,8 @@ struct RefreshTasks {
 }
 
 impl RefreshTasks {
-    /// Starts, restarts and stops tasks, so that each cluster with an external inventory in the compiled
-    /// configuration `plan` has one that uses its current settings.
+    /// Starts, restarts and stops tasks, so that each cluster with an inventory has one that uses its current
+    /// settings.
     fn reconcile(&mut self, context: &ServerContext, plan: &Plan) {
         let clusters = plan.inventory.clusters.iter();
         let wanted: BTreeMap<Arc<str>, RefreshSettings> = clusters
@@ -83,16 +82,14 @@ impl RefreshTasks {
     }
 }
 
-/// Keeps fetching the clusters' node lists from their external inventories (service discovery by file, HTTP
-/// or DNS) until shutdown, and starts again after a panic.
+/// Runs the inventory task until shutdown, restarting it after a panic.
 pub(crate) async fn supervise_inventories(context: ServerContext) {
     let shutdown = context.shutdown.clone();
     restart_on_panic("inventory", || follow_configuration(context.clone()), shutdown).await;
 }
 
-/// Runs one task that periodically fetches the node list for each cluster with an external inventory (service
-/// discovery source), and adjusts the tasks after each reload, until shutdown. Panics if one of those tasks
-/// does.
+/// Runs one refresh task per cluster with an inventory, and adjusts them after each reload, until shutdown.
+/// Panics if one of them does.
 async fn follow_configuration(context: ServerContext) {
     let mut shutdown = context.shutdown.clone();
     let mut refresh = RefreshTasks::default();
@@ -120,8 +117,8 @@ async fn follow_configuration(context: ServerContext) {
     }
 }
 
-/// Fetches the list of nodes from the external inventory of `cluster`, immediately and then at the configured
-/// interval. Applies each valid list, and logs when a problem starts, changes or ends.
+/// Fetches immediately and then at the configured interval. Applies each valid list, and logs when a problem
+/// starts, changes or ends.
 async fn refresh_periodically(context: ServerContext, cluster: Arc<str>, settings: RefreshSettings) {
     let mut tick = tokio::time::interval(settings.discovery.interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -144,8 +141,8 @@ async fn refresh_periodically(context: ServerContext, cluster: Arc<str>, setting
     }
 }
 
-/// Fetches the list of nodes from the external inventory of the cluster `key`, and applies it if it is valid.
-/// Returns `None` if the server is shutting down, or if a reload replaced `settings` during the fetch.
+/// Applies the list if it is valid. Returns `None` if the server is shutting down, or if a reload replaced
+/// `settings` during the fetch.
 async fn refresh_once(
     context: &ServerContext,
     key: &Arc<str>,

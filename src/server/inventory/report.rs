@@ -4,8 +4,7 @@ use crate::context::ServerContext;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_io::state::{self, MEMBERSHIPS_FILE};
 
-/// Queues a write to the state directory of the node lists that clusters got from their external inventories
-/// (service discovery sources). `publisher` owns the serving state, which holds these lists.
+/// Queues a write of the node lists that `publisher` holds.
 pub(crate) fn persist_memberships(context: &ServerContext, publisher: &Publisher) {
     let (state_dir, memberships) = (context.state_dir.clone(), publisher.memberships().clone());
     context.state_writer.enqueue(MEMBERSHIPS_FILE, move || {

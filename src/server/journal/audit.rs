@@ -31,7 +31,6 @@ const MAX_ENTRIES_PER_KEY: u64 = 100;
 /// The maximum number of RRsets listed in the entry for one change.
 const MAX_LISTED_RRSETS: usize = 10;
 
-/// Writes record changes and rejections to the log and the audit log.
 #[derive(Debug)]
 pub(crate) struct UpdateAuditor {
     audit_log: Arc<AuditLog>,
@@ -45,8 +44,8 @@ pub(crate) struct UpdateAuditor {
 struct RejectionLogLimiter(BTreeMap<String, (Instant, u64)>);
 
 impl RejectionLogLimiter {
-    /// Counts a rejected change to dynamic records under the rate limiting key `key`. Returns 0 if it should
-    /// not be logged, or else the number of rejections since the last logged one, including this one.
+    /// Returns 0 if the rejection should not be logged, or else the number since the last logged one,
+    /// including this one.
     fn count_rejection(&mut self, key: &str, now: Instant) -> u64 {
         if self.0.len() >= MAX_TRACKED_REJECTIONS {
             self.0.retain(|_, (logged_at, _)| now.saturating_duration_since(*logged_at) < LOG_INTERVAL);
@@ -67,8 +66,6 @@ impl RejectionLogLimiter {
 }
 
 impl UpdateAuditor {
-    /// Creates an auditor that writes record changes and rejections to `audit_log`, with per-client rate
-    /// limits.
     pub(crate) fn new(audit_log: &Arc<AuditLog>) -> UpdateAuditor {
         UpdateAuditor {
             audit_log: Arc::clone(audit_log),
@@ -77,8 +74,7 @@ impl UpdateAuditor {
         }
     }
 
-    /// Writes a change to the dynamic RRsets in `changed`, requested by `actor`, to the log and the audit
-    /// log. Audit entries for DNS UPDATEs are rate limited. Does nothing if `changed` is empty.
+    /// Audit entries for DNS UPDATEs are rate limited. Does nothing if `changed` is empty.
     pub(crate) async fn audit_change(
         self: &Arc<UpdateAuditor>,
         action: &'static str,
@@ -104,9 +100,8 @@ impl UpdateAuditor {
         }
     }
 
-    /// Counts a record update by `actor`, and returns whether it is within that actor's quota of audit log
-    /// entries for the current time window. When the window ends, one entry summarizes the updates over the
-    /// quota.
+    /// Counts an update, and returns whether it is within `actor`'s quota. When the window ends, one entry
+    /// summarizes those over the quota.
     fn consume_audit_quota(self: &Arc<UpdateAuditor>, actor: &AuditActor) -> bool {
         let mut updates = lock_ignore_poison(&self.updates);
         let count = updates.entry(actor.name.clone()).or_default();
@@ -128,9 +123,7 @@ impl UpdateAuditor {
         *count <= MAX_ENTRIES_PER_KEY
     }
 
-    /// Writes a rejected change to dynamic records to the server log and the audit log, unless the same
-    /// client was recently rejected for the same cause. `action` names the kind of change, `actor` is who
-    /// requested it, and `request` has its parameters.
+    /// Does nothing if the same client was recently rejected for the same cause.
     pub(crate) async fn audit_rejection(
         &self,
         action: &'static str,
@@ -170,8 +163,8 @@ pub(crate) fn record_update_result(
     );
 }
 
-/// Returns the name that a client's rejected record changes are counted under for rate limiting, which the
-/// client cannot choose freely: its admin token, its TSIG key for an UPDATE, or else its address.
+/// Returns a rate limiting key that the client cannot choose freely: its admin token, its TSIG key for an
+/// UPDATE, or else its address.
 fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
     match &actor.token_name {
         Some(token) => token,
@@ -180,8 +173,7 @@ fn client_key<'b>(actor: &'b AuditActor, request: &Value) -> &'b str {
     }
 }
 
-/// Formats why a change to dynamic records was rejected, preceded by the name and type of the offending
-/// record, if known.
+/// Starts with the name and type of the offending record, if known.
 pub(crate) fn format_rejection(UpdateRejection { response: updated, record }: &UpdateRejection) -> String {
     let cause = match (updated.error, updated.rcode) {
         (Some(error), _) => error.text.to_owned(),
@@ -199,8 +191,7 @@ pub(crate) fn format_rejection(UpdateRejection { response: updated, record }: &U
         .map_or(cause.clone(), |(owner, rtype)| format!("{owner} {}: {cause}", type_mnemonic(*rtype)))
 }
 
-/// Formats the new content of a changed RRset or ACME challenge for the log, such as
-/// `set www.example.com. A to 192.0.2.1 and 2 more`.
+/// Formats a line such as `set www.example.com. A to 192.0.2.1 and 2 more`.
 fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
     let (owner, rtype) = (&subject.owner, subject.rtype);
     if let RrsetWriter::AcmeChallenge(rdata) = &subject.writer {
@@ -224,8 +215,7 @@ fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String 
     }
 }
 
-/// Returns the phrase that log messages use for the audit log action of a change to dynamic records, such as
-/// "record deletion" for `records`.
+/// Returns a phrase for log messages, such as "record deletion" for `records`.
 pub(crate) fn describe_action(action: &str) -> &'static str {
     match action {
         "challenge" => "ACME challenge update",
@@ -234,8 +224,7 @@ pub(crate) fn describe_action(action: &str) -> &'static str {
     }
 }
 
-/// Logs a change to dynamic records and who requested it, or its rejection if `done` is false. `action` is
-/// the kind of change; `challenge` (an ACME challenge) has its own log target.
+/// Logs a change, or its rejection if `done` is false. The action `challenge` has its own log target.
 fn log_change(
     action: &str,
     done: bool,

@@ -84,8 +84,8 @@ pub(crate) struct UpdateCommitter {
 }
 
 impl CommittedChange {
-    /// Adds to this change the RRsets that were affected by applying a delta (a set of record edits) to the
-    /// journal. Returns the part of the delta that the journal did not have yet.
+    /// Adds the RRsets that `applied` affected. Returns the part of the delta that the journal did not have
+    /// yet.
     fn absorb_delta(&mut self, applied: AppliedDelta) -> JournalDelta {
         self.writes.extend(applied.writes);
         self.changed.extend(applied.changed);
@@ -94,8 +94,7 @@ impl CommittedChange {
 }
 
 impl UpdateCommitter {
-    /// Starts the task on `runtime` that commits changes to dynamic records to the journal in `store`, and
-    /// returns the handle for submitting them. The task runs until the runtime shuts down.
+    /// Starts the commit task, which runs until `runtime` shuts down.
     pub(crate) fn start(
         runtime: &Runtime,
         store: JournalStore,
@@ -109,8 +108,7 @@ impl UpdateCommitter {
         UpdateCommitter { jobs, journal, policy, auditor: Arc::new(UpdateAuditor::new(audit_log)) }
     }
 
-    /// Creates a handle for committing changes to dynamic records that rejects every change, as if its commit
-    /// task had shut down.
+    /// Creates a handle that rejects every change, as if its commit task had shut down.
     #[cfg(test)]
     pub(crate) fn new_stopped(audit_log: &Arc<AuditLog>) -> UpdateCommitter {
         UpdateCommitter {
@@ -121,9 +119,8 @@ impl UpdateCommitter {
         }
     }
 
-    /// Persists and activates a change to dynamic records that was requested from this server rather than
-    /// replicated from a peer. `derive_edits` computes the edits from a snapshot that includes all earlier
-    /// changes, or rejects the change.
+    /// `derive_edits` computes the edits from a snapshot that includes all earlier changes, or rejects the
+    /// change.
     pub(crate) async fn commit_local(
         &self,
         derive_edits: impl FnOnce(&Snapshot) -> Result<Vec<RrSetEdit>, UpdateRejection> + Send + 'static,
@@ -131,14 +128,13 @@ impl UpdateCommitter {
         self.submit(ChangeSource::Local(Box::new(derive_edits))).await
     }
 
-    /// Applies and persists changes to dynamic records that were replicated from a fleet peer. Returns `None`
-    /// if the server is shutting down.
+    /// Returns `None` if the server is shutting down.
     pub(crate) async fn commit_remote(&self, deltas: Vec<JournalDelta>) -> Option<CommittedChange> {
         self.submit(ChangeSource::Remote(deltas)).await.ok()
     }
 
-    /// Applies and persists RRsets from a fleet peer that runs an older, last-writer-wins release, skipping
-    /// those that do not supersede the current ones. Returns `None` if the server is shutting down.
+    /// Skips the RRsets that do not supersede the current ones. Returns `None` if the server is shutting
+    /// down.
     pub(crate) async fn commit_legacy(&self, writes: Vec<RrsetWrite>) -> Option<CommittedChange> {
         self.submit(ChangeSource::Legacy(writes)).await.ok()
     }
@@ -161,8 +157,8 @@ impl UpdateCommitter {
     }
 }
 
-/// Commits queued changes to dynamic records in batches, sends them to the task that publishes them to the
-/// DNS threads, and maintains their journal file. Runs until shutdown.
+/// Commits queued changes in batches, sends them to the publisher, and maintains the journal file. Runs until
+/// shutdown.
 async fn run_commit_loop(
     mut job_rx: mpsc::Receiver<(ChangeSource, CommitReplySender)>,
     store: JournalStore,
@@ -203,11 +199,8 @@ async fn run_commit_loop(
     }
 }
 
-/// Applies a batch of changes to the journal of dynamic records. Returns the result of each, and the
-/// journal's head (the change counter that SOA serials are based on).
-///
-/// Changes from peers must come first, and take effect even if the disk write fails. Local changes take
-/// effect only once they are on disk.
+/// Returns the result of each change, and the journal's head. Changes from peers must come first, and take
+/// effect even if the disk write fails. Local changes take effect only once they are on disk.
 fn commit_batch(
     sources: Vec<ChangeSource>,
     mut snapshot: Snapshot,
@@ -266,8 +259,8 @@ fn commit_batch(
     (outcomes, journal.head())
 }
 
-/// Applies RRset `writes` that are not yet committed to the scratch snapshot that the next change in the
-/// batch is validated against. `head` is the journal's change counter to record them under.
+/// Applies uncommitted `writes`, under `head`, to the scratch snapshot that the next change in the batch is
+/// validated against.
 fn stage_writes(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<RrsetWrite>>, head: u64) {
     let (now, now_ms) = (Instant::now(), duration_to_millis(unix_now()));
     for write in writes {

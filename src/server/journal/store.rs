@@ -38,8 +38,7 @@ pub(crate) struct ReplicationPolicy {
 }
 
 impl Default for ReplicationPolicy {
-    /// Returns the policy that replicates changes to dynamic records one record at a time (rather than by
-    /// whole RRsets), and does not assume that this server has already received all of its fleet peers'
+    /// Replicates record by record, and does not assume that this server has received all of its peers'
     /// changes.
     fn default() -> ReplicationPolicy {
         ReplicationPolicy { rules: MergeRules::ObservedRemove, has_all_dots: false }
@@ -70,8 +69,8 @@ pub(crate) struct JournalStore {
 }
 
 impl JournalStore {
-    /// Reads the journal of dynamic records from the state `directory`, migrating it from the legacy format
-    /// if needed. Reports a missing or corrupt file, and serves the valid lines of a corrupt one.
+    /// Migrates a legacy journal. Reports a missing or corrupt file, and serves the valid lines of a corrupt
+    /// one.
     pub(crate) fn open(directory: &Path, fleet_name: Option<&str>, stats: &Arc<ServerStats>) -> JournalStore {
         let StoredJournal {
             mut journal,
@@ -136,9 +135,8 @@ impl JournalStore {
         store
     }
 
-    /// Calls `build_delta` to create a local change to the journal, passing it the issuer of dots (unique
-    /// change IDs made of a replica ID and a sequence number). On first use, resumes the stored replica ID if
-    /// that is safe, or else creates one.
+    /// Calls `build_delta` with the issuer of dots. On first use, resumes the stored replica ID if that is
+    /// safe, or else creates one.
     pub(super) fn with_replica(
         &mut self,
         build_delta: impl FnOnce(&RecordJournal, &mut DotIssuer) -> JournalDelta,
@@ -156,8 +154,7 @@ impl JournalStore {
         delta
     }
 
-    /// Writes `deltas` (changes to dynamic records) to the journal file. Returns whether they and the rest of
-    /// the journal are now durable.
+    /// Returns whether `deltas` and the rest of the journal are now durable.
     pub(super) fn persist(&mut self, deltas: &[&JournalDelta]) -> bool {
         let started_at = Instant::now();
         let result = match self.rewrite_at {
@@ -237,8 +234,7 @@ impl JournalStore {
         }
     }
 
-    /// Appends the record changes `deltas` to the journal file, along with the replica ID that this server
-    /// issues changes under, if the file does not have it yet.
+    /// Also writes this server's replica ID, if the file does not have it yet.
     fn append_deltas(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let new = self
             .replica
@@ -248,8 +244,7 @@ impl JournalStore {
         Ok(())
     }
 
-    /// Replaces the journal file of dynamic records with a compacted one: the journal's current content,
-    /// followed by the new changes `deltas`.
+    /// Replaces the file with a compacted one: the journal's current content, followed by `deltas`.
     fn rewrite_file(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let (snapshot, replica) =
             (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
@@ -266,11 +261,9 @@ impl JournalStore {
         let _ = state::record_unsaved_head(&self.directory, head);
     }
 
-    /// Switches to a new replica ID (the identity under which this server numbers its record changes) if a
-    /// failed write left the current one with sequence numbers that the journal will never get.
-    ///
-    /// Those numbers may have reached the disk, so they cannot be reissued, and skipping them would leave a
-    /// gap in every server's record of the changes it has seen.
+    /// Switches to a new replica ID if a failed write left the current one with sequence numbers that the
+    /// journal will never get. They may have reached the disk, so they cannot be reissued, and skipping them
+    /// would leave a gap in every server's record of the changes it has seen.
     fn abandon_replica(&mut self) {
         let Some(replica) = self.replica else { return };
         if DotIssuer::resume(replica.peek_dot(), lock_ignore_poison(&self.journal).context()) != Some(replica)
@@ -279,9 +272,8 @@ impl JournalStore {
         }
     }
 
-    /// Keeps a separately stored upper bound above the value that the journal's head (the change counter
-    /// behind SOA serials) will have after `deltas`. The bound keeps serials from going backward if the
-    /// journal is lost.
+    /// Keeps the stored limit above the head that the journal will have after `deltas`, so that serials
+    /// cannot go backward if it is lost.
     fn reserve_head(&mut self, deltas: &[&JournalDelta]) {
         let dots: u64 = deltas.iter().map(|delta| delta.added.len() as u64 + 1).sum();
         let head = lock_ignore_poison(&self.journal).head().saturating_add(dots);
@@ -295,8 +287,7 @@ impl JournalStore {
     }
 }
 
-/// Raises the alert that the journal file of dynamic records was lost, so that records may be missing.
-/// `condition` is `corrupt` or `missing`.
+/// Raises the alert that the journal file was lost. `condition` is `corrupt` or `missing`.
 fn report_loss(stats: &ServerStats, condition: &str) {
     let consequence =
         "dynamic records may be missing until they are resent by update clients or synced from the fleet";
@@ -313,9 +304,8 @@ fn has_audited_update(directory: &Path) -> bool {
     audit.iter().any(|entry| entry["what"] == "update" && entry["done"] == true)
 }
 
-/// Imports into `journal`, the log of dynamic records, the ACME challenges that releases without a journal
-/// stored in `directory`. Returns whether any were new. Their logical timestamp is 0, so every other write
-/// supersedes them.
+/// Returns whether any challenges were new. Their logical timestamp is 0, so every other write supersedes
+/// them.
 fn import_legacy_challenges(directory: &Path, journal: &mut RecordJournal) -> bool {
     let (now_ms, stored) =
         (duration_to_millis(unix_now()), state::read_legacy_challenges(directory, SystemTime::now()));

@@ -19,12 +19,11 @@ pub(crate) fn is_first_start(config: &ServerConfig) -> bool {
     ![REMOVAL_BASELINE_FILE, VERDICTS_FILE].iter().any(|file| config.state.join(file).exists())
 }
 
-/// Binds `udp_count` UDP sockets and a TCP listener to each plain DNS address of `config`. Returns the bound
-/// sockets, and a message for each address that was skipped because it cannot be bound.
+/// Binds `udp_count` UDP sockets and a TCP listener to each plain DNS address. Returns them, and a message
+/// for each skipped address.
 ///
-/// # Errors
-/// No address can be bound. On the first start with a state directory, also if any address cannot be bound,
-/// or if the machine has none of the addresses.
+/// Fails if no address can be bound. On the first start with a state directory, also fails if any address
+/// cannot be bound, or if the machine has none of the addresses.
 pub(super) fn bind_dns_addresses(
     config: &ServerConfig,
     sockets: &SocketPool,

@@ -41,7 +41,6 @@ use steerdns_net::{hickory, listen, stream, udp_portable};
 /// TCP for large messages.
 const MAX_UDP_UPDATE_LEN: usize = 4096;
 
-/// The bound sockets of all DNS listeners.
 pub(crate) struct BoundListeners {
     /// The plain DNS addresses, including any ports that the OS chose.
     pub(crate) addresses: Vec<SocketAddr>,
@@ -206,7 +205,6 @@ impl BoundListeners {
     }
 }
 
-/// Describes why `address` could not be bound.
 pub(crate) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
@@ -225,7 +223,6 @@ pub(crate) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> 
     }
 }
 
-/// Logs the error, if any, with which a DNS thread exited.
 pub(crate) fn log_thread_error(result: std::io::Result<()>) {
     if let Err(error) = result {
         tracing::error!(

@@ -23,12 +23,10 @@ impl XdpEngine {
         Err(UNSUPPORTED.into())
     }
 
-    /// Cannot be called, because no `XdpEngine` exists on this platform.
     pub(crate) fn queue_count(&self) -> usize {
         match *self {}
     }
 
-    /// Cannot be called, because no `XdpEngine` exists on this platform.
     pub(crate) fn spawn_threads(
         self,
         _: &[ServedUdpAddress],
@@ -41,8 +39,8 @@ impl XdpEngine {
     }
 }
 
-/// Always fails, because this is the stub for platforms other than Linux, which have no XDP. The error tells
-/// `steerdns check` why the server would use ordinary sockets.
+/// Always fails, because only Linux has XDP. The error tells `steerdns check` why the server would use
+/// ordinary sockets.
 pub fn check_xdp_support(_: &XdpConfig, _: &[SocketAddr]) -> Result<String, String> {
     Err(UNSUPPORTED.into())
 }

@@ -59,22 +59,19 @@ impl QueryLoggerHandle {
 }
 
 impl QueryTapSet {
-    /// Creates an empty set of query taps, the per-thread queues that feed dnstap and the query log. Workers
-    /// that get a tap report authentication failures to `auth_failures`.
+    /// Workers that get a tap report authentication failures to `auth_failures`.
     pub(crate) fn new(auth_failures: &Arc<AuthFailureTracker>) -> QueryTapSet {
         QueryTapSet { auth_failures: Arc::clone(auth_failures), ..QueryTapSet::default() }
     }
 
-    /// Gives `worker` (the state of one DNS thread) its own queue for copying sampled queries and responses
-    /// to dnstap and the query log, and returns the worker.
+    /// Gives `worker` its own tap queue.
     pub(crate) fn attach_tap(&mut self, worker: Worker) -> Result<Worker, StartError> {
         let (tap, queue) = QueryTap::new(Arc::clone(&self.sampling), random_u64()?);
         self.queues.push(queue);
         Ok(Worker { tap: Some(tap.into()), auth_failures: Some(Arc::clone(&self.auth_failures)), ..worker })
     }
 
-    /// Starts the thread that forwards the queries captured by the DNS threads to dnstap and the query log.
-    /// It applies configuration changes from `config_rx` as they arrive.
+    /// The logger thread applies configuration changes from `config_rx` as they arrive.
     pub(crate) fn start_logger(
         self,
         mut config_rx: watch::Receiver<Arc<ServerConfig>>,
@@ -108,7 +105,6 @@ impl QueryTapSet {
     }
 }
 
-/// The state of the thread that drains the tap queues.
 struct QueryLogger {
     taps: QueryTapSet,
     stats: Arc<ServerStats>,
@@ -117,7 +113,6 @@ struct QueryLogger {
     log_limiter: Option<QueryLogLimiter>,
 }
 
-/// The connection to the dnstap collector.
 struct DnstapConnection {
     settings: DnstapConfig,
     server_name: Arc<str>,
@@ -125,7 +120,6 @@ struct DnstapConnection {
     task: TaskHandle<()>,
 }
 
-/// The rate limit for the query log.
 struct QueryLogLimiter {
     settings: QueryLogConfig,
     since: Instant,
@@ -159,8 +153,7 @@ impl QueryLogger {
         self.taps.sampling.set_rates([dnstap_rate, log_rate]);
     }
 
-    /// Forwards the queries and responses that the DNS threads have queued to dnstap and the query log, then
-    /// refills the log's rate limit.
+    /// Forwards the queued exchanges to dnstap and the query log, then refills the log's rate limit.
     fn drain_queues(&mut self) {
         let QueryLogger { taps, stats, buf, dnstap: tap, log_limiter: limiter } = self;
         let (now, unix_time) = (Instant::now(), unix_now());
@@ -193,8 +186,7 @@ impl QueryLogger {
     }
 }
 
-/// Writes one DNS query and its response code to the query log, and counts it in `stats`. `settings` says
-/// whether IP addresses are logged in full.
+/// `settings` says whether IP addresses are logged in full.
 fn log_query(exchange: &TappedExchange<'_>, settings: QueryLogConfig, stats: &ServerStats) {
     let QueryLogEntry { client, resolver, transport, name, qtype, rcode, cluster, reason } =
         QueryLogEntry::from_exchange(exchange, !settings.full_addresses);

@@ -49,9 +49,8 @@ const UPDATE_BUSY: UpdateResponse = UpdateResponse {
 /// Maximum size of a DNS message, in bytes.
 const MAX_MESSAGE_LEN: usize = 65_535;
 
-/// Answers the queries that the DNS threads deferred, such as those that need a new signature, one at a time
-/// until the queue has closed and all are answered. UPDATEs and `_why` queries (which explain a steering
-/// decision) need the disk, so they run as background jobs.
+/// Answers deferred queries one at a time until the queue has closed and all are answered. UPDATEs and `_why`
+/// queries need the disk, so they run as background jobs.
 pub(crate) async fn run_slow_path(
     mut queue: mpsc::Receiver<SlowPathJob>,
     snapshot_cell: Arc<SnapshotCell>,
@@ -143,8 +142,8 @@ impl SlowJobSpawner {
         });
     }
 
-    /// Computes on a blocking thread the answer to a `_why` query, which explains how a client is steered,
-    /// and sends it back to the slow path loop. Releases `permit` when done.
+    /// Computes the answer to a `_why` query on a blocking thread, and sends it back to the slow path loop.
+    /// Releases `permit` when done.
     fn spawn_explain(
         &self,
         deferred: SlowPathJob,
@@ -173,7 +172,6 @@ impl SlowJobSpawner {
     }
 }
 
-/// A finished explanation or UPDATE, with the query that requested it.
 struct CompletedJob {
     deferred: SlowPathJob,
     snapshot: Arc<Snapshot>,
@@ -193,8 +191,6 @@ struct SlowPathResponder {
 }
 
 impl SlowPathResponder {
-    /// Responds to an UPDATE or a `_why` query (a request to explain steering) whose background job has
-    /// finished.
     fn answer_completed(&mut self, job: CompletedJob, now: QueryTime) {
         let CompletedJob { deferred, snapshot, output } = job;
         match output {
@@ -205,8 +201,8 @@ impl SlowPathResponder {
         (self.worker.explanation, self.worker.update_response) = (None, None);
     }
 
-    /// Answers and counts a deferred query. Returns the query instead if a background job must first run its
-    /// UPDATE or compute its `_why` steering explanation. A panic loses only this response.
+    /// Returns the query instead if a background job must first run its UPDATE or compute its explanation. A
+    /// panic loses only this response.
     fn try_answer(
         &mut self,
         snapshot: &Snapshot,
@@ -251,8 +247,8 @@ struct SlowPathCounters {
 }
 
 impl SlowPathCounters {
-    /// Drops and counts a `_why` query (a request to explain steering) because too many are queued. Queries
-    /// that only need a DNSSEC signature must not wait for them.
+    /// Drops and counts a `_why` query because too many are queued. Queries that only need a signature must
+    /// not wait for them.
     fn drop_query(&mut self, deferred: SlowPathJob) {
         self.get_or_create(deferred.endpoints.transport, deferred.endpoints.peer.ip()).counts
             [QueryEvent::DeferredDropped]

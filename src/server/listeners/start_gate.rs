@@ -10,14 +10,11 @@ use crate::process::threads::spawn_named;
 pub(crate) struct StartGate(Option<Arc<OnceLock<()>>>);
 
 impl StartGate {
-    /// Creates a gate for spawning threads that block, before doing any work, until [`StartGate::open`] is
-    /// called.
     pub(crate) fn new_closed() -> StartGate {
         StartGate(Some(Arc::default()))
     }
 
-    /// Releases the threads that were spawned through this gate and are blocked until it opens. Threads
-    /// spawned later run immediately.
+    /// Releases the waiting threads. Threads spawned later run immediately.
     pub(crate) fn open(&self) {
         if let Some(opened) = &self.0 {
             let _ = opened.set(());

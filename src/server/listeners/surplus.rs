@@ -15,9 +15,8 @@ use steerdns_net::socket_pool::SocketPool;
 /// seconds in total). Neither systemd nor the previous process confirms that it has done so.
 const GRACE_ROUNDS: usize = 20;
 
-/// Starts a timer thread that sets `surplus_stop`, which stops the readers of the inherited UDP sockets that
-/// exceed the configured number of threads. It does so a few seconds after `sockets` permits closing them, or
-/// as soon as `server_stop` is set.
+/// Sets `surplus_stop`, which stops the readers of the surplus sockets, a few seconds after `sockets` permits
+/// closing them, or as soon as `server_stop` is set.
 pub(super) fn spawn_surplus_timer(
     sockets: Arc<SocketPool>,
     server_stop: Arc<AtomicBool>,

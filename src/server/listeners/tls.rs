@@ -84,8 +84,7 @@ impl EncryptedListeners {
         EncryptedListeners { settings: settings.clone(), identity, https, dot, doq, bind_errors }
     }
 
-    /// Describes each bound HTTPS, DNS over TLS and DNS over QUIC listener, such as
-    /// `DNS over TLS on 192.0.2.1:853`.
+    /// Describes each listener, such as `DNS over TLS on 192.0.2.1:853`.
     pub(crate) fn describe(&self) -> Vec<String> {
         let https = self.https.iter().map(|(address, _)| format!("HTTPS on {address}"));
         let dot = self.dot.iter().map(|(address, _)| format!("DNS over TLS on {address}"));

@@ -42,8 +42,7 @@ pub(crate) struct XdpEngine {
 }
 
 impl XdpEngine {
-    /// Attaches an XDP program to the configured network interface, to receive the UDP queries for the bound
-    /// addresses in `listen`. The error explains why XDP is unavailable.
+    /// `listen` holds the bound addresses. The error explains why XDP is unavailable.
     pub(crate) fn attach(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Result<XdpEngine, String> {
         let filter = XdpAttachment::attach(&xdp_config.interface.value, listen, xdp_config.options);
         let (filter, queues) = filter.map_err(|reason| reason.describe(&xdp_config.interface.value))?;
@@ -212,8 +211,8 @@ pub fn withhold_capabilities(config: &ServerConfig) {
     }
 }
 
-/// Drops the Linux capabilities granted for XDP from all threads, whether or not XDP was attached. Retains
-/// CAP_NET_RAW if `icmp` health checks in the compiled configuration `plan` depend on it.
+/// Drops the XDP capabilities from all threads, whether or not XDP was attached. Retains CAP_NET_RAW if
+/// `icmp` checks depend on it.
 pub(crate) fn drop_capabilities(config: &ServerConfig, plan: &Plan) {
     if config.udp.xdp.is_none() {
         return;

@@ -11,9 +11,8 @@ use steerdns_core::authority::publisher::changes::ClientLimitEvent;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector};
 use steerdns_io::state::{self, FAILBACKS_FILE};
 
-/// Returns one line for the operator about each failed cluster that is waiting for manual failback and gets
-/// its clients back when the operator runs `clear` on the nodes in `target`. Returns no lines unless `scope`
-/// clears all overrides.
+/// Returns a line for each cluster that gets its clients back when `target` is cleared, and none unless
+/// `scope` clears all overrides.
 pub(crate) fn describe_failbacks(
     publisher: &Publisher,
     target: &NodeSelector,
@@ -39,8 +38,7 @@ pub(crate) fn describe_failbacks(
     released.into_iter().map(describe).collect()
 }
 
-/// Queues a write of the failback state (which clusters have failed, and when an operator cleared them) to
-/// the state directory, so that a restart does not return their clients early.
+/// Queues a write of the failback state, so that a restart does not return clients early.
 pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, publisher: &Publisher) {
     let (state_dir, stored, now) =
         (state_dir.to_owned(), publisher.failbacks().to_stored(Instant::now()), SystemTime::now());
@@ -49,7 +47,6 @@ pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, pu
     });
 }
 
-/// Logs that a cluster's client limit was lowered or lifted.
 pub(crate) fn log_client_limit(ClientLimitEvent { cluster, share }: &ClientLimitEvent) {
     match share {
         Some(share) => tracing::warn!(

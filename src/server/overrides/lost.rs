@@ -23,9 +23,8 @@ const MAX_AUDIT_ENTRIES: usize = 15_000;
 /// Maximum number of lost overrides listed in the alert.
 const MAX_LISTED_OVERRIDES: usize = 3;
 
-/// Reports that stored node overrides (such as drains) were lost, along with the commands to set them again,
-/// as far as the audit log shows. `restored` holds the overrides that could still be read. In a fleet, lists
-/// only the local overrides, because peers still have the others.
+/// Includes the commands to set them again, as far as the audit log shows. `restored` holds the overrides
+/// that could still be read. In a fleet, lists only the local overrides, because peers still have the others.
 pub(crate) fn report_lost_overrides(
     stats: &ServerStats,
     state_dir: &Path,
@@ -58,9 +57,8 @@ pub(crate) fn report_lost_overrides(
     stats.state.record_corrupt_file(OVERRIDES_FILE, &message, unix_now());
 }
 
-/// Replays the audit log to find the active and scheduled node overrides (such as drains), each with its
-/// request and its remaining duration, if it expires. The key is the node selector and, for a scheduled
-/// override, its start time.
+/// Replays the audit log to find the active and scheduled overrides, each with its request and its remaining
+/// duration, if it expires. The key is the node selector and, for a scheduled override, its start time.
 fn replay_overrides(
     audit: &[Value],
     now: Duration,
@@ -97,8 +95,7 @@ fn replay_overrides(
     overrides
 }
 
-/// Formats the `steerdns` shell command that sets a lost node override (such as a drain) again. `target`
-/// selects the nodes, and `remaining` is the time left until it expires, if it does.
+/// Formats the command that sets a lost override again. `remaining` is the time until it expires, if it does.
 fn format_override_command(target: &str, request: &OverrideRequest, remaining: Option<Duration>) -> String {
     let shell_quote = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
     let is_plain = target.chars().all(|c| c.is_ascii_alphanumeric() || "-/:".contains(c));

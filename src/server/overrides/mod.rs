@@ -57,9 +57,8 @@ pub(crate) struct OverrideEffect {
 }
 
 impl OverrideEffect {
-    /// Creates the result for a node override (such as a drain) that was set or cleared on another nameserver
-    /// in the fleet. It has no analysis of the effect on clients, because the operator has already seen that
-    /// there.
+    /// Has no analysis of the effect on clients, because the operator has already seen that on the other
+    /// nameserver.
     pub(crate) fn from_fleet_change(change: OverrideChange) -> OverrideEffect {
         OverrideEffect {
             summary: "applied".into(),
@@ -71,18 +70,14 @@ impl OverrideEffect {
         }
     }
 
-    /// Formats the error that tells an operator that an override (such as a drain) was not applied because it
-    /// removes the last node of a service, and how to confirm it.
     pub(crate) fn format_confirmation_error(&self) -> String {
         // The commands of earlier releases recognize this error by its last line.
         format!("{} (not applied){}\npass `--yes` to confirm", self.summary, self.warnings)
     }
 
-    /// Returns the reply to an operator who set or cleared a node override: what changed, where clients move,
-    /// and any warnings. This compares the snapshots before and after the change, and can be slow.
-    ///
-    /// # Errors
-    /// If the override is active but was not persisted, returns the same text followed by the write error.
+    /// Returns the reply: what changed, where clients move, and any warnings. This compares the snapshots,
+    /// and can be slow. If the override is active but was not persisted, the error is the same text followed
+    /// by the write error.
     pub(crate) fn into_message(self) -> Result<String, AdminError> {
         let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, write_error, change } =
             self;
@@ -116,17 +111,12 @@ impl OverrideEffect {
     }
 }
 
-/// Returns the Unix time at which the requested node override (such as a drain) starts: its scheduled time,
-/// or else `requested_at`, the Unix time of the request.
+/// Returns the scheduled start as Unix time, or else `requested_at`.
 pub(crate) fn requested_start_time(request: &OverrideRequest, requested_at: Duration) -> Duration {
     start_time::parse_start_time(&request.at, requested_at).map_or(requested_at, Duration::from_millis)
 }
 
-/// Validates an operator's request to set or clear a node override (`drain`, `down` or `up`), and converts it
-/// to the change to apply. `unix_time` is the wall-clock time at `now`.
-///
-/// # Errors
-/// Returns a message that describes the invalid field.
+/// `unix_time` is the wall-clock time at `now`. An error describes the invalid field.
 pub(crate) fn validate_request(
     request: &OverrideRequest,
     now: Instant,
@@ -185,11 +175,8 @@ pub(crate) fn sanitize_line(text: &str) -> String {
     to_single_line(text, MAX_TEXT_CHARS).trim().to_owned()
 }
 
-/// Resolves the nodes named in a request to set or clear an override (`sin-1` to `sin/sin-1`), and computes
-/// its effect on clients, without applying it.
-///
-/// # Errors
-/// Fails if the target matches nothing, or if there are too many overrides.
+/// Resolves the target (`sin-1` to `sin/sin-1`), and computes the effect on clients, without applying the
+/// change. Fails if the target matches nothing, or if there are too many overrides.
 pub(crate) fn prepare_change(
     publisher: &Publisher,
     change: OverrideChange,
@@ -385,8 +372,8 @@ fn format_other_services(count: usize) -> String {
     }
 }
 
-/// Returns a warning for each of the first few drained clusters that serve clients as a last resort in the
-/// serving state `after`, but not in `before`.
+/// Warns about the first few drained clusters that serve clients as a last resort in `after`, but not in
+/// `before`.
 fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let [old, new] = [before, after].map(find_last_resort_clusters);
     let describe = |id: &ClusterId| {
@@ -396,9 +383,8 @@ fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String>
     new.difference(&old).take(MAX_LISTED_CLUSTERS).map(describe).collect()
 }
 
-/// Returns warning text with one line for each service that the override `entry` (such as a drain) leaves
-/// without a healthy node, and for each cluster that it takes below `min_nodes`. Also returns whether any
-/// service is left without a node. `before` and `after` are the serving state without and with the override.
+/// Returns a line for each service that `entry` leaves without a healthy node, and for each cluster that it
+/// takes below `min_nodes`. Also returns whether any service is left without a node.
 fn describe_shortfalls(
     publisher: &Publisher,
     entry: &RuntimeOverride,
@@ -437,8 +423,8 @@ fn describe_shortfalls(
     (warnings, removes_last_node)
 }
 
-/// Queues a write of all operator overrides (such as drains) to the state directory. If `pending_reply` is
-/// set, sends that reply to the waiting operator after the first write attempt, including any write error.
+/// Queues a write of all overrides. Sends `pending_reply`, if set, after the first write attempt, including
+/// any write error.
 pub(crate) fn persist_overrides(
     state_writer: &StateWriter,
     state_dir: &Path,

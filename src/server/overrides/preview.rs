@@ -69,11 +69,8 @@ impl SimulatedOverride {
     }
 }
 
-/// Validates a request to set or clear an operator override (such as a drain), and builds the serving state
-/// before and after it for a preview, without applying it. `publisher` owns the current serving state.
-///
-/// # Errors
-/// Fails if the target matches nothing, or if there are too many overrides.
+/// Builds the snapshots before and after a change, without applying it. Fails if the target matches nothing,
+/// or if there are too many overrides.
 pub(crate) fn simulate_change(
     publisher: &Publisher,
     change: OverrideChange,
@@ -104,9 +101,8 @@ pub(crate) fn simulate_change(
     })
 }
 
-/// Returns a sentence about each of the first few active or scheduled operator overrides (such as drains)
-/// that have the same node selector as the proposed `change`: who set it, why, and whether the change removes
-/// it.
+/// Describes the first few active or scheduled overrides with the same target as `change`: who set each, why,
+/// and whether it is removed.
 fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -> Vec<String> {
     let overrides = publisher.overrides();
     let (active_verb, scheduled_verb) = match change {
@@ -125,8 +121,7 @@ fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -
         .collect()
 }
 
-/// Returns a sentence for the preview of clearing the operator overrides (such as drains) of `target`: how
-/// many of its nodes another override still covers in `after`, the resulting serving state. Returns `None` if
+/// Says how many nodes of `target` another override still covers `after` it is cleared, or returns `None` if
 /// there are none.
 fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Option<String> {
     let mut count = 0;
@@ -137,9 +132,7 @@ fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Opti
     (count > 0).then(|| format!("Another override still applies to {}.", format_count(count, "node")))
 }
 
-/// Predicts which groups of clients are rerouted, from and to which cluster, when the serving state `before`
-/// becomes `after`. Returns them with the largest share of traffic first, and whether those shares are of
-/// queries or of IP address space. `shares` has each cluster's current share of traffic.
+/// Returns the moves, largest share first, and whether those shares are of queries or of address space.
 fn predict_moves(
     before: &Snapshot,
     after: &Snapshot,
@@ -168,9 +161,8 @@ fn predict_moves(
     (moves, basis)
 }
 
-/// Returns the share of recent queries that each of `moves` (a group of clients that is predicted to be
-/// rerouted) accounts for. Queries are counted by cluster, not by client, so this returns `None` if only some
-/// of a cluster's clients leave it. It also does so if there were too few queries.
+/// Queries are counted by cluster, not by client, so this returns `None` if only some of a cluster's clients
+/// leave it. It also does so if there were too few queries.
 fn convert_to_query_shares(
     moves: &[EstimatedMove],
     inventory: &Inventory,
@@ -190,9 +182,8 @@ fn convert_to_query_shares(
     moves.iter().map(to_query_share).collect()
 }
 
-/// Returns a sentence with the measured share of queries for each of the first few clusters that `target`
-/// selects. This supplements a drain preview that is estimated from the clients' IP address space, because
-/// the two can differ tenfold.
+/// States the measured share of queries of the first few clusters that `target` selects. This supplements an
+/// estimate from address space, because the two can differ tenfold.
 fn describe_query_shares(
     target: &NodeSelector,
     inventory: &Inventory,
@@ -210,8 +201,6 @@ fn describe_query_shares(
     sentences.take(MAX_LISTED_CLUSTERS).collect()
 }
 
-/// Returns whether a cluster's share of traffic was measured by counting queries, as opposed to estimated
-/// from how much of the clients' IP address space is routed to it.
 fn is_share_of_queries(share: &ClusterShare) -> bool {
     share.of == ClusterShareBasis::Queries
 }

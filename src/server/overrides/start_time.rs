@@ -9,11 +9,8 @@ use steerdns_core::observability::alert::message::{format_date, format_rfc3339, 
 /// How far in the future an override may start.
 const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);
 
-/// Parses a time, in UTC unless it has an offset, into Unix milliseconds. `now` is the current Unix time.
-///
-/// # Errors
-/// Fails if the time is invalid, in the past, or more than a year ahead. The message includes a valid
-/// example.
+/// Parses a time, in UTC unless it has an offset, into Unix milliseconds. `now` is Unix time. Fails, with a
+/// valid example, if the time is invalid, in the past, or more than a year ahead.
 pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String> {
     let tomorrow = format_date(now + Duration::from_secs(86_400));
     let example = format!("use a time such as `{tomorrow} 02:00` (UTC) or `{tomorrow} 02:00+07:00`");
@@ -35,7 +32,7 @@ pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String>
     }
 }
 
-/// Formats the start time of a scheduled node override (such as a drain) in the form `2027-01-10 02:00 UTC`.
+/// Formats a time such as `2027-01-10 02:00 UTC`.
 pub(super) fn format_start_time(unix_ms: u64) -> String {
     humanize_rfc3339(&format_rfc3339(Duration::from_millis(unix_ms)))
 }

@@ -38,9 +38,8 @@ pub(crate) struct FileBudget {
 }
 
 impl FileBudget {
-    /// Raises the process's soft limit on open files as far as `config` needs and the OS allows, and divides
-    /// that limit among health check probes, TCP connections and TLS connections. Every call with the same
-    /// listeners returns the same budget.
+    /// Raises the soft limit on open files as far as `config` needs and the OS allows, and divides it. Every
+    /// call with the same listeners returns the same budget.
     pub(crate) fn acquire(config: &ServerConfig) -> FileBudget {
         let (wanted, reserve) = (FileBudget::from_config(config), count_reserved_files(config));
         raise_file_limit(wanted.total() + reserve)
@@ -59,8 +58,6 @@ impl FileBudget {
         }
     }
 
-    /// Returns how many file descriptors this budget allots to health check probes, TCP connections and TLS
-    /// connections together.
     fn total(self) -> usize {
         self.probes + self.tcp_connections + self.tls_connections
     }

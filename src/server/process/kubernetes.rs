@@ -23,9 +23,8 @@ pub(crate) fn restore_key_permissions(state_dir: &Path) {
     }
 }
 
-/// Logs a warning whenever this server, a Kubernetes pod that does not share state with the other pods as a
-/// fleet, starts to use a feature that needs shared state: DNSSEC, dynamic updates or operator overrides.
-/// Runs until the task is dropped.
+/// Warns whenever this pod, which is not in a fleet, starts to use a feature that needs shared state. Runs
+/// until the task is dropped.
 pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) {
     let (mut tick, mut reported) = (tokio::time::interval(CHECK_INTERVAL), Vec::new());
     loop {
@@ -42,8 +41,8 @@ pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) 
     }
 }
 
-/// Returns a warning for each feature in use in `snapshot` (DNSSEC, dynamic updates, operator overrides) that
-/// misbehaves across several Kubernetes pods unless they share state as a fleet.
+/// Returns a warning for each feature in use (DNSSEC, dynamic updates, overrides) that misbehaves across
+/// several pods without a fleet.
 fn find_unshared_state(snapshot: &Snapshot) -> Vec<&'static str> {
     let problems = [
         (

@@ -13,7 +13,6 @@ pub(crate) mod threads;
 use crate::error::StartError;
 use steerdns_core::base::metrics::Exposition;
 
-/// Writes the `process_*` metrics, omitting any value that the OS does not provide.
 #[cfg(target_os = "linux")]
 #[allow(clippy::disallowed_methods, reason = "I/O layer: reads /proc")]
 pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
@@ -52,7 +51,6 @@ pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn write_process_metrics(_text: &mut Exposition) {}
 
-/// Returns a random number from the OS.
 pub(crate) fn random_u64() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes)

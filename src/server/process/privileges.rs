@@ -105,7 +105,6 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
     Ok(())
 }
 
-/// Returns whether the process still runs as root.
 pub(crate) fn is_root() -> bool {
     Uid::effective().is_root()
 }
@@ -133,9 +132,6 @@ fn find_unreadable_files<'f>(files: impl Iterator<Item = &'f Path>) -> Vec<&'f P
 ///
 /// Commands call this before they write there. It lets the server read what they wrote, and prevents links
 /// planted by the server's user from redirecting writes to other users' files.
-///
-/// # Errors
-/// Returns a message if the user cannot be switched.
 #[allow(clippy::disallowed_methods, reason = "reads the owner of the state directory")]
 pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, String> {
     let state_dir = &config.state;

@@ -9,8 +9,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::text::format_count;
 use steerdns_core::health::verdict::Verdict;
 
-/// Formats the server's state as one line, such as `serving 2 zones; 35 of 36 targets up`, followed by a
-/// summary of any problems. A target is one health check of one node address.
+/// Formats a line such as `serving 2 zones; 35 of 36 targets up`, followed by a summary of any problems.
 pub(crate) fn format_status_line(snapshot: &Arc<Snapshot>, stats: &ServerStats) -> String {
     let all_targets =
         || snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|target| !target.is_starting);

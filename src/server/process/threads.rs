@@ -11,7 +11,6 @@ use crate::error::StartError;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::udp::UdpEngine;
 
-/// The nice value for the lowest scheduling priority.
 const NICE_IDLE: i32 = 19;
 
 /// The nice value for work that should yield but must still finish. A normal-priority thread gets three times

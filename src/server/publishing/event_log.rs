@@ -17,8 +17,6 @@ use steerdns_io::clock::unix_now;
 /// Minimum interval, per check, between log messages about probes that cannot run on this machine.
 const LOCAL_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Logs the changes that came with a new snapshot, such as node health changes and expiring TLS certificates,
-/// counts them in `stats`, and adds them to the event stream.
 pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, now: Instant) {
     let emit = |payload| stats.events().publish(unix_now(), &payload);
     for certificate in &changes.certificates {
@@ -87,8 +85,7 @@ pub(crate) struct LocalFailureLogger {
 }
 
 impl LocalFailureLogger {
-    /// Logs a warning if `observation` shows that a health check could not run because of a problem on this
-    /// machine rather than on the checked node. Warnings are rate limited per check.
+    /// Warns, at a limited rate per check, if `observation` shows that a probe could not run on this machine.
     pub(crate) fn log_if_local_failure(&mut self, observation: &TargetResult, now: Instant) {
         let (ProbeResult::Local(message) | ProbeResult::Unsent(message)) = &observation.timed.result else {
             return;

@@ -40,7 +40,6 @@ use steerdns_core::health::target_status::StoredVerdict;
 use steerdns_io::probe::runner::ProberMessage;
 use steerdns_io::state::{VerdictsSaver, VerdictsWrite};
 
-/// Interval between the ticks that advance the publisher's time.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum delay before changed verdicts are written to the state file.
 const CHANGED_SAVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -86,10 +85,8 @@ struct PostPublishWork {
 }
 
 impl PublishingTask {
-    /// Feeds health check results and requests (such as reloads) to the publisher, which builds the snapshots
-    /// that queries are answered from, and hands each new snapshot to the DNS threads, until shutdown.
-    /// `changes` accompanied the first snapshot, and includes for example operator overrides that expired
-    /// while the server was stopped.
+    /// Runs until shutdown. `changes` accompanied the first snapshot, and includes for example overrides that
+    /// expired while the server was stopped.
     pub(crate) async fn run(mut self, changes: StateChanges) {
         let reaper = spawn_snapshot_reaper();
         let mut tick = tokio::time::interval(TICK_INTERVAL);
@@ -172,9 +169,8 @@ impl PublishingTask {
         }
     }
 
-    /// Drains a batch of health check reports, passing health changes to the publisher and measurements to
-    /// their monitors. Individual probe results are left in `deferred`, to be handled after the next snapshot
-    /// is published.
+    /// Passes health changes to the publisher and measurements to their monitors. Individual probe results
+    /// are left in `deferred`.
     fn handle_probe_reports(&mut self, reports: &mut Vec<ProberMessage>, deferred: &mut PostPublishWork) {
         let now = Instant::now();
         for report in reports.drain(..) {
@@ -200,16 +196,15 @@ impl PublishingTask {
         }
     }
 
-    /// Handles the periodic timer: signals that this task is alive, advances the serving state to the current
-    /// time so that timed changes take effect, and checks whether the system clock jumped.
+    /// Signals that this task is alive, advances the publisher to the current time, and checks whether the
+    /// system clock jumped.
     fn handle_tick(&mut self, deferred: &mut PostPublishWork) {
         self.heartbeat.send_replace(());
         self.publisher.handle_event(PublisherEvent::Tick, Instant::now());
         self.check_clock_step(deferred);
     }
 
-    /// Checks whether the system clock has jumped forward or backward. If so, logs that, informs the serving
-    /// state, and flags it in `deferred` for handling after the next snapshot is published.
+    /// If the system clock has jumped, logs that, informs the publisher, and flags it in `deferred`.
     fn check_clock_step(&mut self, deferred: &mut PostPublishWork) {
         if let Some(step) = self.wall_clock.detect_step(Instant::now(), unix_now()) {
             let (direction, amount) = match step {
@@ -223,8 +218,7 @@ impl PublishingTask {
         }
     }
 
-    /// Processes one request to change the serving state, such as a reload, a node override or a record
-    /// update. Replies that must wait until the next snapshot is published are stored in `deferred`.
+    /// Replies that must wait until the next snapshot is published are stored in `deferred`.
     fn handle_request(&mut self, request: PublisherRequest, deferred: &mut PostPublishWork) {
         if let PublisherRequest::Override(..) | PublisherRequest::FleetOverride(..) = request {
             // An override may start at a wall-clock time, which an earlier clock step must not shift.
@@ -293,9 +287,8 @@ impl PublishingTask {
         }
     }
 
-    /// Does the work that must wait until the DNS threads have a new snapshot of the serving state: logs its
-    /// `changes` (such as node health changes), persists affected state, and replies to the requests in
-    /// `deferred`.
+    /// Once the DNS threads have a new snapshot, logs its `changes`, persists affected state, and replies to
+    /// the requests in `deferred`.
     fn finish_publish(&mut self, changes: &StateChanges, deferred: PostPublishWork) {
         self.drill_runner.observe_changes(&self.context.snapshot_cell.load(), changes, Instant::now());
         report_state_changes(changes, &self.context.stats, Instant::now());
@@ -338,8 +331,7 @@ impl PublishingTask {
         deferred.update_reply.into_iter().for_each(|reply| _ = reply.send(Ok(())));
     }
 
-    /// Queues a write of the probed nodes' health verdicts to the state directory, so that a restart can
-    /// restore them.
+    /// Queues a write of the verdicts.
     fn persist_verdicts(&self, prepare: impl FnOnce(Vec<StoredVerdict>, SystemTime) -> VerdictsWrite) {
         let state_dir = self.context.state_dir.clone();
         let write = prepare(self.publisher.health_table().to_stored(Instant::now()), SystemTime::now());

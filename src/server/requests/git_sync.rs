@@ -8,7 +8,6 @@ use crate::error::ReplySender;
 use crate::removal_guard::OperatorConfirmation;
 use steerdns_io::admin::requests::RollbackRequest;
 
-/// A command for the git sync thread.
 #[derive(Debug)]
 pub(crate) enum GitSyncCommand {
     /// Fetch the repository soon.
@@ -32,8 +31,7 @@ pub(crate) struct GitSyncHandle {
 }
 
 impl GitSyncHandle {
-    /// Sends a command to the thread that syncs the configuration from git. A rollback or shutdown interrupts
-    /// a running git process.
+    /// A rollback or shutdown interrupts a running git process.
     pub(crate) fn send(&self, command: GitSyncCommand) {
         match command {
             GitSyncCommand::Poll if self.poll_pending.swap(true, Ordering::Relaxed) => return,

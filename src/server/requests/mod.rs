@@ -27,10 +27,8 @@ use steerdns_io::load::TrackedLoad;
 /// only hide a bug.
 const QUEUE_CAPACITY: usize = 64;
 
-/// The reply channel of a reload.
 pub(crate) type ReloadReplySender = ReplySender<ReloadReport, ReloadError>;
 
-/// A request to the publishing task.
 pub(crate) enum PublisherRequest {
     /// Pass an event to the publisher, without a reply.
     Event(PublisherEvent),
@@ -64,7 +62,6 @@ pub(crate) enum PublisherRequest {
     CommitChanged(Arc<ServerConfig>, Option<GitCommit>),
 }
 
-/// A reload request and its reply channel.
 #[derive(Debug)]
 pub(crate) struct ReloadJob {
     /// The git working copy to load, which stays active if it is valid. `None` means the active working copy,
@@ -88,7 +85,6 @@ pub(crate) struct ReloadReport {
     pub(crate) removal_warning: Option<String>,
 }
 
-/// Why a reload failed.
 #[derive(Debug)]
 pub(crate) struct ReloadError {
     /// The full reply for the operator.
@@ -100,7 +96,6 @@ pub(crate) struct ReloadError {
 }
 
 impl From<AdminError> for ReloadError {
-    /// Converts an admin API error to a reload failure that consists of this one error.
     fn from(error: AdminError) -> ReloadError {
         let first_error = error.message.lines().next().unwrap_or_default().to_owned();
         ReloadError { error, first_error, other_errors: 0 }
@@ -118,8 +113,6 @@ pub(crate) enum ExpectationMode {
 }
 
 impl PublisherRequest {
-    /// Creates a request to reload the active configuration files from disk. `confirmation` says whether the
-    /// operator has accepted a destructive change, or wants the last good configuration instead.
     pub(crate) fn reload_from_disk(
         confirmation: OperatorConfirmation,
         reply: ReloadReplySender,
@@ -138,8 +131,6 @@ impl PublisherRequest {
 pub(crate) struct PublisherSender(mpsc::Sender<PublisherRequest>);
 
 impl PublisherSender {
-    /// Creates the bounded channel for requests (such as reloads and overrides) to the task that publishes
-    /// snapshots to the DNS threads.
     pub(crate) fn channel() -> (PublisherSender, mpsc::Receiver<PublisherRequest>) {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         (PublisherSender(sender), receiver)
@@ -156,9 +147,8 @@ impl PublisherSender {
         self.0.blocking_send(request).is_ok()
     }
 
-    /// Sends a request to the task that publishes the serving state to the DNS threads, and waits for its
-    /// reply. `request` builds the request from the reply channel. Returns `None` if the server is shutting
-    /// down.
+    /// `request` builds the request from the reply channel. Returns the reply, or `None` if the server is
+    /// shutting down.
     pub(crate) async fn try_call<T, E>(
         &self,
         request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
@@ -168,9 +158,7 @@ impl PublisherSender {
         reply_rx.await.ok()
     }
 
-    /// Sends a request to the task that publishes the serving state to the DNS threads, and blocks until it
-    /// replies. Returns `None` if the server is shutting down. This is the blocking version of
-    /// [`PublisherSender::try_call`].
+    /// The blocking version of [`PublisherSender::try_call`].
     pub(crate) fn try_call_blocking<T, E>(
         &self,
         request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,
@@ -180,8 +168,7 @@ impl PublisherSender {
         reply_rx.blocking_recv().ok()
     }
 
-    /// Sends a request to the task that publishes the serving state to the DNS threads, and waits for its
-    /// reply. Unlike [`PublisherSender::try_call`], reports shutdown as an error.
+    /// Like [`PublisherSender::try_call`], but reports shutdown as an error.
     pub(crate) async fn call<T, E: From<AdminError>>(
         &self,
         request: impl FnOnce(ReplySender<T, E>) -> PublisherRequest,

@@ -59,7 +59,6 @@ pub(crate) struct DnsThreads {
 }
 
 impl DnsThreads {
-    /// Starts threads that answer queries on `listeners` from the current snapshot.
     pub(crate) fn start(
         listeners: BoundListeners,
         config: &ServerConfig,
@@ -94,8 +93,7 @@ impl ListenerState {
         }
     }
 
-    /// Describes the server's DNS listeners, each as its protocol and address in the form `KIND on ADDRESS`,
-    /// whether or not their threads have started. See [`BoundListeners::describe`].
+    /// See [`BoundListeners::describe`].
     pub(crate) fn describe(&self) -> String {
         match self {
             ListenerState::Serving(dns_threads) => dns_threads.description.clone(),
@@ -103,7 +101,6 @@ impl ListenerState {
         }
     }
 
-    /// Starts the DNS threads unless they are already running, and returns them.
     pub(crate) fn ensure_serving(
         self,
         config: &ServerConfig,
@@ -159,8 +156,8 @@ impl EarlyServer {
         Some(EarlyServer { config, snapshot_cell, stats, dns_threads })
     }
 
-    /// Returns this temporary startup server if the full server, with `config`, can take over its sockets and
-    /// DNS threads. Otherwise stops the threads and returns `None`.
+    /// Returns `self` if the full server, with `config`, can take over its sockets and DNS threads. Otherwise
+    /// stops the threads.
     pub(crate) fn reuse_or_stop(self, config: &ServerConfig) -> Option<EarlyServer> {
         if self.config.changes_requiring_restart(config).is_empty() {
             return Some(self);
@@ -192,8 +189,7 @@ impl EarlyServeTimer {
         (EarlyServeTimer { loading_tx, early_server }, plans_tx)
     }
 
-    /// Stops the timer, and returns the server that it started to answer static names during a slow initial
-    /// configuration load, if any. Call this when the load finishes.
+    /// Stops the timer, and returns the server that it started, if any. Call this when the load finishes.
     pub fn finish(self) -> Option<EarlyServer> {
         drop(self.loading_tx);
         let mut early_server = lock_ignore_poison(&self.early_server);
@@ -201,9 +197,8 @@ impl EarlyServeTimer {
     }
 }
 
-/// Waits for `load_done` to close, which signals the end of the initial configuration load. If that takes too
-/// long, starts a server that answers static names in the meantime and stores it in `slot`, unless `slot`
-/// holds `Err` because the load has since finished.
+/// Waits for `load_done` to close. If that takes too long, starts an [`EarlyServer`] and stores it in `slot`,
+/// unless that holds `Err` because the load has since finished.
 fn serve_early_if_slow(
     plans: &Receiver<(ServerConfig, Plan)>,
     sockets: &Arc<SocketPool>,

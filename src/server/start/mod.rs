@@ -30,9 +30,8 @@ pub fn start_server(initial: InitialConfig, loader: &ConfigLoadFn) -> Result<Ser
     start_with_early_server(None, initial, loader, &Arc::default())
 }
 
-/// Starts serving the configuration `initial`, like [`start_server`]. Takes over the sockets and DNS threads
-/// of the [`EarlyServer`], which answers for static names during a slow initial load, if one was started.
-/// Listeners use the inherited sockets in `sockets` where possible, and the others are closed.
+/// Like [`start_server`], but takes over the sockets and DNS threads of the [`EarlyServer`], if one was
+/// started. Listeners use the inherited `sockets` where possible, and the others are closed.
 pub fn start_with_early_server(
     early_server: Option<EarlyServer>,
     initial: InitialConfig,
@@ -69,8 +68,7 @@ pub(crate) fn start_in_mode(
     spawn_tasks(bound, restored, loader, sockets)
 }
 
-/// Logs the configuration's warnings, notes and failed expectations (the operator's assertions about how
-/// clients are routed). Returns whether all expectations are met.
+/// Logs the warnings, notes and failed expectations. Returns whether all expectations are met.
 fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
     let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
         loaded.diagnostics.iter().cloned().partition(|diagnostic| diagnostic.severity == Severity::Note);

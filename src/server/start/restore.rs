@@ -136,10 +136,9 @@ fn lock_state_dir(state_dir: &Path) -> Result<state::StateDirLock, StartError> {
     })
 }
 
-/// Checks the system clock against the state directory, moves damaged files aside, and starts two background
-/// file writers. Returns the one for state files, then the one for the copy of the last good configuration.
-/// They are separate because copying the configuration can be slow, and saving an operator's override (such
-/// as a drain) must not wait for it.
+/// Checks the system clock against the state directory, and moves damaged files aside. Returns the writer for
+/// state files, then the one for the last good configuration. They are separate because that copy can be
+/// slow, and saving an override must not wait for it.
 fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWriter>, Arc<StateWriter>) {
     clock_check::check_clock_at_startup(state_dir, stats);
     for CorruptStateFile { file, reason, impact: lost } in
@@ -185,10 +184,8 @@ fn apply_stored_state(
     (key_manager, serial_store, cookie_secret)
 }
 
-/// Creates the guard against reloads that remove many services or addresses, and the initial inputs for
-/// alerting, which include any such removal since the previous run.
-///
-/// If the last good configuration is in use, `pending_removals` is what the files on disk would remove, or
+/// Also creates the initial alert inputs, which include any destructive change since the previous run. If the
+/// last good configuration is in use, `pending_removals` is what the files on disk would remove, or
 /// `rejection_errors` holds their errors.
 fn init_removal_guard(
     loaded: &LoadedConfig,
@@ -218,9 +215,8 @@ fn init_removal_guard(
     (removal_guard, alert_inputs)
 }
 
-/// Creates the publisher, which builds the snapshots that queries are answered from, with the health
-/// verdicts, overrides, failed clusters, dynamic records and inventory nodes from the state directory. Also
-/// returns a `WallClock` that detects system clock steps, because restored overrides expire by that clock.
+/// Creates the publisher with the state from the state directory. Also returns a `WallClock` that detects
+/// system clock steps, because restored overrides expire by that clock.
 fn restore_publisher(
     plan: Plan,
     journal: &RecordJournal,

@@ -288,8 +288,8 @@ fn spawn_background_tasks(
     [eviction, control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
 }
 
-/// Adds a start event that lists `listeners` to the server's event stream. If `is_accepted` is false, also
-/// reports that the configuration on disk was rejected and the last good one is used instead.
+/// If `is_accepted` is false, also reports that the configuration on disk was rejected and the last good one
+/// is used instead.
 fn emit_start_events(snapshot_cell: &SnapshotCell, stats: &ServerStats, listeners: &str, is_accepted: bool) {
     let version = snapshot_cell.load().plan.settings.version.clone();
     stats.events().publish(unix_now(), &EventPayload::Start { version, listeners: listeners.into() });

@@ -44,7 +44,6 @@ pub struct ServerMetrics {
     pub(super) reloads: ReloadStats,
     /// Git fetches: successful, failed.
     pub(super) fetches: [Counter; 2],
-    /// Eviction counters.
     pub(crate) evictions: EvictionStats,
     /// The time series behind the dashboard's graphs.
     pub(super) series: Mutex<SeriesStore>,
@@ -61,7 +60,6 @@ pub struct ServerMetrics {
 pub(super) struct ReloadStats {
     /// Accepted, rejected.
     pub(super) counts: [Counter; 2],
-    /// Whether the last reload was rejected.
     pub(super) is_rejected: AtomicBool,
     pub(super) loaded_at: Mutex<Instant>,
 }
@@ -90,8 +88,7 @@ impl ServerMetrics {
         }
     }
 
-    /// Returns how many answers were steered to a cluster, summed over all threads, for each counter ID (a
-    /// combination of zone, service and cluster).
+    /// Returns the steered answers of each counter, summed over all threads.
     pub(crate) fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
         for (id, _, count) in QueryTotals::new(&lock_ignore_poison(&self.query_counters)).steered_counts() {
@@ -100,7 +97,6 @@ impl ServerMetrics {
         counts
     }
 
-    /// Increments the metric that counts the queries written to the query log.
     pub(crate) fn count_logged_query(&self) {
         self.query_log[0].increment();
     }
@@ -112,22 +108,18 @@ impl ServerMetrics {
         self.query_log[1].add(log);
     }
 
-    /// Returns the name of the cluster whose answers are counted under `id`, a counter for one combination of
-    /// zone, service and cluster. Returns `None` if the ID is unknown.
+    /// Returns the cluster whose answers are counted under `id`, or `None` if the ID is unknown.
     pub(crate) fn cluster_key(&self, id: AnswerCounterId) -> Option<Arc<str>> {
         lock_ignore_poison(&self.answer_labels).labels(id).map(|account| account.cluster.into())
     }
 
-    /// Prepares the metrics for the compiled configuration `plan`: assigns its answer counters by zone,
-    /// service and cluster, and stores how quickly each health check must remove a failed node, to measure
-    /// failures against. Call this before `plan` is served.
+    /// Assigns the answer counters of `plan`, and stores its detection deadlines. Call this before `plan` is
+    /// served.
     pub fn register_plan(&self, plan: &mut Plan) {
         lock_ignore_poison(&self.answer_labels).assign_counters(plan);
         self.health.set_detection_deadlines(plan.detection_deadlines());
     }
 
-    /// Creates the counters for the queries that one thread receives over `transport` and the IP `family`,
-    /// and registers them so that the metrics include them.
     pub(crate) fn register_query_counters(
         &self,
         transport: Transport,
@@ -155,13 +147,11 @@ impl ServerMetrics {
         lock_ignore_poison(&self.sockets).push(Arc::clone(socket));
     }
 
-    /// Registers the TCP connection counters of a thread.
     pub(crate) fn register_tcp_counters(&self, counts: &Arc<ConnectionCounters>) {
         lock_ignore_poison(&self.tcp_counters).push(Arc::clone(counts));
     }
 
-    /// Returns how many answers have been steered to a cluster since startup, and how many of those were for
-    /// clients without a known location.
+    /// Counts since startup.
     pub(crate) fn answer_counts(&self) -> AnswerCounts {
         let all_counters = lock_ignore_poison(&self.query_counters);
         let [located, unlocated] = [0, 1].map(|index| {
@@ -170,8 +160,7 @@ impl ServerMetrics {
         AnswerCounts { steered: located + unlocated, unlocated }
     }
 
-    /// Returns how many answers have been steered to a cluster since startup, for each counter ID (a service
-    /// and a cluster) and each reason for choosing that cluster. Omits zero counts.
+    /// Counts since startup. Omits zero counts.
     pub(crate) fn steered_answers_with_reasons(&self) -> HashMap<(AnswerCounterId, ChoiceReason), u64> {
         let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
         totals.steered_counts().map(|(id, reason, count)| ((id, reason), count)).collect()
@@ -183,25 +172,22 @@ impl ServerMetrics {
         lock_ignore_poison(&self.query_counters).iter().map(|counters| counters.slow_path_rejections()).sum()
     }
 
-    /// Counts the result of one health check probe in the metrics.
     pub(crate) fn record_probe_result(&self, result: &TargetResult) {
         self.health.record_result(result);
     }
 
-    /// Counts a change in a probed node's health verdict, such as from up to down. `now` is when the DNS
-    /// answers changed.
+    /// `now` is when the DNS answers changed.
     pub fn record_verdict_change(&self, turned: &VerdictChange, now: Instant) {
         self.health.record_verdict_change(&turned.spec, turned.to, turned.failure.as_ref(), now);
     }
 
-    /// Counts the failure of a probed node that is removed from answers late, because this server had frozen
-    /// its health verdicts while it was cut off from the network. `now` is when the answers changed.
+    /// Counts a failure that is removed from answers late, because verdicts were frozen during isolation.
+    /// `now` is when the answers changed.
     pub(crate) fn record_delayed_failure(&self, spec: &ProbeSpec, failure: &FailureTimeline, now: Instant) {
         self.health.record_removal(spec, failure, now);
     }
 
-    /// Counts an accepted or rejected configuration reload in the metrics. If it was accepted, stores `now`
-    /// as the time at which the configuration was loaded.
+    /// If the reload was accepted, stores `now` as the time at which the configuration was loaded.
     pub(crate) fn record_reload(&self, is_accepted: bool, now: Instant) {
         self.reloads.counts[usize::from(!is_accepted)].increment();
         self.reloads.is_rejected.store(!is_accepted, Ordering::Relaxed);
@@ -210,7 +196,6 @@ impl ServerMetrics {
         }
     }
 
-    /// Counts a successful or failed fetch of the configuration's git repository in the metrics.
     pub(crate) fn record_fetch(&self, is_success: bool) {
         self.fetches[usize::from(!is_success)].increment();
     }

@@ -9,7 +9,6 @@ use steerdns_net::http::player_stats::PlayerStats;
 use steerdns_net::tls_cert::CertResolver;
 use steerdns_net::{quic, stream};
 
-/// The counters and state of the encrypted listeners.
 #[derive(Debug, Default)]
 pub(crate) struct EncryptedStats {
     /// The addresses that serve HTTP.
@@ -27,8 +26,6 @@ pub(crate) struct EncryptedStats {
 }
 
 impl EncryptedStats {
-    /// Writes the Prometheus metrics of the HTTPS, DNS over TLS and DNS over QUIC listeners: connections,
-    /// time until the certificate expires, and video players' reports.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         stream::ConnectionCounters::write_metrics(&self.tls_counters, "steerdns_tls_", "TLS", text);
         if !self.quic_counters.is_empty() {
@@ -43,8 +40,7 @@ impl EncryptedStats {
         self.players.write_metrics(text);
     }
 
-    /// Returns the throughput that video players reported in the last few minutes, by cluster and country,
-    /// for `/status`. `unix_secs` is the current time.
+    /// Covers the last few minutes. `unix_secs` is the current time.
     pub(super) fn player_status(&self, unix_secs: u64) -> Vec<status::PlayerReportStatus> {
         let recent = self.players.recent_totals(unix_secs).into_iter();
         let rows = recent.map(|(cluster, country, sum)| status::PlayerReportStatus {

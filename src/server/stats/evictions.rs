@@ -10,7 +10,6 @@ use steerdns_core::observability::alert::condition::AlertCondition;
 /// How an eviction ended on this nameserver.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum EvictionOutcome {
-    /// The hook succeeded.
     Succeeded,
     /// The last attempt failed.
     Failed,
@@ -38,20 +37,15 @@ impl EvictionStats {
         lock_ignore_poison(&self.conditions).clone()
     }
 
-    /// Exports the counters of the eviction hook `hook` (which disconnects the clients of drained or failed
-    /// nodes) even while they are zero, so that its first eviction shows as an increase.
+    /// Exports the hook's counters even while they are zero, so that its first eviction shows as an increase.
     pub(crate) fn register_hook(&self, hook: &Arc<str>) {
         lock_ignore_poison(&self.counts).entry(Arc::clone(hook)).or_default();
     }
 
-    /// Counts one finished eviction (a call of `hook` to disconnect the clients of a drained or failed node)
-    /// under its outcome.
     pub(crate) fn record(&self, hook: &Arc<str>, outcome: EvictionOutcome) {
         lock_ignore_poison(&self.counts).entry(Arc::clone(hook)).or_default()[outcome as usize] += 1;
     }
 
-    /// Writes the `steerdns_evictions_total` metric: how many evictions (hook calls that disconnect the
-    /// clients of a drained or failed node) succeeded, failed or were canceled, per hook.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let help = "Total number of evictions on this nameserver, by `hook` and `outcome`. `outcome` is \
                     `succeeded`, `failed` (all attempts failed) or `canceled` (the node is back in service).";

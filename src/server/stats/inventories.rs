@@ -27,7 +27,6 @@ pub(crate) enum InventoryFetchOutcome {
 }
 
 impl InventoryFetchOutcome {
-    /// Returns what was wrong with the fetched list of nodes, if anything.
     pub(crate) fn problem(&self) -> Option<&str> {
         match self {
             InventoryFetchOutcome::Applied => None,
@@ -53,16 +52,15 @@ struct FetchRecord {
 pub(crate) struct InventoryStats(Mutex<BTreeMap<Arc<str>, FetchRecord>>);
 
 impl InventoryStats {
-    /// Sets the keys of the clusters that have an external inventory, and discards the counters and problems
-    /// of all others.
+    /// Discards the counters and problems of all other clusters.
     pub(crate) fn set_clusters<'k>(&self, clusters: impl Iterator<Item = &'k Arc<str>>) {
         let mut records = lock_ignore_poison(&self.0);
         let mut previous = std::mem::take(&mut *records);
         records.extend(clusters.map(|key| (Arc::clone(key), previous.remove(key).unwrap_or_default())));
     }
 
-    /// Records a fetch from the external inventory of `cluster` that ended at the Unix time `now`. Returns
-    /// whether its problem, or lack of one, differs from that of the previous fetch.
+    /// `now` is Unix time. Returns whether the fetch's problem, or lack of one, differs from that of the
+    /// previous fetch.
     pub(crate) fn record_fetch(&self, cluster: &str, outcome: &InventoryFetchOutcome, now: Duration) -> bool {
         let mut records = lock_ignore_poison(&self.0);
         let Some(record) = records.get_mut(cluster) else { return false };
@@ -78,8 +76,8 @@ impl InventoryStats {
         previous.as_ref().map(|(message, _)| message.as_str()) != outcome.problem()
     }
 
-    /// Returns an alert condition for each cluster whose last fetch from its external inventory had a
-    /// problem, or that has retained nodes for too long.
+    /// Returns a condition for each cluster whose last fetch had a problem, or that has retained nodes for
+    /// too long.
     pub(crate) fn alert_conditions(
         &self,
         snapshot: &Snapshot,
@@ -96,8 +94,6 @@ impl InventoryStats {
         conditions
     }
 
-    /// Returns the `/status` entry of each cluster that has an external inventory in the compiled
-    /// configuration `plan`. `now` is Unix time.
     pub(super) fn statuses(&self, plan: &Plan, now: Duration) -> Vec<InventoryStatus> {
         let records = lock_ignore_poison(&self.0);
         let statuses = plan.inventory.clusters.iter().filter_map(|cluster| {
@@ -116,8 +112,6 @@ impl InventoryStats {
         statuses.collect()
     }
 
-    /// Writes the metrics of the clusters that have an external inventory in the compiled configuration
-    /// `plan`: their nodes, their fetches, and the time of the last successful one.
     pub(super) fn write_metrics(&self, text: &mut Exposition, plan: &Plan) {
         let help = "Number of nodes that a cluster has from its inventory, by `state`: `listed`, `retained` \
                     (no longer listed, but still in rotation) or `draining`.";
@@ -153,7 +147,6 @@ impl InventoryStats {
     }
 }
 
-/// Returns how many nodes of `cluster` have this `origin`, such as being listed by its inventory.
 fn count_nodes(cluster: &Cluster, origin: NodeOrigin) -> usize {
     cluster.nodes.iter().filter(|node| node.origin == origin).count()
 }

@@ -23,8 +23,6 @@ pub(crate) struct ListenerStats {
 }
 
 impl ListenerStats {
-    /// Records for alerting that a listener could not be opened at startup, for the reason in `message`.
-    /// `now` is Unix time.
     pub(crate) fn record_closed(&self, message: Arc<str>, now: Duration) {
         let mut closed = lock_ignore_poison(&self.closed);
         closed.0.push(message);
@@ -37,23 +35,18 @@ impl ListenerStats {
         lock_ignore_poison(&self.watched).extend(specific.map(|address| (address, None)));
     }
 
-    /// Replaces the list of settings that differ between the active steerdns.toml and the one at startup, and
-    /// take effect only after a restart.
     pub(crate) fn set_pending_restart(&self, settings: Vec<&'static str>, now: Duration) {
         let mut pending = lock_ignore_poison(&self.pending_restart);
         let since = if pending.0.is_empty() { now } else { pending.1 };
         *pending = (settings, since);
     }
 
-    /// Returns the changed settings that take effect only after a restart, such as `listen` or `[udp]`.
     pub(crate) fn pending_restart(&self) -> Vec<String> {
         let pending = lock_ignore_poison(&self.pending_restart);
         pending.0.iter().map(|setting| setting.trim_matches('`').to_owned()).collect()
     }
 
-    /// Returns the reasons to alert about listeners that could not be opened, listen addresses that the
-    /// machine does not have, and changed settings that need a restart. `is_assigned` returns whether the
-    /// machine has a listen address at the moment, and `now` is Unix time.
+    /// `is_assigned` returns whether the machine has a listen address at the moment.
     pub(crate) fn alert_conditions(
         &self,
         is_assigned: impl Fn(SocketAddr) -> bool,

@@ -19,8 +19,6 @@ use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_net::stream::ConnectionCounters;
 
 impl ServerStats {
-    /// Renders the server's query, connection, health check, reload and other statistics as Prometheus
-    /// metrics. `snapshot` is the state from which queries are answered.
     pub fn render_metrics(&self, snapshot: &Snapshot, now: Instant) -> Exposition {
         let mut text = Exposition::default();
         let version = env!("CARGO_PKG_VERSION");
@@ -100,8 +98,6 @@ impl ServerStats {
         text
     }
 
-    /// Writes the reload counts, whether the last reload was rejected or requires a restart, and when the
-    /// configuration was loaded.
     fn write_reload_metrics(&self, text: &mut Exposition) {
         let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.metrics.reloads;
         let help =
@@ -123,8 +119,6 @@ impl ServerStats {
         text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);
     }
 
-    /// Writes the fetch counts, and whether a commit is rejected or pinned. Writes nothing without a
-    /// repository.
     fn write_git_metrics(&self, text: &mut Exposition) {
         let Some(repository) = self.state.repository_state() else { return };
         let help = "Total number of fetches from the Git repository, by `outcome`: `good` (succeeded) or \
@@ -141,7 +135,6 @@ impl ServerStats {
             .add_sample(&[], u64::from(repository.pin.is_some()));
     }
 
-    /// Writes the dnstap and query log counters.
     fn write_query_log_metrics(&self, text: &mut Exposition) {
         let help = "Total number of dnstap messages, by `outcome`: `sent`, or `dropped` because the receiver \
                     was too slow or not connected.";
@@ -193,8 +186,6 @@ fn write_geoip_metrics(
     }
 }
 
-/// Writes the load balancing metrics of each cluster: the latency increase and packet loss on the network
-/// path to it, the client demand assigned to it, and its capacity.
 fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     let clusters = || balance.plan.inventory.clusters.iter();
     let paths = || {
@@ -241,9 +232,8 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
         .add_sample(&[], balance.reranking.shortage);
 }
 
-/// Writes the metric for this server's own result of each health check of each node address: 1 if up or
-/// suspect (failing, but not yet down), 0 if down, NaN if unknown. Omits nodes from an inventory that are
-/// still booting, so that dashboards and alerting rules do not count them as down.
+/// Writes this server's own verdicts: 1 if up or suspect, 0 if down, NaN if unknown. Omits nodes from an
+/// inventory that are still booting, so that dashboards and alerting rules do not count them as down.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Result of a health check for a node address, as seen by this nameserver: 1 if up or \
                 suspect, 0 if down, NaN if unknown.";
@@ -260,8 +250,6 @@ fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
-/// Writes one `steerdns_override` metric sample for each node that an operator or the configuration has
-/// drained, forced down or forced up.
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "A node's active override, set by a command or in the configuration. The value is always 1. \
                 `verdict` is `drain`, `down` (forced down) or `up` (forced up).";
@@ -276,8 +264,6 @@ fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
-/// Writes the metric for the number of dynamic records, by zone and by who added them (a cluster, or the
-/// zone's TSIG keys).
 fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Number of dynamic records in a zone. `by` is the name of the cluster that owns the records, \
                 or `keys` if they were added with a key listed in the zone's `keys` setting.";
@@ -290,8 +276,6 @@ fn write_dynamic_record_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     }
 }
 
-/// Writes the metric that shows, for each cluster, whether it has recovered from a failure but gets no
-/// clients until an operator clears it (manual failback).
 fn write_failback_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     let help = "Whether a cluster has recovered and is awaiting manual failback (1) or not (0).";
     let mut held_back = text.family("steerdns_cluster_held_back", MetricKind::Gauge, help);
@@ -314,8 +298,6 @@ fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: In
     }
 }
 
-/// Returns the `cluster`, `node`, `address` and `check` metric labels for one health check of one node
-/// address.
 fn target_labels<'k>(key: &'k TargetKey, address: &'k str) -> [(&'static str, &'k str); 4] {
     [("cluster", &key.cluster), ("node", &key.node), ("address", address), ("check", &key.check)]
 }

@@ -30,7 +30,6 @@ pub struct ServerStats {
     started: Instant,
     /// The Unix time at `started`. The wall clock is read only once, so that reported times are stable.
     started_unix: Duration,
-    /// The latest events.
     events: Arc<EventLog>,
     pub metrics: ServerMetrics,
     pub(crate) state: SharedState,
@@ -47,17 +46,14 @@ impl ServerStats {
         }
     }
 
-    /// Returns the log of recent events.
     pub(crate) fn events(&self) -> &Arc<EventLog> {
         &self.events
     }
 
-    /// Sets the Unix time at which the server started.
     pub(crate) fn with_start_time(self, unix_time: Duration) -> ServerStats {
         ServerStats { started_unix: unix_time, ..self }
     }
 
-    /// Converts an instant to Unix time.
     pub(crate) fn to_unix_time(&self, instant: Instant) -> Duration {
         self.started_unix + instant.saturating_duration_since(self.started)
     }

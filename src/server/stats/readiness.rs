@@ -12,7 +12,6 @@ use steerdns_core::observability::alert::withdrawal::Withdrawal;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state;
 
-/// A handle to the server's [`Lifecycle`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadinessState(watch::Sender<Lifecycle>);
 
@@ -90,8 +89,6 @@ impl ReadinessState {
         self.lifecycle().unready_cause(snapshot).map(str::to_owned)
     }
 
-    /// Writes the metrics that say whether `/readyz` succeeds and whether an operator has made it fail.
-    /// `snapshot` is the state from which queries are answered.
     pub(super) fn write_metrics(&self, text: &mut Exposition, snapshot: &Snapshot) {
         let help = "Whether `/readyz` succeeds (1) or not (0).";
         let is_ready = u64::from(self.failure_cause(snapshot).is_none());

@@ -12,16 +12,15 @@ use steerdns_core::observability::series::store::SeriesStore;
 use steerdns_core::observability::shares::ClusterShares;
 
 impl ServerStats {
-    /// Continues the traffic and health time series that an earlier server process recorded in `store`.
-    /// Returns the sampler to pass to [`ServerStats::sample_series`].
+    /// Continues the series that an earlier process recorded. Returns the sampler to pass to
+    /// [`ServerStats::sample_series`].
     pub(crate) fn resume_series(&self, store: SeriesStore) -> SeriesSampler {
         *lock_ignore_poison(&self.metrics.series) = store;
         SeriesSampler::new(self.started)
     }
 
-    /// Adds the queries and probes since the previous call, and the node health in `snapshot`, to the time
-    /// series behind the dashboard's graphs, and updates the clusters' shares of traffic. `now` and
-    /// `unix_time` must be the same moment.
+    /// Adds a sample, and updates the clusters' shares of traffic. `now` and `unix_time` must be the same
+    /// moment.
     pub(crate) fn sample_series(
         &self,
         sampler: &mut SeriesSampler,
@@ -44,14 +43,12 @@ impl ServerStats {
         ));
     }
 
-    /// Returns a cheap copy of the recorded time series of traffic and node health, which the dashboard's
-    /// graphs show.
+    /// Returns a cheap copy.
     pub(crate) fn series(&self) -> SeriesStore {
         lock_ignore_poison(&self.metrics.series).clone()
     }
 
-    /// Returns each cluster's share of traffic, and where the traffic of failed clusters went, as of the last
-    /// sample. That is at most about a second ago.
+    /// Returns the shares as of the last sample, at most about a second ago.
     pub(crate) fn cluster_shares(&self) -> Arc<ClusterShares> {
         self.state.alerts.cluster_shares()
     }

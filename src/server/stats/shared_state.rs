@@ -30,13 +30,11 @@ use steerdns_net::tls_cert::CertResolver;
 
 #[derive(Debug)]
 pub(crate) struct SharedState {
-    /// The encrypted listeners, if any.
     pub(super) encrypted: OnceLock<EncryptedStats>,
     /// Closed listeners, missing addresses, and settings that wait for a restart.
     pub(crate) listeners: ListenerStats,
     /// The active GeoIP databases and geofeeds.
     pub(super) geo_sources: Mutex<Arc<ActiveGeoSources>>,
-    /// The GeoIP databases' build times.
     pub(super) database_ages: Mutex<Vec<DatabaseBuildDate>>,
     /// Unusable third-party files, whose last good contents remain in use.
     pub(super) unusable_files: Mutex<Vec<FileFault>>,
@@ -50,7 +48,6 @@ pub(crate) struct SharedState {
     pub(super) zone_faults: Mutex<Vec<SigningFault>>,
     /// The version of each zone that the secondaries have.
     pub(super) secondaries: Mutex<SecondaryMonitor>,
-    /// The secondaries that are out of date.
     pub(super) lagging_secondaries: Mutex<Vec<LaggingSecondary>>,
     /// State files that cannot be written.
     pub(crate) write_errors: WriteErrorTracker,
@@ -103,25 +100,20 @@ impl SharedState {
         }
     }
 
-    /// Locks and returns the tracker of how long clients can still reach nodes that an operator took out of
-    /// rotation with `drain` or `down`.
     pub(crate) fn drain_tracker(&self) -> MutexGuard<'_, DrainTracker> {
         lock_ignore_poison(&self.drain_tracker)
     }
 
-    /// Returns the settings that determine how long video players that use Content Steering stay on drained
-    /// nodes, or `None` without an HTTP listener.
+    /// Returns `None` without an HTTP listener.
     pub(crate) fn steering_drain_timing(&self) -> Option<SteeringDrainTiming> {
         self.encrypted.get()?.steering
     }
 
-    /// Returns the current DNSSEC problems of signed zones, such as a parent DS record that matches none of
-    /// the zone's keys.
     pub(crate) fn zone_faults(&self) -> Vec<SigningFault> {
         lock_ignore_poison(&self.zone_faults).clone()
     }
 
-    /// Replaces the list of current DNSSEC problems of signed zones. An ongoing problem keeps its start time.
+    /// An ongoing problem keeps its start time.
     pub(crate) fn set_zone_faults(&self, mut faults: Vec<SigningFault>) {
         let mut current = lock_ignore_poison(&self.zone_faults);
         for fault in &mut faults {
@@ -131,29 +123,24 @@ impl SharedState {
         *current = faults;
     }
 
-    /// Locks and returns the record of which version of each zone the secondaries have.
     pub(crate) fn secondaries(&self) -> MutexGuard<'_, SecondaryMonitor> {
         lock_ignore_poison(&self.secondaries)
     }
 
-    /// Returns the secondary nameservers that serve an outdated version of a zone.
     pub(crate) fn lagging_secondaries(&self) -> Vec<LaggingSecondary> {
         lock_ignore_poison(&self.lagging_secondaries).clone()
     }
 
-    /// Replaces the list of secondary nameservers that serve an outdated version of a zone.
     pub(crate) fn set_lagging_secondaries(&self, lagging: Vec<LaggingSecondary>) {
         *lock_ignore_poison(&self.lagging_secondaries) = lagging;
     }
 
-    /// Stores the active GeoIP databases and geofeeds, and the databases' build times.
     pub(crate) fn set_geo_sources(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
         *lock_ignore_poison(&self.geo_sources) = sources.into();
         *lock_ignore_poison(&self.database_ages) = databases;
     }
 
-    /// Stores the third-party files (such as GeoIP databases) that a configuration load could not use, and
-    /// returns them with the time at which each first became unusable.
+    /// Returns `faults` with the time at which each file first became unusable.
     pub(crate) fn set_unusable_files(&self, mut faults: Vec<FileFault>) -> Vec<FileFault> {
         let mut last = lock_ignore_poison(&self.unusable_files);
         for fault in &mut faults {
@@ -164,12 +151,10 @@ impl SharedState {
         faults
     }
 
-    /// Returns the GeoIP databases in use, with their build times.
     pub(crate) fn database_ages(&self) -> Vec<DatabaseBuildDate> {
         lock_ignore_poison(&self.database_ages).clone()
     }
 
-    /// Returns the state files that were corrupt at startup, each with a description of what was lost.
     pub(crate) fn corrupt_state_files(&self) -> Vec<FileFault> {
         lock_ignore_poison(&self.corrupt_state_files).clone()
     }
@@ -184,9 +169,7 @@ impl SharedState {
         });
     }
 
-    /// Stores the load balancer's latest results for status and metrics: its adjustments to the cluster
-    /// preference orders, and the measured latency and loss to each cluster. `plan` is the compiled
-    /// configuration that they were computed for.
+    /// `plan` is the one that the results were computed for.
     pub(crate) fn set_balance(
         &self,
         plan: &Arc<Plan>,
@@ -197,21 +180,18 @@ impl SharedState {
         *lock_ignore_poison(&self.balance) = Some(Arc::new(balance));
     }
 
-    /// Returns the measured latency and loss from this server to each cluster of `plan`, in cluster order.
-    /// The result is empty if nothing has been measured under that plan yet.
+    /// The result is in cluster order, and empty if nothing has been measured under `plan` yet.
     pub(crate) fn cluster_paths(&self, plan: &Arc<Plan>) -> Vec<PathQualityByFamily> {
         let balance = lock_ignore_poison(&self.balance);
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, plan));
         balance.map(|balance| balance.paths.clone()).unwrap_or_default()
     }
 
-    /// Returns the active GeoIP databases and geofeeds.
     pub(crate) fn geo_sources(&self) -> Arc<ActiveGeoSources> {
         Arc::clone(&lock_ignore_poison(&self.geo_sources))
     }
 
-    /// Stores the addresses, certificate and counters of the TLS, HTTPS and QUIC listeners, for status and
-    /// metrics. Only the first call has an effect.
+    /// Only the first call has an effect.
     pub(crate) fn set_encrypted_listeners(&self, encrypted: EncryptedStats) {
         // A server opens them only once.
         let _ = self.encrypted.set(encrypted);
@@ -222,27 +202,20 @@ impl SharedState {
         self.encrypted.get()?.identity.as_deref()
     }
 
-    /// Locks and returns the detector of a wrong system clock, which collects evidence from probed nodes and
-    /// state files.
     pub(crate) fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {
         lock_ignore_poison(&self.clock_monitor)
     }
 
-    /// Records the HLS segments that the health check `spec` found in a node's playlist, for comparison with
-    /// other nodes.
     pub(crate) fn record_segments(&self, spec: &ProbeSpec, window: SegmentWindow, now: Instant) {
         lock_ignore_poison(&self.segments).record_window(spec, window, now);
     }
 
-    /// Finds live video nodes whose HLS playlists, as fetched by health checks, list different segments even
-    /// though the same client can be sent to either node.
     pub(crate) fn segment_mismatches(&self, snapshot: &Snapshot, now: Instant) -> SegmentMismatches {
         // The lock is released before the comparison, because the publishing task must not wait for it.
         let windows = lock_ignore_poison(&self.segments).steady_windows(now);
         SegmentMismatches::new(snapshot, &windows)
     }
 
-    /// Returns the addresses of the HTTPS listener.
     pub(crate) fn https_addresses(&self) -> &[SocketAddr] {
         self.encrypted.get().map_or(&[], |encrypted| &encrypted.https_addresses)
     }
@@ -258,14 +231,11 @@ impl SharedState {
         lock_ignore_poison(&self.probe_lag).max_recent_delay(now)
     }
 
-    /// Stores the sync state (such as the active commit and any fetch error) of the git repository that holds
-    /// the configuration, for `/status` and the metrics.
     pub(crate) fn set_repository_state(&self, repository: GitSyncState) {
         *lock_ignore_poison(&self.repository) = Some(Arc::new(repository));
     }
 
-    /// Returns the sync state (such as the active commit and any fetch error) of the git repository that
-    /// holds the configuration, or `None` if there is no repository.
+    /// Returns `None` if there is no repository.
     pub(crate) fn repository_state(&self) -> Option<Arc<GitSyncState>> {
         lock_ignore_poison(&self.repository).clone()
     }

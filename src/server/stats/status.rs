@@ -97,8 +97,8 @@ impl ServerStats {
         }
     }
 
-    /// Returns the `/status` entry of each cluster, with its part of the traffic `shares`. Omits the load
-    /// balancer's results if they were computed for a configuration other than the one in `snapshot`.
+    /// Omits the load balancer's results if they were computed for a configuration other than the one in
+    /// `snapshot`.
     fn cluster_statuses(
         &self,
         snapshot: &Snapshot,
@@ -160,8 +160,7 @@ impl ServerStats {
         clusters.enumerate().map(cluster).collect()
     }
 
-    /// Returns the `/status` entries of all node overrides (such as drains) that operators set at run time,
-    /// with scheduled ones last. Leaves their drain progress unset.
+    /// Lists scheduled overrides last, and leaves the drain progress unset.
     pub(crate) fn override_statuses(&self, snapshot: &Snapshot, now: Instant) -> Vec<status::OverrideStatus> {
         let to_status = |live_override: &Arc<RuntimeOverride>| status::OverrideStatus {
             is_persisted: !self.state.write_errors.is_change_unsaved(OVERRIDES_FILE, live_override.since),
@@ -175,9 +174,7 @@ impl ServerStats {
     }
 }
 
-/// Returns the health check status of each probed address of the nodes that `selector` matches (all nodes if
-/// `None`), with its cluster and region. `mismatches` has the nodes that list different HLS segments than
-/// others.
+/// Covers the nodes that `selector` matches, or all if it is `None`, and includes their cluster and region.
 pub(crate) fn target_statuses(
     snapshot: &Snapshot,
     mismatches: &SegmentMismatches,
@@ -198,8 +195,6 @@ pub(crate) fn target_statuses(
     selected.collect()
 }
 
-/// Returns each zone's entry for `/status`: its serial, what it exports to secondaries, and whether it is
-/// signed.
 fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
     let zones = snapshot.plan.served_zones.iter().zip(0..).map(|(zone, index)| {
         let export = if zone.secondaries.follows_health { "health" } else { "plan" };
@@ -213,8 +208,6 @@ fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
     zones.collect()
 }
 
-/// Returns each service's entry for `/status`: its name, policy and TTL, and whether all of its nodes are
-/// down in any address family.
 fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     let (plan, down) = (&snapshot.plan, all_down_services(snapshot));
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {
@@ -226,8 +219,7 @@ fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     services.collect()
 }
 
-/// Builds the status of one health check of one node address, leaving its cluster and region empty.
-/// `mismatches` has the nodes that list different HLS segments than others.
+/// Leaves the cluster and region empty.
 fn target_status(
     state: &TargetState,
     snapshot: &Snapshot,
@@ -276,8 +268,6 @@ fn target_status(
     }
 }
 
-/// Builds the `/status` entry for the git repository that holds the configuration: its active, newest, pinned
-/// and rejected commits, and any fetch failure.
 fn repository_status(state: &GitSyncState) -> status::RepositoryStatus {
     let GitSyncState {
         branch,
@@ -315,7 +305,6 @@ fn repository_status(state: &GitSyncState) -> status::RepositoryStatus {
     }
 }
 
-/// Converts the faults of files that cannot be written or used to their `/status` form.
 fn file_fault_statuses(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
     let file = |fault: &FileFault| status::FileFaultStatus {
         file: Arc::clone(&fault.file),
@@ -325,8 +314,6 @@ fn file_fault_statuses(faults: &[FileFault]) -> Vec<status::FileFaultStatus> {
     faults.iter().map(file).collect()
 }
 
-/// Builds the `/status` entry for a health override (such as a drain) that an operator set at run time,
-/// including the configured nodes that it matches.
 fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -> status::OverrideStatus {
     let nodes = |predicate: fn(&Node) -> bool| -> Vec<String> {
         let cluster_nodes = |cluster: &Cluster| -> Vec<String> {

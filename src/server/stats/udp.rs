@@ -7,7 +7,6 @@ use steerdns_core::base::metrics::{Counter, Exposition, MetricKind};
 use steerdns_core::observability::status::UdpEngineStatus;
 use steerdns_net::xdp::{SocketSendReason, XdpQueueCounters};
 
-/// Which engine serves UDP, and the XDP counters.
 #[derive(Debug, Default)]
 pub(crate) struct UdpStats {
     /// Names the socket engine even while XDP is active.
@@ -16,7 +15,7 @@ pub(crate) struct UdpStats {
 }
 
 impl UdpStats {
-    /// Records, for `/status`, the name of the I/O implementation that reads the UDP sockets, such as `mmsg`.
+    /// `engine` is a name such as `mmsg`.
     pub(crate) fn set_socket_engine(&self, engine: &'static str) {
         lock_ignore_poison(&self.engine).engine = engine.into();
     }
@@ -42,18 +41,15 @@ impl UdpStats {
         restrictions
     }
 
-    /// Returns the sum of one counter, which `select` picks, over all XDP receive queues.
     pub(crate) fn sum_queues(&self, select: impl Fn(&XdpQueueCounters) -> &Counter) -> u64 {
         lock_ignore_poison(&self.queues).iter().map(|queue| select(queue).count()).sum()
     }
 
-    /// Registers the counters of an XDP receive queue, so that they appear in the metrics.
     pub(crate) fn add_queue(&self, counts: &Arc<XdpQueueCounters>) {
         lock_ignore_poison(&self.queues).push(Arc::clone(counts));
     }
 
-    /// Returns, for `/status`, which I/O implementation answers UDP queries: `xdp` while XDP is active, or
-    /// else the one that reads the sockets.
+    /// Names `xdp` while XDP is active, or else the socket engine.
     pub(super) fn active_engine(&self) -> UdpEngineStatus {
         let mut engine = lock_ignore_poison(&self.engine).clone();
         if engine.xdp.is_some() {
@@ -72,8 +68,6 @@ impl UdpStats {
         self.sum_queues(|queue| &queue.dropped)
     }
 
-    /// Writes the Prometheus metrics for XDP: whether the server has fallen back to ordinary UDP sockets, how
-    /// many packets it received through XDP, and how many of their responses had to use a socket.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let is_failing = self.active_engine().why_not_xdp.is_some();
         let help = "Whether the server has fallen back from XDP to regular UDP sockets (1) or not (0). \

@@ -37,8 +37,7 @@ pub(crate) struct UpdateAttempt {
 }
 
 impl UpdateAttempt {
-    /// Records the zone, sender and affected names of a DNS UPDATE signed with the TSIG key `key`, for
-    /// metrics and alerts. `update` is `None` if the message is malformed.
+    /// `key` is the name of the TSIG key. `update` is `None` if the message is malformed.
     pub(crate) fn new(plan: &Plan, update: Option<&UpdateMessage>, key: &Name) -> UpdateAttempt {
         let served =
             update.and_then(|update| plan.served_zones.get(*plan.apexes.get(&update.zone)? as usize));
@@ -67,7 +66,6 @@ impl UpdateAttempt {
 /// The values of the `zone` and `by` labels.
 type ZoneAndWriter = (Arc<str>, Arc<str>);
 
-/// Counts UPDATEs, and tracks repeated rejections.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateStats {
     counts: Mutex<BTreeMap<ZoneAndWriter, [u64; RESULT_LABELS.len()]>>,
@@ -75,8 +73,6 @@ pub(crate) struct UpdateStats {
 }
 
 impl UpdateStats {
-    /// Counts a DNS UPDATE that was applied, and reports it to the tracker that alerts about repeatedly
-    /// rejected UPDATEs.
     pub(crate) fn record_success(&self, attempt: &UpdateAttempt) {
         self.count_result(attempt, UpdateResult::Accepted);
         lock_ignore_poison(&self.rejections).record_accepted(&attempt.source, &attempt.names);
@@ -110,13 +106,10 @@ impl UpdateStats {
         }
     }
 
-    /// Returns an alert condition for each TSIG key whose UPDATEs are repeatedly rejected.
     pub(crate) fn alert_conditions(&self, now: Instant) -> Vec<AlertCondition> {
         lock_ignore_poison(&self.rejections).conditions(now)
     }
 
-    /// Writes the `steerdns_updates_total` metric: the number of authenticated DNS UPDATE requests by zone,
-    /// sender and result.
     pub(super) fn write_metrics(&self, text: &mut Exposition) {
         let help = "Total number of authenticated DNS UPDATE requests. `result` is `accepted`, `rejected`, \
                     `prerequisite_failed` or `failed` (SERVFAIL). `by` identifies the signing key and is a \
@@ -131,7 +124,6 @@ impl UpdateStats {
         }
     }
 
-    /// Increments the UPDATE counter for `result`, labeled with the attempt's zone and who sent it.
     fn count_result(&self, attempt: &UpdateAttempt, result: UpdateResult) {
         let labels = (Arc::clone(&attempt.source.zone), Arc::clone(&attempt.writer));
         lock_ignore_poison(&self.counts).entry(labels).or_default()[result as usize] += 1;

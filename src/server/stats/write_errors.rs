@@ -21,8 +21,7 @@ struct FileWriteStatus {
 }
 
 impl WriteErrorTracker {
-    /// Records that a write of the state file `file` succeeded, so that its content as of `as_of` is on disk.
-    /// Returns `true` if writes of that file were failing until now.
+    /// The content as of `as_of` is on disk. Returns `true` if writes of `file` were failing until now.
     pub(crate) fn record_success(&self, file: &'static str, as_of: Instant) -> bool {
         let mut files = lock_ignore_poison(&self.0);
         let status = files.entry(file).or_default();
@@ -30,8 +29,7 @@ impl WriteErrorTracker {
         status.fault.take().is_some()
     }
 
-    /// Records that writing the state file `file` failed with the error `message` at Unix time `now`. Returns
-    /// `true` if writes of that file were not already failing.
+    /// `now` is Unix time. Returns `true` if writes of `file` were not already failing.
     pub(crate) fn record_failure(&self, file: &'static str, message: &str, now: Duration) -> bool {
         let mut files = lock_ignore_poison(&self.0);
         let status = files.entry(file).or_default();
@@ -40,7 +38,6 @@ impl WriteErrorTracker {
         since.is_none()
     }
 
-    /// Returns the files that currently cannot be written.
     pub(crate) fn faults(&self) -> Vec<FileFault> {
         let fault = |(file, status): (&&str, &FileWriteStatus)| {
             let (since, message) = status.fault.clone()?;

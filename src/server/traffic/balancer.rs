@@ -19,7 +19,6 @@ use steerdns_core::health::verdict::Verdict;
 use steerdns_core::steering::balance::balancer::LearnedDemand;
 use steerdns_io::state::{demand, path_baselines};
 
-/// Interval between balancing steps.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// When baseline latencies are first persisted. The interval then doubles, because a baseline changes less the
 /// longer it has been measured.
@@ -28,8 +27,7 @@ const MAX_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often learned loads are persisted. They are only valid for a few minutes.
 const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Creates the shared store of latency, loss and load measurements, seeded with the usual latency to each of
-/// the plan's probed nodes, as saved in the state directory.
+/// Creates the quality monitor, seeded with the baseline latencies from the state directory.
 pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> SharedQuality {
     let mut quality = QualityMonitor::new(now);
     match path_baselines::read_path_baselines(state_dir, SystemTime::now()) {
@@ -39,9 +37,7 @@ pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> Sh
     Arc::new(Mutex::new(quality))
 }
 
-/// Once per second until shutdown, adjusts the order in which clients prefer clusters, based on measured
-/// latency and load, and sends changes to the task that updates the DNS answers. Periodically persists the
-/// usual latencies, and each cluster's demand as learned from load reports.
+/// Runs until shutdown. Periodically persists the baseline latencies and the learned demand.
 pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     let ServerContext {
         snapshot_cell, quality, stats, requests, state_dir, state_writer, mut shutdown, ..
@@ -114,8 +110,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     persist_loads(&state_writer, &state_dir, learned_loads);
 }
 
-/// Queues a write of each cluster's demand, as learned from its nodes' load reports, for the next run. Does
-/// nothing if no node reports its load.
+/// Queues a write of the learned demand. Does nothing if no node reports its load.
 fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<str>, LearnedDemand)>) {
     if !loads.is_empty() {
         let (state_dir, now) = (state_dir.to_owned(), SystemTime::now());
@@ -125,9 +120,8 @@ fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<s
     }
 }
 
-/// Returns the inputs for load balancing: the current latency and loss to each cluster and the nodes'
-/// reported loads, excluding measurements that are no longer valid. Holds the lock on `quality` only briefly,
-/// because the task that publishes health changes waits for it.
+/// Excludes measurements that are no longer valid. Locks `quality` only briefly, because the publishing task
+/// waits for it.
 fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Instant) -> RerankMeasurements {
     if snapshot.isolated_since.is_some() {
         let mut quality = lock_quality(quality);
@@ -149,8 +143,7 @@ fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Insta
     RerankMeasurements { paths: compute_path_quality(&recent, &clusters), regional_paths: Vec::new(), loads }
 }
 
-/// Queues a write of the usual (baseline) latency to each probed node, so that the next run can recognize
-/// latency increases right away.
+/// Queues a write of the baseline latencies, so that the next run can recognize latency increases right away.
 fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &SharedQuality) {
     let (state_dir, quality) = (state_dir.to_owned(), Arc::clone(quality));
     state_writer.enqueue(path_baselines::FILE, move || {

@@ -79,15 +79,14 @@ struct AddressTimeline {
 }
 
 impl DrillRunner {
-    /// Creates an idle runner for drills (simulated node failures), and the receiver from which the prober
-    /// learns whose health checks to fail.
+    /// Also returns the receiver from which the prober learns whose probes to fail.
     pub(crate) fn new(stats: Arc<ServerStats>) -> (DrillRunner, DrillReceiver) {
         let (nodes, drill) = watch::channel(None);
         (DrillRunner { stats, drilled_nodes: nodes, latest: None }, drill)
     }
 
-    /// Returns the status of the latest drill (a simulated node failure). If `id` is given, it must be that
-    /// drill's, and the poll keeps the drill alive: one that nobody polls ends early.
+    /// If `id` is given, it must be the latest drill's, and the poll keeps the drill alive: one that nobody
+    /// polls ends early.
     pub(crate) fn poll_drill(&mut self, id: Option<u64>, now: Instant) -> Result<DrillStatus, AdminError> {
         id.map_or(Ok(()), |id| self.check_id(id))?;
         if let Some(run) = self.active_drill().filter(|_| id.is_some()) {
@@ -101,15 +100,13 @@ impl DrillRunner {
         self.build_status(now)
     }
 
-    /// Stops the drill (a simulated node failure) with this ID at an operator's request, and returns its
-    /// status.
     pub(crate) fn cancel_drill(&mut self, id: u64, now: Instant) -> Result<DrillStatus, AdminError> {
         self.check_id(id)?;
         self.stop_drill("stopped by an operator", now);
         self.build_status(now)
     }
 
-    /// Fails unless the latest drill (a simulated node failure) has this ID.
+    /// Fails unless the latest drill has this ID.
     fn check_id(&self, id: u64) -> Result<(), AdminError> {
         let is_latest = self.latest.as_ref().is_some_and(|run| run.id == id);
         is_latest
@@ -117,13 +114,13 @@ impl DrillRunner {
             .ok_or_else(|| AdminError::not_found("no such drill; it may have already ended"))
     }
 
-    /// Returns the latest drill (a simulated node failure), unless it has ended.
+    /// Returns the latest drill, unless it has ended.
     fn active_drill(&mut self) -> Option<&mut DrillRun> {
         self.latest.as_mut().filter(|run| run.ended.is_none())
     }
 
-    /// Validates a request for a drill, which makes the health checks of selected nodes fail, and starts it
-    /// unless it is a dry run. Returns its expected impact. `before` is the current snapshot.
+    /// Validates the request, and starts the drill unless it is a dry run. Returns its expected impact.
+    /// `before` is the current snapshot.
     pub(crate) fn start_drill(
         &mut self,
         request: &DrillRequest,
@@ -265,7 +262,6 @@ impl DrillRunner {
         Ok(DrillDescription { state: DrillState::Running, id, ..preview })
     }
 
-    /// Stops the running drill (a simulated node failure), if any, and logs the reason.
     fn stop_drill(&mut self, reason: &'static str, now: Instant) {
         let Some(run) = self.active_drill() else { return };
         run.ended = Some((now, reason));
@@ -274,16 +270,14 @@ impl DrillRunner {
         self.log_event(&kill, &who, &format!("drill on {kill} ended: {reason}"));
     }
 
-    /// Logs a message about a drill (a simulated node failure) and adds it to the event stream. `kill` names
-    /// the affected nodes, and `who` the operator.
+    /// Also adds `message` to the event stream. `kill` names the affected nodes, and `who` the operator.
     fn log_event(&self, kill: &str, who: &str, message: &str) {
         let payload = EventPayload::Drill { kill: kill.into(), who: who.into(), description: message.into() };
         self.stats.events().publish(unix_now(), &payload);
     }
 
-    /// Records when the nodes in a drill (a simulated failure) change health, and when their addresses leave
-    /// and rejoin the answers. Stops the drill if it has expired or is no longer polled, or if this server is
-    /// cut off from the network.
+    /// Records when the drilled nodes change health, and when their addresses leave and rejoin the rotation.
+    /// Stops the drill if it has expired or is no longer polled, or if this server is isolated.
     pub(crate) fn observe_changes(&mut self, snapshot: &Snapshot, changes: &StateChanges, now: Instant) {
         let Some(run) = &mut self.latest else { return };
         let is_over = run.ended.is_some();
@@ -317,8 +311,7 @@ impl DrillRunner {
         self.stop_drill(reason, now);
     }
 
-    /// Returns the status of the latest drill (a simulated node failure): whether it is running, and when its
-    /// nodes changed health and left or rejoined the answers. Fails if there has been no drill.
+    /// Fails if there has been no drill.
     fn build_status(&self, now: Instant) -> Result<DrillStatus, AdminError> {
         let run = self
             .latest
@@ -352,8 +345,7 @@ impl DrillRunner {
 }
 
 impl DrillRun {
-    /// Returns when this drill (a simulated node failure) will end unless its status is polled again, which
-    /// is no later than its expiry.
+    /// Returns when this drill will end unless it is polled again, which is no later than its expiry.
     fn deadline(&self) -> Instant {
         self.expires_at.min(self.last_polled + DRILL_POLL_TIMEOUT)
     }

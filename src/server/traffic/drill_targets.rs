@@ -12,8 +12,7 @@ use steerdns_io::admin::error::AdminError;
 /// Maximum number of targets in one request.
 const MAX_KILL_TARGETS: usize = 100;
 
-/// Parses `kill`, the nodes whose failure a drill should simulate, and resolves them against the configured
-/// clusters and nodes in `inventory`, for example `sin-1` to `sin/sin-1`.
+/// Parses `kill`, and resolves it against `inventory`, for example `sin-1` to `sin/sin-1`.
 pub(crate) fn resolve_selectors(
     kill: &[String],
     inventory: &Inventory,
@@ -31,8 +30,7 @@ pub(crate) fn resolve_selectors(
     }
 }
 
-/// Maps each IP address of the nodes that match a selector in `kill` (the nodes whose failure is to be
-/// simulated) to its cluster key and node key.
+/// Maps each address of the nodes that `kill` selects to its cluster key and node key.
 pub(crate) fn matching_addresses(
     plan: &Plan,
     kill: &[NodeSelector],

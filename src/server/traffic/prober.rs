@@ -35,9 +35,7 @@ pub(crate) struct ProberHandle {
 }
 
 impl ProberHandle {
-    /// Starts the background task that runs the health checks in `list`. `drill` names the nodes whose
-    /// failure is being simulated, so that their checks fail regardless of their response. At most
-    /// `max_in_flight` probes run concurrently.
+    /// `drill` names the nodes whose probes must fail regardless of their response.
     pub(crate) fn start(
         runtime: Handle,
         list: ProbeList,
@@ -49,14 +47,12 @@ impl ProberHandle {
         ProberHandle { runtime, targets, drill, max_in_flight, reports }
     }
 
-    /// Replaces the list of health checks that the background prober task runs.
     pub(crate) fn set_targets(&self, list: ProbeList) {
         self.targets.send_replace(Arc::new(list));
     }
 
-    /// Waits for reports from the task that runs the health checks, and appends all available ones to
-    /// `batch`. Returns `false` if the task has exited, which is a bug; call [`ProberHandle::restart`] in
-    /// that case.
+    /// Waits for reports, and appends all available ones to `batch`. Returns `false` if the prober has
+    /// exited, which is a bug; call [`ProberHandle::restart`] in that case.
     pub(crate) async fn recv_reports(&mut self, batch: &mut Vec<ProberMessage>) -> bool {
         self.reports.recv_many(batch, REPORT_QUEUE_CAPACITY).await > 0
     }

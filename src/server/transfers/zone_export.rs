@@ -51,7 +51,6 @@ const RESIGN_INTERVAL: Duration = Duration::from_secs(3600);
 /// wall clock, which can be stepped.
 const RESIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the current Unix time in seconds.
 pub(crate) fn unix_secs() -> u64 {
     unix_now().as_secs()
 }
@@ -66,8 +65,7 @@ pub(crate) struct SerialStore {
 }
 
 impl SerialStore {
-    /// Loads from the state directory the SOA serials that the previous run offered to secondaries. Starts
-    /// empty if they cannot be read.
+    /// Starts empty if the previous run's serials cannot be read.
     pub(crate) fn load(state_dir: PathBuf, state_writer: Arc<StateWriter>) -> SerialStore {
         let checkpoints = state::read_serials(&state_dir).unwrap_or_else(|error| {
             tracing::warn!(target: "steerdns::server::exporting", "{error}");
@@ -76,7 +74,6 @@ impl SerialStore {
         SerialStore { state_dir, state_writer, checkpoints: Mutex::new(checkpoints) }
     }
 
-    /// Returns the SOA serial and content digest of the last recorded version of the zone `origin`, if any.
     fn checkpoint(&self, origin: &Name) -> Option<ZoneCheckpoint> {
         self.checkpoints.lock().ok()?.get(origin).copied()
     }
@@ -115,9 +112,8 @@ impl SerialStore {
     }
 }
 
-/// Builds the zone contents that secondaries can transfer under the configuration `loaded`, and stores them
-/// in `loaded.plan`. They succeed the zone versions in `previous`, or at startup those in `serial_store`.
-/// Returns a warning for each zone that changed without a serial increase.
+/// Stores the new versions in `loaded.plan`. They succeed those in `previous`, or at startup those in
+/// `serial_store`. Returns a warning for each zone that changed without a serial increase.
 pub(crate) fn build_zone_versions(
     loaded: &mut LoadedConfig,
     previous: Option<&Snapshot>,
@@ -170,9 +166,9 @@ pub(crate) fn build_zone_versions(
     warnings
 }
 
-/// After each change to the serving state, builds and publishes new versions, for transfer to secondaries, of
-/// the zones whose SOA serials this server generates (because their content changes with health, updates or
-/// signing). Also renews their signatures periodically.
+/// After each change, builds and publishes new versions of the zones whose serials this server generates
+/// (because their content changes with health, updates or signing). Also renews their signatures
+/// periodically.
 pub(crate) async fn run_zone_export(
     snapshot_cell: Arc<SnapshotCell>,
     changed: Arc<Notify>,
@@ -244,8 +240,7 @@ enum ExportScope {
     Forced,
 }
 
-/// Builds a new version, for transfer to secondaries, of each zone in `scope` that needs one. Covers only
-/// zones whose serials this server generates, because their content changes with health, updates or signing.
+/// Builds a new version of each zone in `scope` that needs one. Covers only zones with generated serials.
 fn build_due_versions(
     snapshot: &Snapshot,
     scope: ExportScope,
@@ -292,7 +287,6 @@ fn build_due_versions(
         .collect()
 }
 
-/// Sends NOTIFY to secondaries.
 pub(crate) struct NotifySender {
     /// Runs the sending tasks, off the publisher's thread.
     runtime: Handle,
@@ -325,8 +319,6 @@ pub(crate) fn sources_for_destination(destination: SocketAddr, sources: &[IpAddr
 }
 
 impl NotifySender {
-    /// Creates a sender of DNS NOTIFY messages, which uses the non-wildcard IPs among the listen `addresses`
-    /// as source addresses.
     pub(crate) fn new(addresses: &[SocketAddr], runtime: Handle, stats: Arc<ServerStats>) -> NotifySender {
         let (in_flight, key_fingerprints) = Default::default();
         NotifySender { runtime, sources: source_addresses(addresses), in_flight, key_fingerprints, stats }
@@ -358,8 +350,8 @@ impl NotifySender {
         }
     }
 
-    /// Takes the list of secondaries to notify from the compiled configuration `plan`, and stops notifying
-    /// removed ones. Returns those that are new or whose TSIG key changed, each with its zone.
+    /// Stops notifying removed secondaries. Returns those that are new or whose TSIG key changed, each with
+    /// its zone.
     fn update_secondaries(&mut self, plan: &Plan) -> Vec<(Name, NotifyTarget)> {
         let configured = plan.served_zones.iter().flat_map(|zone| {
             zone.secondaries.notify.iter().map(|secondary| (zone.origin.clone(), secondary.clone()))
@@ -387,8 +379,8 @@ impl NotifySender {
             .collect()
     }
 
-    /// Sends the initial NOTIFY for all zones except those whose SOA serials this server generates at run
-    /// time. Those are notified when [`run_zone_export`] builds their first version.
+    /// Skips zones with generated serials, which are notified when [`run_zone_export`] builds their first
+    /// version.
     pub(crate) fn notify_at_startup(&mut self, snapshot: &Snapshot) {
         self.update_secondaries(&snapshot.plan);
         let zones = snapshot.zone_versions.iter().zip(&snapshot.plan.served_zones);

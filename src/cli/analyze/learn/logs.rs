@@ -25,14 +25,12 @@ use steerdns_io::clock::unix_now;
 
 /// How far a line's timestamp may be ahead of the system clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
-/// The maximum length of a log line.
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// How much of a log is examined to detect its kind.
 const HEAD_BYTES: u64 = 8 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The number of column names that an error lists.
 const LISTED_COLUMNS_MAX: usize = 30;
-/// The UTF-8 byte order mark.
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// Collects RTT samples from access logs.
@@ -71,12 +69,8 @@ struct LogScanner<'a> {
 }
 
 impl<'i> AccessLogReader<'i> {
-    /// Creates a reader that collects round-trip time samples from the access logs of the configured clusters
-    /// in `inventory`. `recent` is the period at the end of the logs in which to look for unusually slow
-    /// routes. Reads the clock once, to detect timestamps in the future.
-    ///
-    /// # Errors
-    /// One of `units` is for an unknown cluster.
+    /// `recent` is the period at the end of the logs in which to look for unusually slow routes. Reads the
+    /// clock once, to detect timestamps in the future. Fails if one of `units` is for an unknown cluster.
     pub(super) fn new(
         inventory: &'i Inventory,
         recent: Duration,
@@ -108,11 +102,8 @@ impl<'i> AccessLogReader<'i> {
         })
     }
 
-    /// Reads the round-trip time samples from the access logs, each given as `FILE` or `CLUSTER=FILE`. A
-    /// truncated or corrupt log is read up to the damage.
-    ///
-    /// # Errors
-    /// A log cannot be opened or is a binary file, or all logs are damaged.
+    /// Reads logs given as `FILE` or `CLUSTER=FILE`. A truncated or corrupt log is read up to the damage.
+    /// Fails if a log cannot be opened or is binary, or if all logs are damaged.
     pub(super) fn read_logs(mut self, arguments: &[PathBuf]) -> Result<LogContents, String> {
         let logs: Vec<_> = arguments.iter().map(|argument| self.split_argument(argument)).collect();
         let paths: Vec<String> = logs.iter().map(|(_, path)| path.display().to_string()).collect();
@@ -193,7 +184,7 @@ impl<'i> AccessLogReader<'i> {
 }
 
 impl LogScanner<'_> {
-    /// Reads the round-trip time samples from an access log, which may be compressed with gzip.
+    /// The log may be compressed with gzip.
     fn scan_file(&mut self, file: impl Read) -> io::Result<()> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, file);
         match ArchiveFormat::detect(reader.fill_buf()?) {
@@ -204,8 +195,8 @@ impl LogScanner<'_> {
         }
     }
 
-    /// Reads the round-trip time samples from an uncompressed access log, after detecting whether it has one
-    /// record per line or MediaMTX's lists of SRT connections. Fails for an archive or another binary file.
+    /// Detects whether the log has one record per line or MediaMTX's lists of SRT connections. Fails for a
+    /// binary file.
     fn scan_text(&mut self, text: &mut impl BufRead) -> io::Result<()> {
         let mut buffer = Vec::new();
         let head_result = text.by_ref().take(HEAD_BYTES).read_to_end(&mut buffer);
@@ -233,8 +224,6 @@ impl LogScanner<'_> {
         self.scan_lines(&mut head.chain(text))
     }
 
-    /// Reads the round-trip time samples from an access log with one record per line, and counts the lines
-    /// that it skips.
     fn scan_lines(&mut self, text: &mut impl BufRead) -> io::Result<()> {
         let (mut line, mut line_number, mut is_continued) = (Vec::new(), 0_u64, false);
         while text.by_ref().take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line)? > 0 {
@@ -286,8 +275,8 @@ impl LogScanner<'_> {
         });
     }
 
-    /// Reads the round-trip time samples from a log of concatenated API responses of the MediaMTX streaming
-    /// server, each a list of its SRT connections. Counts invalid responses as skipped.
+    /// Reads concatenated MediaMTX API responses, each a list of SRT connections. Counts invalid responses as
+    /// skipped.
     fn scan_srt_lists(&mut self, text: impl BufRead) -> io::Result<()> {
         srt::parse_srt_connections(text, |item| match item {
             SrtListItem::Sample(sample) => {

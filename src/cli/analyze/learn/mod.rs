@@ -89,14 +89,13 @@ struct BuiltTable {
 /// The recommended `rtt_margin` for a learned table.
 const RECOMMENDED_RTT_MARGIN: Duration = Duration::from_millis(5);
 
-/// Parses `steerdns learn --recent`, the period at the end of the access logs in which to look for unusually
-/// slow routes. It must be between one minute and 24 hours.
+/// Parses `--recent`, which must be between one minute and 24 hours.
 fn parse_recent_window(text: &str) -> Result<Duration, String> {
     let parsed = duration::parse_duration(text).filter(|length| (60..=86_400).contains(&length.as_secs()));
     parsed.ok_or_else(|| "expected a duration from `1m` to `24h`, such as `1h`".into())
 }
 
-/// Parses `steerdns learn --unit`, the unit of the round-trip times in the logs: `UNIT` or `CLUSTER=UNIT`.
+/// Parses `UNIT` or `CLUSTER=UNIT`.
 fn parse_unit_argument(text: &str) -> Result<UnitArgument, String> {
     let (cluster, unit) =
         text.split_once('=').map_or((None, text), |(key, unit)| (Some(key.to_owned()), unit));
@@ -105,14 +104,12 @@ fn parse_unit_argument(text: &str) -> Result<UnitArgument, String> {
     Ok(UnitArgument { cluster, unit })
 }
 
-/// Parses `steerdns learn --utc-offset`, the UTC offset of local times in the logs, into seconds.
+/// Parses `--utc-offset` into seconds.
 fn parse_offset_argument(text: &str) -> Result<i32, String> {
     parse_utc_offset(text).ok_or_else(|| "expected a UTC offset such as `+08:00`, `-0500` or `UTC`".into())
 }
 
 impl LearnArgs {
-    /// Builds a table of round-trip times from clients to clusters out of access logs, and writes it to the
-    /// output file or standard output. Prints a summary to standard error.
     pub(crate) fn run(self) -> ExitCode {
         match self.build_table() {
             Ok(BuiltTable { table, summary, success_message }) => {
@@ -135,7 +132,6 @@ impl LearnArgs {
         }
     }
 
-    /// Builds the table of round-trip times from client networks to clusters out of the access logs.
     fn build_table(&self) -> Result<BuiltTable, String> {
         let located =
             ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }
@@ -183,9 +179,8 @@ impl LearnArgs {
     }
 }
 
-/// Returns a warning that names the configured clusters that had no usable samples in the access logs, so
-/// that all their `rows` in the round-trip time table are distance-based estimates. CDNs and other external
-/// host names are exempt, because their logs are rarely available.
+/// Warns about clusters without usable samples, whose `rows` are all estimated from distance. External
+/// targets are exempt, because their logs are rarely available.
 fn warn_about_unmeasured_clusters(rows: &[RttRow], inventory: &Inventory) -> Option<String> {
     let mut is_measured = vec![false; inventory.clusters.len()];
     for row in rows {
@@ -199,8 +194,6 @@ fn warn_about_unmeasured_clusters(rows: &[RttRow], inventory: &Inventory) -> Opt
     })
 }
 
-/// Formats how many client networks were used to build the RTT table and how many were skipped, with one line
-/// for each reason.
 fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     let LearnStats {
         networks,
@@ -245,7 +238,6 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     summary
 }
 
-/// Replaces the file at `path` atomically.
 fn write_atomically(path: &Path, text: &str) -> io::Result<()> {
     let mut temp_path = path.to_owned().into_os_string();
     temp_path.push(".new");

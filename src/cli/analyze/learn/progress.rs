@@ -28,8 +28,6 @@ pub(super) struct ProgressReader<'p> {
 }
 
 impl LogProgress {
-    /// Creates the progress indicator that is shown on a terminal while access logs are read. `total_bytes`
-    /// is their combined size, if that is known.
     pub(super) fn new(total_bytes: Option<u64>) -> LogProgress {
         let next_update = io::stderr().is_terminal().then(|| Instant::now() + FIRST_UPDATE_DELAY);
         LogProgress { total_bytes, read_bytes: 0, next_update, is_visible: false }
@@ -55,7 +53,6 @@ impl LogProgress {
 }
 
 impl Drop for LogProgress {
-    /// Erases the progress line, so that later messages start on an empty line.
     fn drop(&mut self) {
         if self.is_visible {
             eprint!("{ERASE_LINE}");
@@ -64,7 +61,6 @@ impl Drop for LogProgress {
 }
 
 impl Read for ProgressReader<'_> {
-    /// Reads from the log, and redraws the progress line if an update is due.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.log.read(buffer)?;
         if let Some(line) = self.progress.advance(length, Instant::now()) {

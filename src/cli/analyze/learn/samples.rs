@@ -51,9 +51,6 @@ impl SampleRules<'_> {
 }
 
 impl<'a> LogSampleSink<'a> {
-    /// Creates a sink for the round-trip time samples of the access log with index `log`. It validates them
-    /// against `rules`, adds the valid ones to `collector`, and counts the others in `skipped`.
-    /// `argument_cluster` is the cluster that a `CLUSTER=FILE` argument assigns the whole log to.
     pub(super) fn new(
         rules: &'a SampleRules<'a>,
         collector: &'a mut SampleCollector,
@@ -74,13 +71,10 @@ impl<'a> LogSampleSink<'a> {
         }
     }
 
-    /// Counts a line of this access log as skipped for `reason`. `describe` may return an example of such a
-    /// line for the summary that `steerdns learn` prints.
     pub(super) fn skip_line(&mut self, reason: SkipReason, describe: impl FnOnce() -> Option<String>) {
         self.skipped.count(reason, self.log, describe);
     }
 
-    /// Adds one round-trip time sample from the access log, or counts why it is skipped.
     pub(super) fn add_sample(&mut self, sample: &RttLogSample<'_>) {
         let Some(cluster) = self.assign_cluster(sample) else { return };
         let Some(rtt) = sample.rtt else { return self.skip_line(SkipReason::MissingRtt, || None) };
@@ -111,9 +105,8 @@ impl<'a> LogSampleSink<'a> {
         }
     }
 
-    /// Finishes reading the access log at `path`, and processes the round-trip time samples that are still
-    /// buffered. Returns warnings about conflicting cluster names, a likely wrong time unit, and unusable
-    /// timestamps.
+    /// Processes the buffered samples. Returns warnings about conflicting cluster names, a likely wrong unit,
+    /// and unusable timestamps.
     pub(super) fn finish(mut self, path: &str) -> Vec<String> {
         self.release_held_samples();
         let inventory = self.rules.inventory;
@@ -143,9 +136,8 @@ impl<'a> LogSampleSink<'a> {
         warnings
     }
 
-    /// Returns the cluster that measured a round-trip time `sample`: the one in the `CLUSTER=FILE`
-    /// command-line argument, or else the one that the log line names. Counts the line as skipped and returns
-    /// `None` if the cluster is missing or unknown.
+    /// Prefers the cluster in `CLUSTER=FILE` to the one in the line. Counts the line as skipped if the
+    /// cluster is missing or unknown.
     fn assign_cluster(&mut self, sample: &RttLogSample<'_>) -> Option<ClusterId> {
         let Some(name) = sample.cluster.as_deref() else {
             if self.argument_cluster.is_none() {
@@ -172,9 +164,8 @@ impl<'a> LogSampleSink<'a> {
         }
     }
 
-    /// Adds the samples that were buffered for their implausible round-trip times to the collected samples.
-    /// If most of a cluster's samples in this access log are equally implausible, which suggests a wrong
-    /// unit, counts them as skipped instead.
+    /// Collects the samples that were held for their implausible RTTs, or counts them as skipped if they
+    /// suggest a wrong unit.
     fn release_held_samples(&mut self) {
         self.checker.release_samples(|released| match released {
             Ok(sample) => collect_sample(self.collector, sample),
@@ -184,14 +175,10 @@ impl<'a> LogSampleSink<'a> {
     }
 }
 
-/// Adds a validated round-trip time sample to `collector`, from which `steerdns learn` builds its table of
-/// latencies between client networks and clusters.
 fn collect_sample(collector: &mut SampleCollector, sample: AssignedSample) {
     collector.add_sample(sample.address, sample.cluster, sample.rtt_micros as u32, sample.unix_time);
 }
 
-/// Formats the warning that most round-trip times for the cluster `key` in the log at `path` are too low or
-/// too high, with the flag that selects the likely unit.
 fn format_unit_mismatch(mismatch: UnitMismatch, key: &str, path: &str) -> String {
     let is_low = mismatch.magnitude == RttMagnitude::Low;
     let (range, assumed) = (if is_low { "below 1 ms" } else { "above 1 s" }, mismatch.assumed.name());

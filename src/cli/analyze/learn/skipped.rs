@@ -15,7 +15,6 @@ const LISTED_CLUSTERS_MAX: usize = 5;
 /// The number of files in the summary for each reason.
 const LISTED_FILES_MAX: usize = 5;
 
-/// Why a log line was not used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SkipReason {
     Malformed(LogLineError),
@@ -40,7 +39,6 @@ struct SkipCounts {
     example: Option<String>,
 }
 
-/// The skipped lines of all logs.
 #[derive(Debug, Default)]
 pub(super) struct SkippedLines {
     by_reason: BTreeMap<SkipReason, SkipCounts>,
@@ -48,8 +46,7 @@ pub(super) struct SkippedLines {
 }
 
 impl SkipReason {
-    /// Describes this reason for skipping access log lines, as the words that follow "skipped 3 lines" in the
-    /// summary, such as "longer than 64 KiB". Also returns a hint on how to fix those lines, if there is one.
+    /// Returns the words that follow "skipped 3 lines", such as "longer than 64 KiB", and a hint.
     fn describe(self) -> (String, Option<String>) {
         let fixed = |reason: &str, hint: Option<&str>| (reason.to_owned(), hint.map(str::to_owned));
         match self {
@@ -74,8 +71,7 @@ impl SkipReason {
 }
 
 impl SkipCounts {
-    /// Counts one skipped line of the access log with index `log`. `describe` may return an example of such a
-    /// line for the summary, and is called only while there is no example yet.
+    /// `describe` is called only while there is no example yet.
     fn count(&mut self, log: usize, describe: impl FnOnce() -> Option<String>) {
         *self.by_log.entry(log).or_default() += 1;
         if self.example.is_none() {
@@ -83,14 +79,12 @@ impl SkipCounts {
         }
     }
 
-    /// Returns the number of skipped lines in all logs.
     fn total(&self) -> u64 {
         self.by_log.values().sum()
     }
 
-    /// Formats a message such as "skipped 3 lines" followed by `reason`, where `noun` names what was skipped.
-    /// Indented lines follow with the access logs that had the most, an example and the `hint`. `paths` holds
-    /// each log's path.
+    /// Formats "skipped 3 lines" and `reason`, followed by the logs that had the most, an example and the
+    /// `hint`.
     fn format(&self, noun: &str, (reason, hint): (String, Option<String>), paths: &[String]) -> String {
         let mut logs: Vec<(&usize, &u64)> = self.by_log.iter().collect();
         logs.sort_by_key(|(_, count)| Reverse(**count));
@@ -109,8 +103,6 @@ impl SkipCounts {
 }
 
 impl SkippedLines {
-    /// Counts a line of the access log with index `log` as skipped for `reason`. `describe` may return an
-    /// example of such a line for the summary.
     pub(super) fn count(
         &mut self,
         reason: SkipReason,
@@ -120,8 +112,6 @@ impl SkippedLines {
         self.by_reason.entry(reason).or_default().count(log, describe);
     }
 
-    /// Counts an access log line that was skipped because it names the unknown cluster `name`. `log` is the
-    /// index of the log file among those being read.
     pub(super) fn count_unknown_cluster(&mut self, name: &str, log: usize) {
         if let Some(counts) = self.by_unknown_cluster.get_mut(name) {
             counts.count(log, || None);
@@ -132,9 +122,7 @@ impl SkippedLines {
         }
     }
 
-    /// Formats a summary of the access log lines that `steerdns learn` skipped, with a count for each reason,
-    /// the most common first. `paths` holds each log's path, and `cluster_keys` the names of the configured
-    /// clusters, for "did you mean" hints.
+    /// Lists the most common reason first. `cluster_keys` is for "did you mean" hints.
     pub(super) fn format_summary(mut self, paths: &[String], cluster_keys: &[&str]) -> String {
         let mut unknown: Vec<(String, SkipCounts)> = self.by_unknown_cluster.into_iter().collect();
         unknown.sort_by_key(|(_, counts)| Reverse(counts.total()));
@@ -160,8 +148,6 @@ impl SkippedLines {
     }
 }
 
-/// Returns a hint on which `steerdns learn` options to use for access log lines whose cluster column holds
-/// `name`, which is not a configured cluster.
 fn suggest_fix_for_unknown_cluster(name: &str) -> &'static str {
     // A number may be the RTT, in which case ignoring it would select the wrong column.
     if name.parse::<f64>().is_ok() {
@@ -172,8 +158,7 @@ fn suggest_fix_for_unknown_cluster(name: &str) -> &'static str {
      select the columns, as in `--columns address=1,rtt=2`"
 }
 
-/// Returns the words that follow "skipped 3 lines" for log lines with a parse `error`, and a hint that names
-/// the flag for reading them.
+/// Returns the words that follow "skipped 3 lines", and a hint.
 fn describe_line_error(error: LogLineError) -> (String, Option<String>) {
     let noun = |field: LogField| match field {
         LogField::Time => "timestamp",

@@ -67,8 +67,6 @@ pub(super) struct UnitChecker {
 }
 
 impl RttMagnitude {
-    /// Classifies a round-trip time in microseconds as implausibly low (under 1 ms), usual, or implausibly
-    /// high (over 1 s) for a client on the internet.
     fn from_micros(micros: f64) -> RttMagnitude {
         if micros < LOW_MICROS {
             RttMagnitude::Low
@@ -81,8 +79,7 @@ impl RttMagnitude {
 }
 
 impl RttDistribution {
-    /// Returns whether most samples, and most client networks, have round-trip times of this `magnitude`
-    /// (implausibly low, usual or implausibly high).
+    /// Returns whether most samples, and most client networks, have RTTs of this `magnitude`.
     fn is_mostly(&self, magnitude: RttMagnitude) -> bool {
         let networks = |magnitude: RttMagnitude| self.networks[magnitude as usize].count_ones();
         self.samples[magnitude as usize] * 2 > self.samples.iter().sum::<u64>()
@@ -91,15 +88,10 @@ impl RttDistribution {
 }
 
 impl UnitChecker {
-    /// Creates a checker that detects whether the round-trip times in one access log are read in the wrong
-    /// unit, such as milliseconds instead of microseconds. It keeps separate statistics for each of the
-    /// `cluster_count` configured clusters.
     pub(super) fn new(cluster_count: usize) -> UnitChecker {
         UnitChecker { clusters: vec![RttDistribution::default(); cluster_count], held: Vec::new() }
     }
 
-    /// Adds an access log sample, whose round-trip time was read in `unit`, to its cluster's statistics for
-    /// detecting a wrong unit. Returns whether the time is implausibly low, usual or implausibly high.
     pub(super) fn count_sample(&mut self, sample: &AssignedSample, unit: RttUnit) -> RttMagnitude {
         let magnitude = RttMagnitude::from_micros(sample.rtt_micros);
         let network = match sample.address.to_canonical() {
@@ -116,17 +108,15 @@ impl UnitChecker {
         magnitude
     }
 
-    /// Buffers an access log sample whose round-trip time is implausibly low or high, until it is clear
-    /// whether the log uses another unit of time. Returns whether the buffer is full, so that the caller must
+    /// Buffers a sample with an implausible RTT. Returns whether the buffer is full, so that the caller must
     /// call `release_samples`.
     pub(super) fn hold_sample(&mut self, sample: AssignedSample) -> bool {
         self.held.push(sample);
         self.held.len() >= HELD_SAMPLES_MAX
     }
 
-    /// Empties the buffer of samples with implausible round-trip times. Passes each one to `on_sample` as
-    /// `Ok` if it is a mere outlier in its cluster. If most of the cluster's samples are like it, which
-    /// suggests a wrong unit, discards it and passes whether it was too low or too high as `Err`.
+    /// Passes each held sample to `on_sample`: as `Ok` if it is a mere outlier, or as `Err` if most of its
+    /// cluster's samples are like it.
     pub(super) fn release_samples(
         &mut self,
         mut on_sample: impl FnMut(Result<AssignedSample, RttMagnitude>),
@@ -143,8 +133,6 @@ impl UnitChecker {
         }
     }
 
-    /// Returns the clusters whose round-trip times in this access log were mostly implausibly low or high,
-    /// each with the unit of time that the log probably uses.
     pub(super) fn find_mismatches(&self) -> impl Iterator<Item = UnitMismatch> {
         (0..).map(ClusterId).zip(&self.clusters).filter_map(|(cluster, distribution)| {
             let mut unusual = [RttMagnitude::Low, RttMagnitude::High].into_iter();

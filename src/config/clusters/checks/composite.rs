@@ -6,7 +6,6 @@ use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{SpannedValue, TableReader};
 use steerdns_core::base::text::format_list;
 
-/// Maximum number of checks in `of`.
 const MEMBERS_MAX: usize = 16;
 /// Keys that apply only to checks that send probes. They are rejected in composite checks.
 const PROBE_ONLY_KEYS: [&str; 6] = ["interval", "timeout", "fall", "rise", "hold_down", "hold_down_max"];
@@ -14,9 +13,7 @@ const PROBE_ONLY_KEYS: [&str; 6] = ["interval", "timeout", "fall", "rise", "hold
 /// How many of the checks in `of` must be up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CompositeMode {
-    /// `all`: every member.
     All,
-    /// `any`: at least one member.
     Any,
     /// `at-least`: the number set by `least`.
     AtLeast,
@@ -35,8 +32,6 @@ pub struct RawComposite {
     pub span: SourceSpan,
 }
 
-/// Parses a health check that combines the checks listed in `of`. `mode` says how many must succeed: all,
-/// any, or the number in `least`.
 pub(super) fn parse_composite_check(
     table: &mut TableReader<'_>,
     mode: CompositeMode,

@@ -7,13 +7,11 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use steerdns_core::health::check::{CheckKind, ProxyProtocol};
 
-/// The values of `proxy_protocol`.
 const VERSIONS: [(&str, ProxyProtocol); 2] = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];
 
 /// The files of a client certificate.
 #[derive(Clone, Debug)]
 pub struct ClientIdentityFiles {
-    /// The certificate and its chain.
     pub certificate: SpannedValue<PathBuf>,
     /// The private key: the certificate's file if `client_key` is not set.
     pub key: SpannedValue<PathBuf>,
@@ -41,9 +39,7 @@ pub(super) fn parse_proxy_protocol(table: &mut TableReader<'_>, kind: &CheckKind
     table.take(NAME)?.parse_enum(&VERSIONS)
 }
 
-/// Parses `client_certificate` and `client_key`, the PEM files with which a health check authenticates over
-/// TLS. The key defaults to the certificate's file. Returns `None` if there is no valid certificate path, or
-/// if this `kind` of check does not support TLS.
+/// Returns `None` if there is no valid certificate path, or if this `kind` of check does not support TLS.
 pub(super) fn parse_client_identity(
     table: &mut TableReader<'_>,
     kind: &CheckKind,

@@ -6,7 +6,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::wire::query::rcode;
 use steerdns_core::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 
-/// Parses the keys specific to a DNS check. `answers` defaults to 0 if `rcode` is not NOERROR.
+/// `answers` defaults to 0 if `rcode` is not NOERROR.
 pub(super) fn parse_dns_check(table: &mut TableReader<'_>) -> DnsCheck {
     let name = table.take_required("name");
     let name = name.and_then(|value| parse_domain_name(&value)).unwrap_or_else(Name::root);

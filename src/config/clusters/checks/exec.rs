@@ -9,7 +9,7 @@ use steerdns_core::health::check::{EXEC_VARIABLES, ExecCheck};
 /// Maximum number of elements in `command`, including the program.
 const ARGS_MAX: usize = 64;
 
-/// Parses the keys specific to an `exec` check. The command is empty if `command` is missing.
+/// The command is empty if `command` is missing.
 pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
     let command = table.take_required("command").map(|value| parse_command(&value)).unwrap_or_default();
     let load = table.take_string("load").value.into();
@@ -17,7 +17,6 @@ pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
     ExecCheck { command, load_label: load, unknown_is_failure: unknown_fails }
 }
 
-/// Parses an `exec` health check's `command` into the program path followed by its arguments.
 fn parse_command(value: &ConfigValue<'_>) -> Vec<String> {
     let args = command_elements(value);
     let args = args.iter().enumerate();
@@ -25,8 +24,7 @@ fn parse_command(value: &ConfigValue<'_>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the elements of an `exec` health check's `command`: the program and its arguments. Reports and
-/// truncates a list that is too long.
+/// Reports and truncates a list that is too long.
 pub(crate) fn command_elements<'d>(value: &ConfigValue<'d>) -> Vec<ConfigValue<'d>> {
     let mut args = value.parse_list();
     if args.len() > ARGS_MAX {
@@ -36,8 +34,7 @@ pub(crate) fn command_elements<'d>(value: &ConfigValue<'d>) -> Vec<ConfigValue<'
     args
 }
 
-/// Parses the path of the program that an `exec` health check runs. It must be absolute, so that neither PATH
-/// nor the working directory matters.
+/// The path must be absolute, so that neither PATH nor the working directory matters.
 pub(crate) fn parse_program_path(arg: &ConfigValue<'_>) -> Option<String> {
     let text = arg.parse_non_empty_string()?;
     if text.starts_with('/') && !text.ends_with('/') {
@@ -51,8 +48,7 @@ pub(crate) fn parse_program_path(arg: &ConfigValue<'_>) -> Option<String> {
     None
 }
 
-/// Parses one command-line argument of an `exec` health check, and validates its `${NAME}` variables, which
-/// expand to properties of the node being checked, such as its address.
+/// Also validates the argument's `${NAME}` variables.
 fn parse_argument(arg: &ConfigValue<'_>) -> Option<String> {
     let text = arg.parse_string()?;
     for part in text.split("${").skip(1) {

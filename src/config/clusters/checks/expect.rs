@@ -15,8 +15,6 @@ pub(super) struct ExpectedResponse {
     pub(super) json: Vec<(String, ExpectedJsonValue)>,
 }
 
-/// Parses the `expect` table of an HTTP(S) health check: the status codes, body text, headers and JSON values
-/// that a healthy response has. Reports conditions on the body if `method` is HEAD.
 pub(super) fn parse_expected_response(mut table: TableReader<'_>, method: HttpMethod) -> ExpectedResponse {
     let diagnostics = table.diagnostics();
     let status = table.take("status").map(|value| parse_status_ranges(&value));
@@ -35,7 +33,7 @@ pub(super) fn parse_expected_response(mut table: TableReader<'_>, method: HttpMe
     ExpectedResponse { status, body, headers, json }
 }
 
-/// Reports `key`, which inspects the response body, if `method` is HEAD: responses to HEAD have no body.
+/// Responses to HEAD have no body for `key` to inspect.
 fn reject_body_key_for_head(span: &SourceSpan, key: &str, method: HttpMethod, diagnostics: &DiagnosticSink) {
     if method == HttpMethod::Head {
         let message = format!("`{key}` requires a response body, but `HEAD` responses have none");
@@ -44,8 +42,8 @@ fn reject_body_key_for_head(span: &SourceSpan, key: &str, method: HttpMethod, di
     }
 }
 
-/// Parses the TOML table of conditions that an HTTP health check sets on a JSON response body. Returns each
-/// JSON pointer with the string, number or boolean expected there, and reports and skips invalid entries.
+/// Returns each JSON pointer with the string, number or boolean expected there. Reports and skips invalid
+/// entries.
 pub(crate) fn parse_json_expectations(value: &ConfigValue<'_>) -> Vec<(String, ExpectedJsonValue)> {
     let entries = value.parse_entries();
     let entry = |entry: &ConfigValue<'_>| {
@@ -84,8 +82,7 @@ fn validate_json_pointer(text: &str, span: &SourceSpan, diagnostics: &Diagnostic
     Some(())
 }
 
-/// Parses an HTTP check's `load` table, which says where the response body reports the node's load (a JSON
-/// pointer or a Prometheus metric) and what its maximum is.
+/// Parses the `load` table: a JSON pointer or a Prometheus metric, and its maximum.
 pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> Option<LoadSource> {
     let diagnostics = value.diagnostics();
     let mut table = value.parse_table("`load`")?;
@@ -132,9 +129,7 @@ pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> 
     Some(LoadSource { metric: metric?, max: max?, is_rate: rate, client_baseline })
 }
 
-/// Takes the `clients` and `baseline` keys from an HTTP check's `load` table. With `clients = true`, the load
-/// value counts connected clients, and this returns `baseline`, the count that an idle node reports. Returns
-/// `None` otherwise.
+/// With `clients = true`, returns `baseline`, the client count that an idle node reports.
 fn take_client_baseline(table: &mut TableReader<'_>) -> Option<u32> {
     let counts_clients = table.take_bool("clients");
     if !counts_clients {
@@ -151,8 +146,7 @@ pub(crate) fn parse_status_ranges(value: &ConfigValue<'_>) -> Vec<(u16, u16)> {
     elements.iter().filter_map(parse_status_element).collect()
 }
 
-/// Parses one HTTP status code or range that a health check accepts, such as `200` or `"200-299"`, into
-/// inclusive bounds. Reports an error and returns `None` if it is invalid.
+/// Parses `200` or `"200-299"` into inclusive bounds.
 fn parse_status_element(value: &ConfigValue<'_>) -> Option<(u16, u16)> {
     let range = match (value.as_integer(), value.as_str()) {
         (Some(code), _) => parse_status_range(&code.to_string()),
@@ -165,8 +159,7 @@ fn parse_status_element(value: &ConfigValue<'_>) -> Option<(u16, u16)> {
     range
 }
 
-/// Parses `200`, `200-299` or `any` into the first and last HTTP status code that a health check accepts.
-/// Returns `None` if the text is invalid.
+/// Parses `200`, `200-299` or `any` into inclusive bounds.
 pub(crate) fn parse_status_range(text: &str) -> Option<(u16, u16)> {
     if text == "any" {
         // Some servers use codes above 599.

@@ -8,10 +8,8 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use steerdns_core::health::check::{CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
 
-/// The values of `http`.
 const VERSIONS: [(&str, HttpVersion); 3] =
     [("1.1", HttpVersion::Http1), ("2", HttpVersion::Http2), ("any", HttpVersion::Any)];
-/// The values of `method`.
 const METHODS: [(&str, HttpMethod); 2] = [("GET", HttpMethod::Get), ("HEAD", HttpMethod::Head)];
 
 /// Parses an `http` or `https` check, except for its TLS settings.
@@ -33,8 +31,7 @@ pub(super) fn parse_http_check(table: &mut TableReader<'_>) -> HttpCheck {
     }
 }
 
-/// Parses a health check's TLS settings, such as `sni` and `verify`, and stores the path of its root
-/// certificate file in `roots`.
+/// Stores the path of the root certificate file in `roots`.
 pub(super) fn parse_tls_settings(
     table: &mut TableReader<'_>,
     roots: &mut Option<SpannedValue<PathBuf>>,

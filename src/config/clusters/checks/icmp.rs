@@ -4,7 +4,6 @@ use crate::diagnostic::Diagnostic;
 use crate::document::TableReader;
 use steerdns_core::health::check::{IcmpCheck, IcmpLossLimit};
 
-/// Parses the optional packet loss limit of an ICMP check. Reports a `window` without `loss_max`.
 pub(super) fn parse_icmp_check(table: &mut TableReader<'_>) -> IcmpCheck {
     let raw_loss_max = table.take("loss_max");
     let max = raw_loss_max.as_ref().and_then(|value| value.parse_number());

@@ -16,8 +16,6 @@ const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 /// Output parameter for the path of a check's root certificate file.
 type RootsPath = Option<SpannedValue<PathBuf>>;
 
-/// Parses the keys specific to an HLS health check, and stores the path of its root certificate file in
-/// `roots`. Reports a `max_age` with `live = false`.
 pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> HlsCheck {
     let path = parse_required_path(table);
     let resource = parse_http_resource(table, path, roots);
@@ -31,15 +29,11 @@ pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath
     HlsCheck { resource, live, max_age }
 }
 
-/// Parses the keys specific to an HTTP-FLV health check: the HTTP request and the minimum number of FLV tags
-/// to receive. Stores the path of its root certificate file in `roots`.
 pub(super) fn parse_flv_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> FlvCheck {
     let path = parse_required_path(table);
     FlvCheck { resource: parse_http_resource(table, path, roots), min_tags: table.take_integer("tags") }
 }
 
-/// Parses the keys specific to a WHIP (WebRTC ingest) health check: the HTTP request, `post` and the bearer
-/// token. Stores the path of its root certificate file in `roots`.
 pub(super) fn parse_whip_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> WhipCheck {
     let path = parse_required_path(table);
     let resource = parse_http_resource(table, path, roots);
@@ -48,22 +42,17 @@ pub(super) fn parse_whip_check(table: &mut TableReader<'_>, roots: &mut RootsPat
     WhipCheck { resource, post, token }
 }
 
-/// Parses the keys specific to a gRPC health check, and stores the path of its root certificate file in
-/// `roots`. The request path is fixed, and `service` defaults to empty.
 pub(super) fn parse_grpc_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> GrpcCheck {
     let resource = parse_http_resource(table, GRPC_PATH.into(), roots);
     let service = table.take("service").and_then(|value| value.parse_string()).unwrap_or_default();
     GrpcCheck { resource, service: service.into() }
 }
 
-/// Takes a media health check's required `path` key as a percent-encoded HTTP request path. Reports a missing
-/// or invalid one and returns an empty string.
+/// Returns `path` percent-encoded, or an empty string if it is missing or invalid.
 fn parse_required_path(table: &mut TableReader<'_>) -> String {
     table.take_required("path").and_then(|value| parse_request_path(&value)).unwrap_or_default()
 }
 
-/// Takes a health check's `host`, `headers` and TLS settings from `table`, for HTTP requests to `path`.
-/// Stores the path of the root certificate file in `roots`.
 fn parse_http_resource(table: &mut TableReader<'_>, path: String, roots: &mut RootsPath) -> HttpResource {
     let host = table.take("host").and_then(|value| parse_request_host(&value));
     let headers = table.take("headers").map(|value| parse_request_headers(&value)).unwrap_or_default();

@@ -47,7 +47,6 @@ const NO_PORT: u16 = 0;
 /// A parsed check whose files and references are not yet resolved.
 #[derive(Clone, Debug)]
 pub struct RawCheck {
-    /// The name of the check.
     pub key: SpannedValue<Arc<str>>,
     /// The check, without its root certificates, secrets and member checks.
     pub check: HealthCheck,
@@ -91,7 +90,6 @@ enum CheckKindTag {
     Composite(CompositeMode),
 }
 
-/// The values of `kind`.
 const KINDS: &[(&str, CheckKindTag)] = &[
     ("tcp", CheckKindTag::Tcp),
     ("http", CheckKindTag::Http),
@@ -114,8 +112,6 @@ const KINDS: &[(&str, CheckKindTag)] = &[
     ("at-least", CheckKindTag::Composite(CompositeMode::AtLeast)),
 ];
 
-/// Parses one `[check.…]` table of clusters.toml, which defines a health check: its kind (such as TCP or
-/// HTTP), port, timing and kind-specific settings.
 pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
     let key = value.parse_key_as_label("check");
     let mut table = value.parse_named_table("check")?;
@@ -195,8 +191,8 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
     Some(RawCheck { key, check, roots, secrets, composite, explicit_timing })
 }
 
-/// Takes a health check's `port`, or returns the default for its kind (such as HTTP or DNS). Returns `None`
-/// if there is neither, or if the default depends on other keys.
+/// Falls back to the default for the check's kind. Returns `None` if there is none, or if it depends on other
+/// keys.
 fn parse_port(table: &mut TableReader<'_>, kind_tag: Option<CheckKindTag>) -> Option<u16> {
     match kind_tag? {
         CheckKindTag::Icmp => {
@@ -237,7 +233,6 @@ fn parse_hold_down(table: &mut TableReader<'_>) -> HoldDown {
     HoldDown { initial, max }
 }
 
-/// Returns the default port for an HTTP resource: 443 with TLS, otherwise 80.
 fn default_http_port(resource: &HttpResource) -> u16 {
     if resource.tls.is_some() { 443 } else { 80 }
 }

@@ -6,8 +6,7 @@ use crate::document::{ConfigValue, TableReader};
 /// Maximum length of `publish`, in bytes.
 const PUBLISH_BYTES_MAX: usize = 400;
 
-/// Parses the `publish` key of an RTMP or SRT health check: the name prefix of the test streams that its
-/// probes publish, with an optional query string.
+/// Parses `publish`: the name prefix of the test streams, with an optional query string.
 pub(super) fn parse_publish_name(value: &ConfigValue<'_>) -> Option<String> {
     let text = value.parse_non_empty_string()?;
     let name = text.split('?').next().unwrap_or_default();
@@ -24,8 +23,7 @@ pub(super) fn parse_publish_name(value: &ConfigValue<'_>) -> Option<String> {
     None
 }
 
-/// Reads a health check's timing key `name`, such as `interval`, with `read`. `publish_default` is set for
-/// checks that publish a test stream, and replaces the schema's default if the key is absent.
+/// `publish_default` is set for checks that publish a test stream, and replaces the schema's default.
 pub(super) fn read_timing_key<'d, T>(
     table: &mut TableReader<'d>,
     name: &'static str,

@@ -37,8 +37,7 @@ pub(super) fn parse_request_path(value: &ConfigValue<'_>) -> Option<String> {
     Some(uri::encode_target(text))
 }
 
-/// Parses a TOML table of HTTP request headers into (name, value) pairs, in file order. Reports and skips
-/// `Host`, which has a setting of its own.
+/// Returns (name, value) pairs in file order. Reports and skips `Host`, which has a setting of its own.
 pub(super) fn parse_request_headers(value: &ConfigValue<'_>) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     for entry in value.parse_entries() {
@@ -52,8 +51,7 @@ pub(super) fn parse_request_headers(value: &ConfigValue<'_>) -> Vec<(String, Str
     headers
 }
 
-/// Parses `entry`, a TOML key and its string value, as the name and value of an HTTP header (RFC 9110 §5.1,
-/// §5.5). Reports an error and returns `None` if either is invalid.
+/// Parses the name and value of an HTTP header (RFC 9110 §5.1, §5.5).
 pub(crate) fn parse_header(entry: &ConfigValue<'_>) -> Option<(String, String)> {
     let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if entry.key.is_empty() || !entry.key.bytes().all(is_token_byte) {

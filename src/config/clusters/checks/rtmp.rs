@@ -6,8 +6,6 @@ use crate::diagnostic::Diagnostic;
 use crate::document::TableReader;
 use steerdns_core::health::check::RtmpCheck;
 
-/// Parses the keys specific to an RTMP check. Reports `play` together with `publish`, and keys that have no
-/// effect with `connect = false`.
 pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>) -> RtmpCheck {
     let connects = table.take_bool("connect");
     if !connects {

@@ -7,26 +7,20 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{SpannedValue, TableReader};
 use steerdns_core::health::check::{CheckKind, KEY_PLACEHOLDER};
 
-/// The files that hold a check's secrets.
 #[derive(Clone, Debug, Default)]
 pub struct CheckSecretFiles {
-    /// The file with the secret that replaces `${KEY}`.
     pub key: Option<SpannedValue<PathBuf>>,
-    /// The file with the SRT passphrase.
     pub passphrase: Option<SpannedValue<PathBuf>>,
-    /// The files of the client certificate.
     pub client_identity: Option<ClientIdentityFiles>,
 }
 
 impl CheckSecretFiles {
-    /// Returns the paths of the files that hold a health check's secrets, such as its keys and passphrase.
-    /// The TLS client certificate is public, so only its key is included.
+    /// The client certificate is public, so only its key is included.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         self.key.iter().chain(&self.passphrase).chain(self.client_identity.iter().map(|files| &files.key))
     }
 }
 
-/// Parses the keys of a health check that name files with secrets, such as `key_file` and the TLS client key.
 /// Takes only the keys that this `kind` of check supports.
 pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) -> CheckSecretFiles {
     let client_identity = parse_client_identity(table, kind);

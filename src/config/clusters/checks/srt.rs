@@ -5,8 +5,7 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
 use steerdns_core::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtCheck, SrtRejectPolicy};
 
-/// Parses the keys specific to an SRT check. With `publish` or `passphrase_file`, a rejected connection fails
-/// the check by default.
+/// With `publish` or `passphrase_file`, a rejected connection fails the check by default.
 pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
     let (raw_streamid, raw_publish) = (table.take("streamid"), table.take("publish"));
     let streamid = raw_streamid.as_ref().and_then(|value| parse_stream_id(value, raw_publish.is_some()));
@@ -47,8 +46,7 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
     }
 }
 
-/// Parses an SRT health check's `streamid`. If the check publishes a test stream (`has_publish`), the ID must
-/// contain `${STREAM}`, the placeholder for that stream's name.
+/// With `has_publish`, the ID must contain `${STREAM}`.
 fn parse_stream_id(value: &ConfigValue<'_>, has_publish: bool) -> Option<String> {
     let text = value.parse_non_empty_string()?;
     if text.len() > MAX_STREAMID_LEN {

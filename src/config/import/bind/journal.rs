@@ -27,8 +27,8 @@ struct JournalTransaction {
     records: Vec<Record>,
 }
 
-/// Applies to `zone` the changes in its BIND journal (`.jnl`) that are newer than the zone file, with a
-/// warning. Does nothing if there is no journal.
+/// Applies the changes that are newer than the zone file, with a warning. Does nothing if there is no
+/// journal.
 pub(in crate::import) fn apply_journal(
     zone: &mut ImportedZone,
     journal: &Path,
@@ -72,8 +72,7 @@ pub(in crate::import) fn apply_journal(
     zone.original = None;
 }
 
-/// Applies the deletions and additions in `changes`, transactions from a BIND journal, to a zone's `records`.
-/// Returns the resulting records in insertion order.
+/// Returns the records in insertion order.
 fn apply_transactions(records: Vec<Record>, changes: Vec<JournalTransaction>) -> Vec<Record> {
     let key = |record: &Record| (record.owner.clone(), record.rtype, record.rdata.clone());
     let mut next_index = records.len();
@@ -96,8 +95,7 @@ fn apply_transactions(records: Vec<Record>, changes: Vec<JournalTransaction>) ->
     ordered.into_iter().map(|(_, record)| record).collect()
 }
 
-/// Parses a BIND journal (`.jnl`), and returns the transactions made after the zone had the SOA `serial`.
-/// Returns `None` if the journal is corrupt or does not contain that serial.
+/// Returns `None` if the journal is corrupt or does not contain `serial`.
 fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTransaction>> {
     let mut header = BindByteReader(journal);
     let has_counts = match header.read_bytes(16)? {
@@ -128,7 +126,6 @@ fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTr
     Some(transactions.split_off(first))
 }
 
-/// Parses one wire-format DNS record from a BIND journal transaction. Returns `None` if it is malformed.
 fn parse_record(mut reader: BindByteReader<'_>) -> Option<Record> {
     let owner = Name::from_wire(reader.read_bytes(wire_len(reader.0)?)?)?;
     let (rtype, _class, ttl_secs) = (reader.read_u16()?, reader.read_u16()?, reader.read_u32()?);

@@ -17,11 +17,9 @@ use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 
-/// The hint for zones that allow dynamic updates.
 const DYNAMIC_UPDATE_HINT: &str = "in this zone, steerdns accepts dynamic updates only for ACME challenges; to change \
              other records, edit the zone file or move the records to a dynamic zone (see \
              docs/zones.md)";
-/// The hint for signed zones.
 const SIGNED_ZONE_HINT: &str = "the zone is imported unsigned; before you change the delegation, follow the \
              migration steps for signed zones in docs/zones.md";
 /// Zone, view and `options` settings that are not imported, each with a hint.
@@ -155,8 +153,8 @@ pub(super) fn load_zones(
     (directory, zones)
 }
 
-/// Marks the settings in `scope`, a named.conf `options`, `view` or `zone` statement, as imported if they
-/// turn off a feature that is also off in steerdns, such as `recursion no`. They then cause no warning.
+/// Marks the settings that turn off a feature that is also off in steerdns, such as `recursion no`, as
+/// imported.
 fn consume_disabled_features(scope: &BindStatement) {
     let settings = OPTIONAL_FEATURES.iter().filter_map(|keyword| scope.find_child(keyword));
     settings
@@ -164,9 +162,8 @@ fn consume_disabled_features(scope: &BindStatement) {
         .for_each(BindStatement::consume);
 }
 
-/// Returns whether a named.conf setting asks for what steerdns does anyway, so that dropping it needs no
-/// warning: an `allow-query` list that contains only `any`, or another setting that is `none` or `off`, or
-/// whose list allows nothing.
+/// Returns whether `setting` is what steerdns does anyway: an `allow-query` of only `any`, or another setting
+/// that is `none` or `off`, or whose list allows nothing.
 fn is_redundant_setting(setting: &BindStatement) -> bool {
     let has_only = |keyword: &str| setting.block.iter().all(|element| element.has_keyword(keyword));
     if setting.has_keyword("allow-query") {
@@ -178,8 +175,8 @@ fn is_redundant_setting(setting: &BindStatement) -> bool {
     }
 }
 
-/// Returns the `zone` statement in another view that the `in-view` option of `zone` refers to. `statements`
-/// is the top level of the named.conf. Returns `None` if there is no such option or zone.
+/// Returns the zone that the `in-view` option of `zone` refers to. `statements` is the top level of the
+/// named.conf.
 fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) -> Option<&'s BindStatement> {
     let name = zone.read_child("in-view")?;
     let view = statements.iter().find(|view| view.has_keyword("view") && view.arg(1) == name)?;
@@ -189,8 +186,7 @@ fn resolve_in_view<'s>(zone: &BindStatement, statements: &'s [BindStatement]) ->
     })
 }
 
-/// Reads the zone file that a named.conf `zone` statement names, relative to `directory`, and determines its
-/// journal path. The error is the reason the zone is skipped.
+/// The error is the reason the zone is skipped.
 fn load_zone(
     zone: &BindStatement,
     directory: &Path,
@@ -321,8 +317,7 @@ fn matches_all_clients(
     false
 }
 
-/// Warns about each address match list that keeps some queries out of the named.conf `view`, because steerdns
-/// answers them. `statements` are the file's top-level statements, which define the named ACLs.
+/// Warns about each address match list that keeps some queries out of `view`, because steerdns answers them.
 fn warn_excluded_addresses(
     view: &BindStatement,
     statements: &[BindStatement],

@@ -44,7 +44,6 @@ impl BindStatement {
         self.arg(0).eq_ignore_ascii_case(keyword)
     }
 
-    /// Returns the first statement in the block that starts with `keyword`.
     pub(super) fn find_child(&self, keyword: &str) -> Option<&BindStatement> {
         self.block.iter().find(|child| child.has_keyword(keyword))
     }
@@ -56,16 +55,15 @@ impl BindStatement {
         self.block.iter().for_each(BindStatement::consume);
     }
 
-    /// Returns the first argument of the first statement in this named.conf block that starts with `keyword`,
-    /// and marks that statement as imported so that it causes no warning.
+    /// Returns the first argument of the first child with `keyword`, and marks that statement as imported.
     pub(super) fn read_child(&self, keyword: &str) -> Option<&str> {
         let child = self.find_child(keyword)?;
         child.consume();
         Some(child.arg(1))
     }
 
-    /// Warns if this named.conf statement, or a setting in its `options`, `view` or `zone` block, has more
-    /// arguments than it takes. After a missing `;`, the extra arguments are the whole next statement.
+    /// Also checks the settings in an `options`, `view` or `zone` block. After a missing `;`, the extra
+    /// arguments are the whole next statement.
     fn warn_extra_arguments(&self, diagnostics: &mut Vec<Diagnostic>) {
         let is_any = |keywords: &str| keywords.split_whitespace().any(|keyword| self.has_keyword(keyword));
         let limit = MAX_ARGUMENT_COUNTS.iter().find(|(keywords, _)| is_any(keywords));
@@ -82,9 +80,8 @@ impl BindStatement {
     }
 }
 
-/// Converts named.conf `statements` into a generic table keyed by their keywords, which the import uses to
-/// warn about settings that it never read. Marking a statement as read also marks its entry. `span` is the
-/// table's location.
+/// Converts `statements` into a table for the ledger, keyed by keyword. Marking a statement as read also
+/// marks its entry.
 pub(super) fn build_ledger_table(statements: &[BindStatement], span: &SourceSpan) -> SourceValue {
     let entries = statements.iter().map(|statement| SourceEntry {
         key: statement.arg(0).to_ascii_lowercase(),
@@ -124,7 +121,6 @@ struct NamedConfParser<'a> {
     directory: PathBuf,
     /// The paths of the files being parsed, each included by the previous one.
     include_stack: Vec<Arc<str>>,
-    /// The path of named.conf itself.
     main_path: &'a Path,
     loader: &'a ImportFileLoader<'a>,
     diagnostics: &'a mut Vec<Diagnostic>,
@@ -242,11 +238,9 @@ enum BindToken {
     Word(String),
     OpenBrace,
     CloseBrace,
-    /// `;`
     Semicolon,
 }
 
-/// Splits a BIND named.conf into words, braces and semicolons, skipping comments.
 fn tokenize(source: &Arc<SourceFile>) -> Vec<(BindToken, SourceSpan)> {
     let mut tokens = Vec::new();
     let mut offset = 0;

@@ -14,8 +14,7 @@ use crate::text::wording::format_value;
 use crate::zonefile::ttl::parse_seconds;
 use steerdns_core::dns::wire::name::Name;
 
-/// Parses the zones and their records from the output of DNSControl's `get-zones`. Each zone starts with
-/// `$ORIGIN`, and each record line is `[owner] [ttl] IN type data`.
+/// Each zone starts with `$ORIGIN`, and each record line is `[owner] [ttl] IN type data`.
 pub(super) fn parse_zones(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -66,8 +65,7 @@ pub(super) fn parse_zones(
     Ok(zones)
 }
 
-/// Parses one record line of DNSControl's `get-zones` output. A line without an owner inherits the owner of
-/// `previous`, and `ttl_secs` is the default TTL.
+/// A line without an owner inherits that of `previous`. `ttl_secs` is the default TTL.
 fn parse_record_line(
     line: &str,
     origin: &Name,

@@ -37,12 +37,11 @@ pub(super) const LEDGER_RULES: LedgerRules = LedgerRules {
 /// The keys of a zone that describe records which are not in the file. Warnings about the zone cover them.
 const UNMANAGED_KEYS: [&str; 4] = ["unmanaged", "ignored_names", "ignored_targets", "external_dns_prefix"];
 
-/// The hint for zones with records that DNSControl does not manage.
 const UNMANAGED_HINT: &str = "the zone may have records that are not in this file; export the complete zone with \
              `dnscontrol get-zones --format=zone`";
 
-/// Parses the zones and their records from DNSControl's `print-ir` JSON. Returns those with the split-horizon
-/// `tag` (as in `example.com!inside`), and the untagged ones that have no counterpart with that tag.
+/// Returns the zones with the split-horizon `tag` (as in `example.com!inside`), and the untagged ones that
+/// have no counterpart with that tag.
 pub(super) fn parse_zones(
     root: &SourceValue,
     tag: Option<&str>,
@@ -142,8 +141,7 @@ pub(super) fn parse_zones(
     Ok(zones)
 }
 
-/// Parses one DNS record from the JSON output of DNSControl's `print-ir`, which omits fields that are 0 or
-/// empty. Returns `None` if the record is malformed.
+/// `print-ir` omits fields that are 0 or empty. Returns `None` if the record is malformed.
 fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord> {
     let (record_type, target) = (record.get_str("type")?, record.get_str("target").unwrap_or_default());
     let numbers = |keys: &str| {

@@ -36,7 +36,6 @@ const KNOWN_META_KEYS: [&str; 10] = [
     "split",
     "flatten",
 ];
-/// The hint that lists the supported input formats.
 const FORMATS_HINT: &str =
     "export the zones with `dnscontrol print-ir --out ir.json` or `dnscontrol get-zones --format=zone`";
 
@@ -54,8 +53,7 @@ struct DnsControlRecord {
     span: SourceSpan,
 }
 
-/// Imports DNSControl files, each either `print-ir` JSON or `get-zones` output. `tag` selects among zones
-/// with the same name, as in `D("example.com!inside")`.
+/// `tag` selects among zones with the same name, as in `D("example.com!inside")`.
 pub(super) fn import_files(
     files: &[PathBuf],
     tag: Option<&str>,
@@ -90,8 +88,8 @@ pub(super) fn import_files(
     model
 }
 
-/// Adds records read from DNSControl to the imported `zone`. Address records and records with Route 53
-/// routing go through the Route 53 importer. Notes provider features that cannot be imported in `settings`.
+/// Address records and records with Route 53 routing go through the Route 53 importer. Notes unsupported
+/// provider features in `settings`.
 fn add_records(
     zone: &mut ImportedZoneBuilder,
     records: Vec<DnsControlRecord>,

@@ -22,9 +22,7 @@ const STATE_FILE_NAME: &str = "admin_state";
 pub(super) struct GdnsdAdminState(Vec<(String, &'static str, SourceValue)>);
 
 impl GdnsdAdminState {
-    /// Loads gdnsd's `admin_state` file, which forces addresses and datacenters up or down, from `state_dir`
-    /// or from the configuration directory. `root` is the parsed gdnsd configuration at `config`. The result
-    /// is empty if there is no such file.
+    /// Looks in `state_dir` or in the configuration directory. The result is empty if there is no such file.
     pub(super) fn load(
         root: &SourceValue,
         config: &Path,
@@ -76,8 +74,7 @@ impl GdnsdAdminState {
         GdnsdAdminState(entries.collect())
     }
 
-    /// Returns the state, `up` or `down`, that gdnsd's `admin_state` file forces on `key`: a datacenter
-    /// (`geoip/www/fra`), or an address and service type (`192.0.2.1/http`).
+    /// `key` is a datacenter (`geoip/www/fra`), or an address and service type (`192.0.2.1/http`).
     pub(super) fn find_override(&self, key: &str) -> Option<&'static str> {
         let mut found = None;
         for (_, verdict, value) in self.0.iter().filter(|(pattern, ..)| matches_glob(key, pattern)) {
@@ -87,8 +84,7 @@ impl GdnsdAdminState {
         found
     }
 
-    /// Forces all nodes of `sites` (address groups) up or down, as gdnsd's `admin_state` file does for the
-    /// first of `keys` (such as `geoip/www/fra`) that it matches.
+    /// Applies the override of the first of `keys` that has one to all nodes of `sites`.
     pub(super) fn apply_overrides(&self, keys: &[String], sites: &mut [ImportedSite]) {
         let Some((key, verdict)) = keys.iter().find_map(|key| Some((key, self.find_override(key)?))) else {
             return;

@@ -34,7 +34,6 @@ enum MapKeyError {
 }
 
 impl fmt::Display for MapKeyError {
-    /// Writes why a key in a gdnsd geoip map cannot be imported.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MapKeyError::PseudoCountry => f.write_str("obsolete pseudo-country code"),
@@ -55,9 +54,6 @@ enum GeoMapLevel {
 }
 
 impl GeoMapLevel {
-    /// Returns a match for the clients in this level of a gdnsd geoip map: the world, a continent, a country
-    /// or a subdivision.
-    ///
     /// gdnsd finds a country only under the continent that the database assigns to it. If the map lists a
     /// country under a different continent, the rule must match both.
     fn to_client_match(self) -> ClientMatch {
@@ -81,8 +77,7 @@ impl GeoMapLevel {
     }
 }
 
-/// Returns the coordinates of `datacenter` from the `auto_dc_coords` setting of a gdnsd geoip `map`, or
-/// `None` if they are missing or invalid.
+/// Reads `auto_dc_coords`. Returns `None` if the coordinates are missing or invalid.
 pub(super) fn datacenter_location(map: &SourceValue, datacenter: &str) -> Option<GeoPoint> {
     let coordinates = map.get("auto_dc_coords")?.get(datacenter)?;
     let [lat, lon] = coordinates.elements() else { return None };
@@ -100,8 +95,7 @@ pub(super) struct DatacenterSites<'a> {
     pub(super) skips_first: bool,
 }
 
-/// Converts a gdnsd geoip `map` and its `nets` table of client networks into rules that assign clients to
-/// datacenters, most specific first.
+/// Converts `map` and its `nets` into rules, most specific first.
 pub(super) fn build_rules(
     map: &SourceValue,
     nets: Option<&SourceValue>,
@@ -149,8 +143,7 @@ struct GeoMapRuleBuilder<'a> {
 }
 
 impl GeoMapRuleBuilder<'_> {
-    /// Adds steering rules for `value`, the part of a gdnsd geoip map for `level` (the world, a continent, a
-    /// country or a subdivision): first for the places inside it, then for its own `default`.
+    /// Adds rules first for the locations inside `level`, then for its own `default`.
     fn add_level_rules(&mut self, value: &SourceValue, level: GeoMapLevel) {
         let mut warnings_by_hint: BTreeMap<&str, Vec<Diagnostic>> = BTreeMap::new();
         for entry in value.entries().iter().filter(|entry| entry.key != "default") {
@@ -181,8 +174,6 @@ impl GeoMapRuleBuilder<'_> {
         }
     }
 
-    /// Parses a gdnsd geoip map key as a place inside `level`: a continent in the world, a country in a
-    /// continent, or a subdivision in a country.
     fn parse_child_level(&self, level: GeoMapLevel, key: &str) -> Result<GeoMapLevel, MapKeyError> {
         match level {
             GeoMapLevel::World => {
@@ -226,9 +217,7 @@ impl GeoMapRuleBuilder<'_> {
         }
     }
 
-    /// Adds a steering rule that sends the clients in `level` (the world, a continent, a country or a
-    /// subdivision) to the gdnsd datacenters that `value` lists in failover order, or to the nearest one if
-    /// it is `auto`.
+    /// `value` lists datacenters in failover order, or is `auto`.
     fn add_rule(&mut self, value: &SourceValue, level: GeoMapLevel) {
         let rule = if value.peek_text() == Some(AUTO_KEYWORD) {
             value.consume();
@@ -240,8 +229,7 @@ impl GeoMapRuleBuilder<'_> {
         self.rules.push(rule);
     }
 
-    /// Returns the datacenter names in `list`, an entry of a gdnsd geoip map. Omits names that the map does
-    /// not define, and leaves them unread so that the import warns about them.
+    /// Leaves names that the map does not define unread, so that the import warns about them.
     fn read_datacenter_list<'v>(&self, list: &'v SourceValue) -> Vec<&'v str> {
         let defined = self.map.get("datacenters").map(SourceValue::string_elements).unwrap_or_default();
         let known = list
@@ -251,16 +239,14 @@ impl GeoMapRuleBuilder<'_> {
         known.filter_map(SourceValue::as_str).collect()
     }
 
-    /// Returns the indexes of the imported sites (address groups) of `datacenters`, in failover order. With
-    /// gdnsd's `skip_first`, omits the first datacenter unless it is the only one.
+    /// With `skip_first`, omits the first datacenter unless it is the only one.
     fn ordered_sites(&self, datacenters: &[&str]) -> Vec<usize> {
         let skipped = usize::from(self.datacenters.skips_first && datacenters.len() > 1);
         datacenters[skipped..].iter().flat_map(|datacenter| (self.datacenters.sites)(datacenter)).collect()
     }
 
-    /// Returns a rule that sends `clients` to the nearest datacenter with coordinates in the gdnsd geoip
-    /// map's `auto_dc_coords`. The datacenters' secondary addresses are used only when all primary ones are
-    /// down. Warns if gdnsd fails over differently.
+    /// Uses the datacenters in `auto_dc_coords`. Their secondary addresses are used only when all primary
+    /// ones are down. Warns if gdnsd fails over differently.
     fn nearest_rule(&mut self, clients: ClientMatch) -> ImportedRule {
         let coordinates = self.map.get("auto_dc_coords").map(SourceValue::entries).unwrap_or_default();
         let site_lists: Vec<Vec<usize>> =
@@ -286,8 +272,7 @@ impl GeoMapRuleBuilder<'_> {
         ImportedRule { clients, tiers: groups.collect(), ..ImportedRule::default() }
     }
 
-    /// Adds steering rules for `nets`, the table of a gdnsd geoip map that assigns client networks to
-    /// datacenters. The longest prefix wins, so it comes first.
+    /// The longest prefix wins, so it comes first.
     fn add_network_rules(&mut self, nets: &SourceValue) {
         let mut networks: Vec<(Prefix, Vec<usize>)> = Vec::new();
         for entry in nets.entries() {
@@ -322,8 +307,6 @@ impl GeoMapRuleBuilder<'_> {
     }
 }
 
-/// Returns the error for a `key` in a gdnsd geoip map that names a city or district. steerdns cannot route
-/// clients by those.
 fn unsupported_city_error(key: &str) -> MapKeyError {
     let message = format!(
         "map entry `{}` is a city or district, but cities and districts are not supported",

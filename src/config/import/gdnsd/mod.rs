@@ -50,7 +50,7 @@ const LEDGER_RULES: LedgerRules = LedgerRules {
     unset_values: &[],
 };
 
-/// Imports a gdnsd configuration. `config` is the path of the `config` file or of its directory.
+/// `config` is the path of the `config` file or of its directory.
 pub(super) fn import_file(
     config: &Path,
     loader: &ImportFileLoader<'_>,
@@ -140,8 +140,7 @@ pub(super) fn import_file(
     model
 }
 
-/// Converts a gdnsd DYNA or DYNC record into a service (a name whose answer depends on the client). Returns
-/// `None`, with a warning, if the plugin resource that it refers to cannot be imported.
+/// Converts a DYNA or DYNC record. Returns `None`, with a warning, if its resource cannot be imported.
 fn build_service(
     entry: &VendorRecord,
     resources: &mut GdnsdResolver<'_>,
@@ -169,8 +168,8 @@ fn build_service(
     })
 }
 
-/// Returns the TTL that gdnsd serves for a record while all nodes are up: `state_change_secs`, the shortest
-/// time in which monitoring can change a node's state, clamped to the record's `MAX/MIN` TTL range.
+/// Returns the TTL that gdnsd serves while all nodes are up: `state_change_secs`, clamped to the record's
+/// `MAX/MIN` range.
 fn effective_ttl_secs(entry: &VendorRecord, state_change_secs: Option<u32>) -> u32 {
     let raw = entry.ttl.as_deref().unwrap_or_default();
     let (max, min) = raw.split_once('/').unwrap_or((raw, ""));

@@ -9,8 +9,7 @@ use crate::import::value::SourceValue;
 use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, ExecCheck, HealthCheck, HttpCheck, HttpMethod, HttpVersion};
 
-/// Converts the gdnsd service type (a monitor definition) called `name` in `types` into a health check.
-/// Returns `None` if it monitors nothing, or, with a warning, if it cannot be imported.
+/// Returns `None` if the service type monitors nothing, or, with a warning, if it cannot be imported.
 pub(super) fn convert_service_type(
     types: Option<&SourceValue>,
     name: &SourceValue,
@@ -87,8 +86,7 @@ pub(super) fn convert_service_type(
     Some(ImportedProbe { check, span: service_type.span.clone(), detection_time })
 }
 
-/// Returns whether the gdnsd service type (a monitor definition) called `name` in `types` reports every address
-/// as down without probing it: the built-in `down`, the `null` plugin, or the `static` plugin with that state.
+/// True for the built-in `down`, the `null` plugin, and the `static` plugin with that state.
 pub(super) fn is_always_down(types: Option<&SourceValue>, name: &str) -> bool {
     let Some(service_type) = types.and_then(|types| types.get(name)) else { return name == "down" };
     match service_type.get_str("plugin") {
@@ -100,8 +98,6 @@ pub(super) fn is_always_down(types: Option<&SourceValue>, name: &str) -> bool {
     }
 }
 
-/// Converts a gdnsd service type (a monitor definition) that uses the `http_status` plugin into the settings
-/// of an HTTP health check.
 fn convert_http_status(service_type: &SourceValue) -> HttpCheck {
     // Invalid values stay unread, and are therefore reported.
     let is_status = |code: &&SourceValue| {

@@ -43,9 +43,7 @@ pub(super) struct GdnsdResolver<'a> {
 }
 
 impl<'a> GdnsdResolver<'a> {
-    /// Creates the converter that turns the plugin resources of a gdnsd configuration into address groups and
-    /// client rules. `root` is the parsed contents of the file `config`. Also loads gdnsd's `admin_state`
-    /// file, which forces addresses up or down.
+    /// Also loads the `admin_state` file.
     pub(super) fn new(
         root: &'a SourceValue,
         config: &Path,
@@ -66,15 +64,13 @@ impl<'a> GdnsdResolver<'a> {
         }
     }
 
-    /// Returns the paths of the GeoIP databases that the converted gdnsd resources use, and whether each
-    /// exists on this machine.
+    /// Returns the GeoIP databases in use, and whether each exists on this machine.
     pub(super) fn into_databases(self) -> Vec<(PathBuf, bool)> {
         self.databases.into_iter().collect()
     }
 
-    /// Converts the gdnsd resource that `reference` names (`plugin!resource` or `plugin!resource/datacenter`)
-    /// into address groups and the rules that assign clients to them. `span` is the record that refers to it.
-    /// Returns `None`, with a warning, if it yields no addresses.
+    /// `reference` is `plugin!resource` or `plugin!resource/datacenter`. Returns `None`, with a warning, if
+    /// it yields no addresses.
     pub(super) fn resolve_reference(
         &mut self,
         reference: &str,
@@ -115,9 +111,7 @@ impl<'a> GdnsdResolver<'a> {
         })
     }
 
-    /// Converts the `resource` of a gdnsd `plugin` into address groups and the rules that assign clients to
-    /// them, limited to `only_datacenter` if given. Clears `ecs` if a geoip map ignores client subnets.
-    /// `depth` counts the references followed.
+    /// Clears `ecs` if a geoip map ignores client subnets. `depth` counts the references followed.
     fn resolve_resource(
         &mut self,
         plugin: &str,
@@ -199,9 +193,8 @@ impl<'a> GdnsdResolver<'a> {
         Some(SiteRouting { sites: routing.sites, rules })
     }
 
-    /// Converts a datacenter's `value` that refers to another gdnsd `geoip` or `metafo` resource into that
-    /// resource's address groups and client rules. Returns `None` if it is no such reference, or if too many
-    /// references (`depth`) have been followed. Clears `ecs` if a geoip map ignores client subnets.
+    /// Returns `None` unless `value` refers to another `geoip` or `metafo` resource, or if `depth` is too
+    /// high. Clears `ecs` if a geoip map ignores client subnets.
     fn resolve_nested(
         &mut self,
         value: &SourceValue,
@@ -224,14 +217,11 @@ impl<'a> GdnsdResolver<'a> {
         }
     }
 
-    /// Returns the name of the geoip map that a gdnsd resource uses, if any. Several resources can share a
-    /// map.
+    /// Several resources can share a map.
     fn map_name(&self, plugin: &str, resource: &str) -> Option<&'a str> {
         self.plugins?.get(plugin)?.get("resources")?.get(resource)?.peek_str("map")
     }
 
-    /// Returns a parser that converts gdnsd plugin values into sites (address groups). It borrows this
-    /// resolver's plugins, service types and admin state.
     fn site_parser<'r>(&'r self, diagnostics: &'r mut Vec<Diagnostic>) -> GdnsdSiteParser<'r, 'r> {
         GdnsdSiteParser {
             plugins: self.plugins,
@@ -241,8 +231,7 @@ impl<'a> GdnsdResolver<'a> {
         }
     }
 
-    /// Returns the `nets` table of a gdnsd geoip map, which assigns client networks to datacenters. Loads it
-    /// from a separate file if the map names one.
+    /// Loads the table from a separate file if the map names one.
     fn load_nets(&self, map: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<SourceValue> {
         let nets = map.get("nets")?;
         let Some(file) = nets.as_str() else { return Some(nets.clone()) };
@@ -256,8 +245,7 @@ impl<'a> GdnsdResolver<'a> {
     }
 }
 
-/// Splits the name of a gdnsd resource, such as `www` or `www/fra`, into the resource and the only datacenter
-/// to use, if it has one.
+/// Splits `www` or `www/fra` into the resource and the only datacenter to use.
 fn split_datacenter(name: &str) -> (&str, Option<&str>) {
     name.split_once('/').map_or((name, None), |(resource, datacenter)| (resource, Some(datacenter)))
 }

@@ -32,9 +32,8 @@ pub(super) struct GdnsdSiteParser<'a, 'r> {
 }
 
 impl GdnsdSiteParser<'_, '_> {
-    /// Parses a gdnsd plugin's `value` into sites (address groups) named after `name`, in failover order.
-    /// `outer` holds the enclosing values, from which parameters are inherited, including `plugin` if it is
-    /// empty. `depth` counts the references followed.
+    /// Returns the sites in failover order. Parameters, including an empty `plugin`, are inherited from the
+    /// enclosing values in `outer`. `depth` counts the references followed.
     pub(super) fn parse_sites(
         &mut self,
         plugin: &str,
@@ -122,9 +121,8 @@ impl GdnsdSiteParser<'_, '_> {
         if secondary.nodes.is_empty() { vec![site] } else { vec![site, secondary] }
     }
 
-    /// Returns the sites (address groups) of the gdnsd resource that `reference` names: `%plugin!resource`,
-    /// or `!resource`, which uses the inherited `plugin`. Returns none, with a warning, if it cannot be
-    /// followed.
+    /// `reference` is `%plugin!resource`, or `!resource` for the inherited `plugin`. Returns no sites, with a
+    /// warning, if it cannot be followed.
     fn resolve_reference(
         &mut self,
         reference: &str,
@@ -160,8 +158,8 @@ impl GdnsdSiteParser<'_, '_> {
         }
     }
 
-    /// Converts the gdnsd service `types` (its monitors) into health checks of `site`. Also forces nodes up
-    /// or down as gdnsd's admin state or a service type that is always down does.
+    /// Adds health checks to `site`, and the overrides from the admin state or from a service type that is
+    /// always down.
     fn apply_service_types(&mut self, site: &mut ImportedSite, types: &[SourceValue]) {
         for name in types {
             let type_name = name.as_str().unwrap_or_default();
@@ -186,9 +184,8 @@ impl GdnsdSiteParser<'_, '_> {
         }
     }
 
-    /// Returns the average number of addresses in an answer from gdnsd's `weighted` plugin in `multi` mode,
-    /// which includes each address of `site` with probability weight / maximum weight. Warns at `value` if
-    /// the weights differ.
+    /// In `multi` mode, `weighted` includes each address with probability weight / maximum weight. Returns
+    /// the average number in an answer, and warns if the weights differ.
     fn average_multi_answers(&mut self, site: &ImportedSite, value: &SourceValue) -> usize {
         let max_weight = site.nodes.iter().map(|node| node.weight).max().unwrap_or(1).max(1);
         let sum: f64 = site.nodes.iter().map(|node| f64::from(node.weight) / f64::from(max_weight)).sum();
@@ -208,8 +205,8 @@ impl GdnsdSiteParser<'_, '_> {
         answers
     }
 
-    /// Adds an address group of gdnsd's `weighted` plugin to `nodes` as one node named `label`, because its
-    /// addresses are selected together. Its weight is the sum of theirs.
+    /// Adds the group as one node, because its addresses are selected together. Its weight is the sum of
+    /// theirs.
     fn add_weighted_group(&mut self, nodes: &mut Vec<ImportedNode>, label: &str, group: &[SourceEntry]) {
         let mut members = Vec::new();
         group.iter().for_each(|entry| self.parse_and_add_node(&mut members, &entry.key, &entry.value));
@@ -229,8 +226,8 @@ impl GdnsdSiteParser<'_, '_> {
         });
     }
 
-    /// Parses a gdnsd `value` that is an address, a host name or `[address, weight]`, and adds it to `nodes`
-    /// under the name `label`, less any suffix such as `_v6`. Warns if it is invalid.
+    /// `value` is an address, a host name or `[address, weight]`. The node is named `label`, less any suffix
+    /// such as `_v6`.
     fn parse_and_add_node(&mut self, nodes: &mut Vec<ImportedNode>, label: &str, value: &SourceValue) {
         let [address, weight @ ..] = value.elements() else { return };
         let weight = weight.first().map_or(1, |weight| self.parse_weight(weight));
@@ -253,8 +250,7 @@ impl GdnsdSiteParser<'_, '_> {
         }
     }
 
-    /// Parses the weight of an address in gdnsd's `weighted` plugin. Warns if it is invalid, and returns the
-    /// maximum for a number that is too large, or else 1.
+    /// Warns if the weight is invalid, and returns the maximum for a number that is too large, or else 1.
     fn parse_weight(&mut self, value: &SourceValue) -> u32 {
         let text = value.as_str().unwrap_or_default();
         if let Some(weight) = text.parse::<u32>().ok().filter(|weight| *weight <= MAX_WEIGHT) {
@@ -269,8 +265,7 @@ impl GdnsdSiteParser<'_, '_> {
     }
 }
 
-/// Parses a CNAME target in a gdnsd resource. Returns `None` for a single word or a mistyped IP address, even
-/// though those are valid domain names.
+/// Returns `None` for a single word or a mistyped IP address, even though those are valid domain names.
 fn parse_hostname(text: &str) -> Option<Name> {
     let (_, last_label) =
         text.trim_end_matches('.').rsplit_once('.').or_else(|| Some(("", text.strip_suffix('.')?)))?;
@@ -278,11 +273,9 @@ fn parse_hostname(text: &str) -> Option<Name> {
     Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname)
 }
 
-/// Returns the table that sets the parameter `key` for a gdnsd resource: the first of its `parts` (the
-/// sections for each address family) that does, or else the first of the enclosing `scopes`.
-///
-/// One value applies to both families. A different value in the other part is left unread, so that the import
-/// warns about it.
+/// Returns the first of `parts` (one for each address family), or else of the enclosing `scopes`, that sets
+/// `key`. One value applies to both families; a different one is left unread, so that the import warns about
+/// it.
 fn find_parameter_scope<'v>(
     key: &str,
     parts: &[&'v SourceValue],
@@ -299,11 +292,10 @@ fn find_parameter_scope<'v>(
     Some(scope)
 }
 
-/// Returns how many nodes must be up for `site` (an address group) to count as up: the fraction `threshold`
-/// (gdnsd's `up_thresh`) of its IPv4 or IPv6 nodes, whichever are fewer.
+/// Returns the fraction `threshold` (`up_thresh`) of the site's IPv4 or IPv6 nodes, whichever are fewer.
 ///
-/// If the gdnsd `plugin` is `weighted`, the fraction applies to the sum of the weights. The second result is
-/// `false` if gdnsd's decision then depends on which nodes are up, and not only on how many.
+/// For `weighted`, it applies to the sum of the weights. The second result is `false` if gdnsd's decision
+/// then depends on which nodes are up, and not only on how many.
 fn min_healthy_nodes(site: &ImportedSite, threshold: f64, plugin: &str) -> (usize, bool) {
     let required = |total: f64| (threshold.clamp(0.0, 1.0) * total - 1e-9).ceil();
     let (mut counts, mut is_exact) = (Vec::new(), true);

@@ -14,8 +14,7 @@ pub(super) fn expand_file_pattern(pattern: &str, domain: &str) -> String {
     path + rest
 }
 
-/// Expands the formatter at the start of `text`, which follows a `%` in a Knot DNS `file` pattern, for the
-/// zone `name`. Also returns the text after the formatter. Returns `None` if the formatter is invalid.
+/// Expands the formatter at the start of `text`, which follows a `%`. Also returns the remaining text.
 fn expand_formatter<'t>(text: &'t str, name: &str) -> Option<(String, &'t str)> {
     let (letter, rest) = text.split_at_checked(1)?;
     match letter {

@@ -25,12 +25,9 @@ use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivi
 const DEFAULT_GEOIP_TTL_SECS: u32 = 60;
 /// Everything in a mod-geoip file affects responses.
 const LEDGER_RULES: LedgerRules = LedgerRules { irrelevant: &[], unset_values: &[] };
-/// The hint for an entry that is skipped.
 const SKIPPED_ENTRY_HINT: &str = "the entry is not imported";
 
-/// Adds a service (a name whose answer depends on the client) to `zone` for each name in the file that
-/// `module`, a Knot mod-geoip section, refers to. `config` is the path of knot.conf, and `ecs` says whether
-/// client subnets are used.
+/// Adds a service for each name in the file that the mod-geoip section `module` refers to.
 pub(super) fn add_geoip_services(
     module: &SourceValue,
     config: &Path,
@@ -83,8 +80,6 @@ pub(super) fn add_geoip_services(
     }
 }
 
-/// Builds the site (address group) that answers for `owner` in the zone `origin` with one of `answers`, the
-/// weighted entries of a Knot mod-geoip file.
 fn build_weighted_site(
     answers: &[SourceValue],
     owner: &Name,
@@ -115,8 +110,7 @@ fn build_weighted_site(
     site
 }
 
-/// Adds a site (address group) and a routing rule to `service` for each of `answers`, the `geo` or `net`
-/// entries of a Knot mod-geoip file for the zone `origin`. `keys` is the `geodb-key` setting.
+/// Adds a site and a rule for each `geo` or `net` entry in `answers`. `keys` is the `geodb-key` setting.
 fn add_client_rules(
     service: &mut ImportedService,
     answers: &[SourceValue],
@@ -147,9 +141,8 @@ fn add_client_rules(
     }
 }
 
-/// Moves the static address and CNAME records at the name of `service`, which is imported from Knot's
-/// mod-geoip, from `zone` into `service`. They are the fallback for clients that match no mod-geoip entry, or
-/// whose entry lacks an address family.
+/// Moves the static address and CNAME records at the service's name into it. They are the fallback for
+/// clients that match no entry, or whose entry lacks an address family.
 fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
     let mut static_nodes = zonefile::take_address_records(zone, &service.owner, CommentReason::Steered);
     // A CNAME applies to all record types.
@@ -190,8 +183,7 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
     service.sites.push(site);
 }
 
-/// Returns the addresses or the CNAME target in `answer`, one entry for the name `owner` in a Knot mod-geoip
-/// file, as nodes (servers to send clients to). Skips other record types with a warning.
+/// Skips record types other than addresses and CNAME, with a warning.
 fn parse_answer_nodes(
     answer: &SourceValue,
     owner: &Name,
@@ -234,9 +226,8 @@ fn parse_answer_nodes(
     nodes
 }
 
-/// Returns the specificity of `answer`, an entry in a Knot mod-geoip file, and the clients it matches. The
-/// specificity is its prefix length or its number of non-wildcard geo fields. `keys` is the `geodb-key`
-/// setting, which names those fields. The error is the warning about an entry that cannot be imported.
+/// Also returns the entry's specificity: its prefix length or its number of non-wildcard geo fields. `keys`
+/// is the `geodb-key` setting.
 fn parse_client_match(answer: &SourceValue, keys: &[&str]) -> Result<(usize, ClientMatch), Diagnostic> {
     let mut clients = ClientMatch::default();
     if let Some(net) = answer.get("net").or_else(|| answer.get("subnet")) {

@@ -34,11 +34,9 @@ const LEDGER_RULES: LedgerRules = LedgerRules {
     unset_values: &[],
 };
 
-/// The hint for a zone whose file is missing.
 const MISSING_ZONE_FILE_HINT: &str =
     "a secondary may store the zone only in its journal; run `knotc zone-flush` to write the zone file";
 
-/// The hint for a module other than mod-geoip.
 const MODULE_HINT: &str =
     "this module has no effect in steerdns; if it generates records, add them to the zone files manually";
 /// The hint for a zone whose changes may exist only in Knot's journal.
@@ -54,7 +52,6 @@ const UNSUPPORTED_SETTINGS: [(&str, &str); 3] = [
     ("acl", ACL_HINT),
 ];
 
-/// Imports a knot.conf and its zones.
 pub(super) fn import_file(
     config: &Path,
     loader: &ImportFileLoader<'_>,
@@ -158,15 +155,13 @@ pub(super) fn import_file(
     model
 }
 
-/// Returns the item of a knot.conf section, such as a template, whose `id` setting is `id`.
 fn find_item<'v>(items: &[&'v SourceValue], id: &str) -> Option<&'v SourceValue> {
     let item = items.iter().copied().find(|item| item.peek_str("id") == Some(id))?;
     item.get("id")?.consume();
     Some(item)
 }
 
-/// Parses the knot.conf at `path`, then the files it includes, and appends them to `files`. `depth` counts
-/// the enclosing includes.
+/// Appends the file, then those it includes, to `files`. `depth` counts the enclosing includes.
 fn load_with_includes(
     path: &Path,
     loader: &ImportFileLoader<'_>,

@@ -52,9 +52,8 @@ fn parse_sections(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
     Ok(SourceValue::new(span, SourceContent::Table(sections)))
 }
 
-/// Returns the entries that the next setting of a knot.conf `section` is added to: those of the section, or
-/// of its last item. `new_item` is the setting's location if it starts an item. Returns `None` if the section
-/// cannot contain such a setting.
+/// Returns the entries that the next setting is added to: those of `section`, or of its last item. `new_item`
+/// is set if the setting starts an item. Returns `None` if the section cannot contain it.
 fn open_table<'v>(
     section: &'v mut SourceValue,
     new_item: Option<&SourceSpan>,
@@ -109,7 +108,6 @@ impl<'t> KnotLineCursor<'t> {
         Ok(SourceEntry { key: key.into(), key_span, value })
     }
 
-    /// Parses a list of comma-separated values in square brackets.
     fn parse_list(&mut self) -> Result<SourceValue, Diagnostic> {
         let (span, mut items) = (self.span_of_next(1), Vec::new());
         self.take_text(1);
@@ -160,18 +158,15 @@ impl<'t> KnotLineCursor<'t> {
         is_next
     }
 
-    /// Returns whether the rest of the line is empty or a comment.
     fn is_at_end(&self) -> bool {
         self.rest.is_empty() || self.rest.starts_with('#')
     }
 
-    /// Returns the location of the next `len` bytes of the line.
     fn span_of_next(&self, len: usize) -> SourceSpan {
         let start = self.line_span.range.end - self.rest.len();
         SourceSpan { source: self.line_span.source.clone(), range: start..start + len }
     }
 
-    /// Creates the error for a line that does not continue with `expected`.
     fn syntax_error(&self, expected: &str) -> Diagnostic {
         Diagnostic::error(self.span_of_next(0), format!("invalid Knot DNS syntax: expected {expected}"))
     }
@@ -212,7 +207,6 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Parses `text` as a Knot DNS configuration file.
     fn parse_text(text: &str) -> Result<SourceValue, Diagnostic> {
         parse_knot_file(&Arc::new(SourceFile { path: "knot.conf".into(), text: text.into() }))
     }

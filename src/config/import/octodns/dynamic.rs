@@ -25,8 +25,6 @@ const FALL: u32 = 3;
 /// The longest chain of fallback pools.
 const MAX_FALLBACKS: usize = 64;
 
-/// Converts an octoDNS `dynamic` or `geo` record into address groups and the rules that assign clients to
-/// them, and returns `service` with these added.
 pub(super) fn populate_service(
     service: ImportedService,
     record: &SourceValue,
@@ -38,8 +36,6 @@ pub(super) fn populate_service(
     }
 }
 
-/// Adds each pool of an octoDNS `dynamic` record to `service` as a site (address group), along with the rules
-/// that assign clients to them.
 fn convert_dynamic(
     mut service: ImportedService,
     record: &SourceValue,
@@ -98,8 +94,8 @@ fn convert_dynamic(
     service
 }
 
-/// Converts the `rules` of an octoDNS `dynamic` block into rules that send clients to `pools`, by index. The
-/// most specific rules come first, because DNS providers match that way regardless of the order in the file.
+/// The most specific rules come first, because DNS providers match that way regardless of the order in the
+/// file.
 fn convert_rules(
     dynamic: &SourceValue,
     pools: &[SourceEntry],
@@ -144,8 +140,8 @@ fn convert_rules(
     rules
 }
 
-/// Returns the indexes in `pools` of the octoDNS pool that `first` names and of its chain of fallback pools.
-/// Warns if the chain ends at an undefined pool or is too long.
+/// Returns the indexes of the pool `first` and of its fallbacks. Warns if the chain ends at an undefined pool
+/// or is too long.
 fn follow_fallbacks(
     first: &SourceValue,
     pools: &[SourceEntry],
@@ -178,12 +174,11 @@ fn follow_fallbacks(
     chain
 }
 
-/// Ends every rule of `service` with `default`, the site (address group) of an octoDNS record's own `values`,
-/// which clients get when their pool and its fallbacks are down. Returns the indexes of the sites it used.
+/// Ends every rule with `default`, the site of the record's own `values`. Returns the indexes of the sites it
+/// used.
 ///
-/// `values` often repeats the addresses of pools. Such pools are used instead of the repeated addresses,
-/// because `steerdns check` warns about an address that is in two clusters. A pool that is only partly repeated
-/// comes last, with a warning.
+/// `values` often repeats the addresses of pools. Such pools are used instead, because `steerdns check` warns
+/// about an address that is in two clusters. A pool that is only partly repeated comes last, with a warning.
 fn add_last_resort(
     service: &mut ImportedService,
     default: ImportedSite,
@@ -235,8 +230,8 @@ fn add_last_resort(
     fallbacks
 }
 
-/// Forces up the nodes of `default`, an octoDNS record's own `values`, that are in none of its `pools`. DNS
-/// providers do not probe such addresses, so they may not pass the record's health check.
+/// Forces up the nodes of `default` that are in none of the `pools`. DNS providers do not probe such
+/// addresses, so they may not pass the check.
 fn force_up_unprobed_nodes(mut default: ImportedSite, pools: &[ImportedSite]) -> ImportedSite {
     for node in default.nodes.iter_mut().filter(|node| !pools.iter().any(|pool| has_endpoint(pool, node))) {
         node.override_state = Some(("up", "default `values` had no health check in octoDNS".into()));
@@ -244,13 +239,11 @@ fn force_up_unprobed_nodes(mut default: ImportedSite, pools: &[ImportedSite]) ->
     default
 }
 
-/// Returns whether `site`, an imported address group, has a node with the same addresses or hostname as `node`.
 fn has_endpoint(site: &ImportedSite, node: &ImportedNode) -> bool {
     site.nodes.iter().any(|other| other.addresses == node.addresses && other.target() == node.target())
 }
 
-/// Converts an octoDNS record's own `values` into the site (address group) `default`. `probe` is its health
-/// check.
+/// Converts the record's own `values` into the site `default`.
 fn parse_default_site(
     record: &SourceValue,
     probe: Option<ImportedProbe>,
@@ -268,8 +261,7 @@ fn parse_default_site(
     site
 }
 
-/// Adds `default`, the site (address group) of an octoDNS record's own `values`, to `service`. It serves the
-/// clients that match no rule, and those whose other sites are all down.
+/// `default` serves the clients that match no rule, and those whose other sites are all down.
 fn add_default_site(service: &mut ImportedService, default: ImportedSite) {
     let index = service.sites.len();
     service.rules.iter_mut().for_each(|rule| rule.add_fallback(index));
@@ -277,8 +269,7 @@ fn add_default_site(service: &mut ImportedService, default: ImportedSite) {
     service.sites.push(default);
 }
 
-/// Adds a site (address group) to `service` for each location of an octoDNS `geo` record, with a rule that
-/// sends that location's clients there. All other clients get the record's own `values`.
+/// Adds a site and a rule for each location. All other clients get the record's own `values`.
 fn convert_geo(
     mut service: ImportedService,
     record: &SourceValue,
@@ -313,8 +304,7 @@ fn convert_geo(
     service
 }
 
-/// Parses an octoDNS record value, an address or a CNAME target, into a node whose name is `number`. Returns
-/// `None`, with a warning, if it is neither.
+/// Returns `None`, with a warning, if `value` is neither an address nor a CNAME target.
 fn parse_node(number: usize, value: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedNode> {
     let text = value.as_str().unwrap_or_default();
     let name = number.to_string();
@@ -331,8 +321,7 @@ fn parse_node(number: usize, value: &SourceValue, diagnostics: &mut Vec<Diagnost
     target.map(|target| ImportedNode::from_hostname(name, target, value.span.clone()))
 }
 
-/// Parses an octoDNS geo code such as `NA-US-CA` (continent, country, subdivision) into a condition that
-/// matches the clients there. Returns `None`, with a warning, if it is unknown.
+/// Parses a code such as `NA-US-CA`. Returns `None`, with a warning, if it is unknown.
 fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ClientMatch> {
     let code = geo.as_str().unwrap_or_default();
     let mut parts = code.splitn(3, '-');
@@ -358,9 +347,8 @@ fn parse_geo_code(geo: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Optio
     parsed.map(|()| clients)
 }
 
-/// Converts the `octodns.healthcheck` settings of an octoDNS `record` into a health check. By default, DNS
-/// providers request `https://<address>/_dns` with `owner` as the host. Returns `None`, with a warning, for
-/// an unsupported protocol.
+/// By default, DNS providers request `https://<address>/_dns` with `owner` as the host. Returns `None`, with
+/// a warning, for an unsupported protocol.
 fn convert_health_check(
     owner: &Name,
     record: &SourceValue,

@@ -42,8 +42,7 @@ const CONFIG_LEDGER_RULES: LedgerRules = LedgerRules {
 /// The octoDNS default for `default_ttl`.
 const DEFAULT_TTL_SECS: u32 = 3600;
 
-/// Imports an octoDNS zone file (`example.com.yaml`), or an octoDNS configuration file that names the zone
-/// directories. `current_dir` is the directory in which the import runs.
+/// Imports a zone file (`example.com.yaml`), or a configuration file that names the zone directories.
 pub(super) fn import_file(
     file: &Path,
     current_dir: &Path,

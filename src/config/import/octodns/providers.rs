@@ -39,8 +39,8 @@ struct OctoDnsYamlProvider<'a> {
 }
 
 impl OctoDnsConfig<'_> {
-    /// Returns the zone names that `entry`, one of the `zones` in an octoDNS configuration, stands for: its
-    /// own key or, for `*`, all zones in its providers' directories that have no entry of their own.
+    /// Returns the key of `entry` or, for `*`, all zones in its providers' directories that have no entry of
+    /// their own.
     pub(super) fn zone_names(
         &self,
         entry: &SourceEntry,
@@ -78,8 +78,7 @@ impl OctoDnsConfig<'_> {
         names
     }
 
-    /// Loads all files of the zone `name`, whose entry in the octoDNS configuration is `zone`. The error is the
-    /// reason the zone is skipped.
+    /// The error is the reason the zone is skipped.
     pub(super) fn load_zone_files(
         &self,
         name: &str,
@@ -129,17 +128,16 @@ impl OctoDnsConfig<'_> {
         Ok(OctoDnsZoneFiles { files, targets })
     }
 
-    /// Marks the definitions of the octoDNS providers that no zone was read from as handled, so that the
-    /// import does not warn about them. These are the accounts that octoDNS publishes to, or sources that
-    /// already have a warning.
+    /// Suppresses warnings about providers that no zone was read from: the accounts that octoDNS publishes
+    /// to, or sources that already have a warning.
     pub(super) fn consume_unused_providers(&self) {
         let providers = self.root.get("providers").map(SourceValue::entries).unwrap_or_default();
         let is_unused = |entry: &&SourceEntry| entry.value.get("class").is_some_and(|class| !class.is_read());
         providers.iter().filter(is_unused).for_each(|entry| entry.value.consume());
     }
 
-    /// Returns the octoDNS `YamlProvider`s (directories of zone files) that `zone` lists in `sources`, or all
-    /// of them if it has no `sources`. Warns about its other sources.
+    /// Returns the `YamlProvider`s in the zone's `sources`, or all of them if it has none. Warns about its
+    /// other sources.
     fn yaml_providers(
         &self,
         zone: &SourceValue,
@@ -170,7 +168,7 @@ impl OctoDnsConfig<'_> {
         found
     }
 
-    /// Parses the `definition` of an octoDNS provider. Returns `None` if it is not a `YamlProvider`.
+    /// Returns `None` if it is not a `YamlProvider`.
     fn parse_provider<'v>(&self, definition: &'v SourceValue) -> Option<OctoDnsYamlProvider<'v>> {
         definition.peek_str("class").filter(|class| class.ends_with("YamlProvider"))?;
         let is_split = definition.get_str("class")?.ends_with("SplitYamlProvider");
@@ -193,9 +191,8 @@ impl OctoDnsConfig<'_> {
         })
     }
 
-    /// Returns the distinct places that a provider's `directory` setting can refer to. octoDNS resolves it
-    /// against its working directory, which may be that of the configuration file, that of the import, or the
-    /// parent of the former.
+    /// octoDNS resolves `directory` against its working directory, which may be that of the configuration
+    /// file, that of the import, or the parent of the former.
     fn candidate_directories(&self, directory: &str) -> Vec<PathBuf> {
         let in_parent = Path::new("..").join(directory);
         let mut candidates = vec![
@@ -208,7 +205,7 @@ impl OctoDnsConfig<'_> {
         candidates
     }
 
-    /// Returns the names of the zones that `provider` has in `directory`, with trailing dots.
+    /// The names have trailing dots.
     fn list_zones(&self, provider: &OctoDnsYamlProvider<'_>, directory: &Path) -> Vec<String> {
         let zone_name = |name: &String| {
             let path = directory.join(name);
@@ -222,8 +219,8 @@ impl OctoDnsConfig<'_> {
         self.loader.file_names(directory).iter().filter_map(zone_name).collect()
     }
 
-    /// Returns the files from which `provider` reads the zone `name`, including its shared file. Uses the first
-    /// of the provider's possible directories that has the zone, and warns if another one has it too.
+    /// Includes the shared file. Uses the first possible directory that has the zone, and warns if another
+    /// one has it too.
     fn find_zone_files(
         &self,
         provider: &OctoDnsYamlProvider<'_>,
@@ -282,7 +279,6 @@ impl OctoDnsConfig<'_> {
     }
 }
 
-/// Says that `providers` have no files for the zone `name`, and lists the paths that were tried.
 fn describe_missing_files(providers: &[&OctoDnsYamlProvider<'_>], name: &str) -> String {
     let (stem, mut tried) = (name.trim_end_matches('.'), Vec::new());
     for provider in providers {
@@ -295,7 +291,6 @@ fn describe_missing_files(providers: &[&OctoDnsYamlProvider<'_>], name: &str) ->
     format!("cannot find {}", format_paths(&tried))
 }
 
-/// Formats `paths` in full as alternatives for a message, such as `` `a` or `b` ``.
 fn format_paths(paths: &[PathBuf]) -> String {
     let paths: Vec<String> =
         paths.iter().map(|path| path.to_string_lossy().replace(char::is_control, "?")).collect();

@@ -5,8 +5,7 @@ use crate::import::value::{SourceContent, SourceValue};
 use crate::import::zonefile::format_txt_strings;
 use crate::text::wording::format_value;
 
-/// Formats an octoDNS record `value` as RDATA in master file syntax. If it is a YAML table, as for MX or SRV,
-/// its entries are written in the field order of `record_type`. The error says why that is not possible.
+/// A YAML table, as for MX or SRV, is written in the field order of `record_type`.
 pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<String, String> {
     if let Some(text) = value.as_str() {
         let is_name = matches!(record_type, "CNAME" | "DNAME" | "NS" | "PTR");

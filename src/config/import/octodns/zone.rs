@@ -54,7 +54,6 @@ struct OctoDnsRecord<'v> {
 }
 
 impl<'v> OctoDnsRecord<'v> {
-    /// Returns the record's `type` as written, or an empty string if it has none.
     fn record_type(&self) -> &'v str {
         self.value.get_str("type").unwrap_or_default()
     }
@@ -69,9 +68,7 @@ impl<'v> OctoDnsRecord<'v> {
     }
 }
 
-/// Imports the zone `name` from its octoDNS YAML files, and registers the files with the `loader`'s ledger,
-/// which reports their unused parts. `span` is where the octoDNS configuration declares the zone. Returns
-/// `None`, with a warning, if the zone cannot be imported.
+/// Also registers the files with the ledger. Returns `None`, with a warning, if the zone cannot be imported.
 pub(super) fn import_zone(
     name: &str,
     span: &SourceSpan,
@@ -84,8 +81,7 @@ pub(super) fn import_zone(
     Some(zone)
 }
 
-/// Builds the imported zone `name` from its octoDNS YAML files. `span` is where the octoDNS configuration
-/// declares it. Returns `None`, with a warning, if it has no records or an invalid name.
+/// Returns `None`, with a warning, if the zone has no records or an invalid name.
 fn build_zone(
     name: &str,
     span: &SourceSpan,
@@ -170,8 +166,6 @@ fn build_zone(
     Some(ImportedZone { origin, span: file_start, records, original: None, services })
 }
 
-/// Adds the values of an octoDNS `record` that is the same for all clients to the master file `lines`. Warns
-/// about each value that cannot be converted.
 fn add_static_values(
     record: &OctoDnsRecord<'_>,
     owner: &Name,
@@ -211,8 +205,7 @@ fn add_static_values(
     }
 }
 
-/// Returns the records in a zone's octoDNS YAML files that octoDNS would publish to its DNS providers. Warns
-/// about the others, and skips earlier definitions of a repeated name.
+/// Warns about the records that octoDNS would not publish, and skips earlier definitions of a repeated name.
 fn published_records<'v>(
     zone_files: &'v OctoDnsZoneFiles,
     diagnostics: &mut Vec<Diagnostic>,
@@ -244,8 +237,7 @@ fn published_records<'v>(
     published
 }
 
-/// Returns the records in one octoDNS YAML `file`. Warns about and skips records without a type, and earlier
-/// definitions of a repeated name.
+/// Warns about and skips records without a type, and earlier definitions of a repeated name.
 fn parse_records<'v>(file: &'v OctoDnsZoneFile, diagnostics: &mut Vec<Diagnostic>) -> Vec<OctoDnsRecord<'v>> {
     file.root.warn_non_integers(&["ttl", "weight", "port"], diagnostics);
     let entries = file.root.entries();
@@ -326,8 +318,7 @@ fn is_reinterpreted_by_yaml(entry: &SourceEntry) -> bool {
     !is_quoted && (is_keyword || is_number && is_respelled)
 }
 
-/// Warns that octoDNS `records` are not imported because of `reason`, although they may exist at the DNS
-/// provider. Many records share a single warning.
+/// Many records share a single warning.
 fn report_skipped_records(records: &[OctoDnsRecord<'_>], reason: &str, diagnostics: &mut Vec<Diagnostic>) {
     let chunk_len = if records.len() > MAX_SKIPPED_WARNINGS { records.len() } else { 1 };
     for chunk in records.chunks(chunk_len) {
@@ -352,8 +343,8 @@ fn report_skipped_records(records: &[OctoDnsRecord<'_>], reason: &str, diagnosti
     }
 }
 
-/// Returns whether octoDNS publishes a record to any of `targets`, the zone's DNS providers, given its
-/// `octodns: { included, excluded }` settings. Warns if only some of them get it.
+/// Applies `octodns: { included, excluded }` to `targets`, the zone's providers. Warns if only some of them
+/// get the record.
 fn is_published(
     record: &OctoDnsRecord<'_>,
     targets: Option<&[String]>,
@@ -386,7 +377,7 @@ fn is_published(
     true
 }
 
-/// Formats the name of an octoDNS record for a message. The empty name, which is the zone apex, becomes `@`.
+/// The empty name, which is the zone apex, becomes `@`.
 fn format_owner(name: &str) -> String {
     if name.is_empty() { "@".into() } else { format_value(name) }
 }

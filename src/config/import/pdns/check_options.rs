@@ -33,8 +33,7 @@ pub(super) struct LuaCheckOptions<'e> {
 }
 
 impl<'e> LuaCheckOptions<'e> {
-    /// Reads the health check options of a PowerDNS LUA record, such as `interval`, `timeout` and
-    /// `stringmatch`, from the entries of a Lua table. Absent options have their defaults.
+    /// Absent options have their defaults.
     pub(super) fn from_entries(entries: &'e [(Option<String>, LuaExpr)]) -> LuaCheckOptions<'e> {
         let mut options = LuaCheckOptions {
             interval: DEFAULT_INTERVAL,

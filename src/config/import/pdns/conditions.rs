@@ -7,9 +7,8 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Prefix};
 
-/// Converts the condition of an `if` in a PowerDNS LUA record, such as `country('DE')`, into client matches.
-/// A client satisfies the condition by matching any of them. Adds a message to `remarks` for each comparison
-/// that is never true. The error names the unsupported construct.
+/// A client satisfies the condition by matching any of the results. Adds a message to `remarks` for each
+/// comparison that is never true. The error names the unsupported construct.
 pub(super) fn convert_condition(
     expr: &LuaExpr,
     remarks: &mut Vec<String>,
@@ -47,9 +46,8 @@ pub(super) fn convert_condition(
     }
 }
 
-/// Returns the clients for which the PowerDNS Lua function `name`, such as `country`, is true when it is called
-/// with `values`. Fails unless there is at least one value and all are valid, because an empty list in the
-/// result would match every client.
+/// Returns the clients for which `name(values)` is true. Requires at least one value, and all to be valid,
+/// because an empty list would match every client.
 fn convert_test(name: &str, values: &LuaExpr) -> Result<ClientMatch, String> {
     let mut clients = ClientMatch::default();
     let literals = values.flatten_lists();
@@ -76,15 +74,13 @@ fn convert_test(name: &str, values: &LuaExpr) -> Result<ClientMatch, String> {
     Ok(clients)
 }
 
-/// Returns the AND of two conditions on clients, each a list of alternatives: the non-empty intersections of
-/// a match in `left` with a match in `right`.
+/// Returns the AND of two conditions, each a list of alternatives.
 pub(super) fn intersect_alternatives(left: &[ClientMatch], right: &[ClientMatch]) -> Vec<ClientMatch> {
     let pairs =
         left.iter().flat_map(|first| right.iter().map(move |second| (first, second))).take(MAX_RULES + 1);
     pairs.filter_map(|(first, second)| intersect_clients(first, second)).collect()
 }
 
-/// Parses `nets`, a Lua list of network prefixes, into a condition that matches the clients in any of them.
 /// Fails if the list is empty or a prefix is invalid.
 pub(super) fn parse_networks(nets: &LuaExpr) -> Result<ClientMatch, String> {
     convert_test("netmask", nets)

@@ -23,8 +23,7 @@ use steerdns_core::topology::geo::location::{Continent, Prefix};
 /// Everything in a file of the geoip backend affects responses.
 const LEDGER_RULES: LedgerRules = LedgerRules { irrelevant: &[], unset_values: &[] };
 
-/// Adds the zones of a PowerDNS geoip backend YAML file, and those in its `zones_dir`, to `model`, which
-/// collects the result of the import.
+/// Also imports the zones in the file's `zones_dir`.
 pub(super) fn import_zones(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
@@ -58,8 +57,7 @@ pub(super) fn import_zones(
     }
 }
 
-/// Loads each YAML file in the directory that the PowerDNS geoip `zones_dir` setting names, and returns the
-/// zone definition under each file's `zone` key.
+/// Returns the value of the `zone` key of each YAML file in `zones_dir`.
 fn load_zones_dir(
     setting: &SourceValue,
     loader: &ImportFileLoader<'_>,
@@ -124,26 +122,22 @@ struct RawGeoipRecord<'v> {
 }
 
 impl RawGeoipRecord<'_> {
-    /// Returns the address of an A or AAAA record, or `None` for any other record.
     fn address(&self) -> Option<IpAddr> {
         let address: IpAddr = self.data.parse().ok()?;
         self.record_type.eq_ignore_ascii_case(if address.is_ipv4() { "a" } else { "aaaa" }).then_some(address)
     }
 
-    /// Returns whether a service (a name whose answer depends on the client) can return the record, because
-    /// it is an address or a CNAME.
+    /// Returns whether the record is an address or a CNAME.
     fn is_steerable(&self) -> bool {
         self.address().is_some() || self.is_cname()
     }
 
-    /// Returns whether the record's type is CNAME, ignoring case.
     fn is_cname(&self) -> bool {
         self.record_type.eq_ignore_ascii_case("cname")
     }
 }
 
-/// Builds the zone of one `domain` entry in the PowerDNS geoip file `root`, with its services (names whose
-/// answers depend on the client). Returns `None`, with a warning, if it has no SOA.
+/// Returns `None`, with a warning, if the domain has no SOA.
 fn build_zone(
     domain: &SourceValue,
     root: &SourceValue,
@@ -331,8 +325,8 @@ fn build_zone(
     Some(zone)
 }
 
-/// Returns the names outside the zone `origin` that PowerDNS geoip `services` build from the client's
-/// continent alone (`%cn`), each with its service's span. The backend returns a CNAME to them.
+/// Returns the names outside `origin` that are built from the client's continent alone (`%cn`). The backend
+/// returns a CNAME to them.
 fn external_continent_names<'v>(services: &'v [SourceEntry], origin: &Name) -> Vec<(String, &'v SourceSpan)> {
     let codes = Continent::ALL.map(|continent| continent.code().to_ascii_lowercase());
     let last = |service: &'v SourceEntry| {
@@ -353,8 +347,7 @@ fn external_continent_names<'v>(services: &'v [SourceEntry], origin: &Name) -> V
         .collect()
 }
 
-/// Returns whether the PowerDNS geoip name template `format` expands to names outside the zone `origin` that
-/// depend on more than the client's continent (`%cn`). Such names are not imported.
+/// Returns whether `format` expands to names outside `origin` that depend on more than the continent (`%cn`).
 fn is_unsupported_external_name(format: &str, origin: &Name) -> bool {
     let name = Name::parse(&format.replace('%', ""), Some(&Name::root()));
     // A value of the custom mapping `%mp` can be a whole name inside the zone.
@@ -363,15 +356,12 @@ fn is_unsupported_external_name(format: &str, origin: &Name) -> bool {
         && name.is_ok_and(|name| !name.is_within(origin))
 }
 
-/// Lowercases a DNS name and removes its trailing dot, so that the record names and name templates in a
-/// PowerDNS geoip file can be compared.
+/// Lowercases `name` and removes its trailing dot.
 fn normalize_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Returns the format strings (name templates such as `%cc.example.com`) of a PowerDNS geoip service for each
-/// client network that has its own: the longest prefix first and the default last. Skips keys that are neither
-/// a network nor `default`, which stay unread and are therefore reported.
+/// Returns the longest prefix first and the default last. Other keys stay unread, and are therefore reported.
 fn formats_by_network(value: &SourceValue) -> Vec<(ClientMatch, &SourceValue)> {
     let SourceContent::Table(entries) = &value.content else { return vec![(ClientMatch::default(), value)] };
     let network = |key: &str| if key == "default" { Some(None) } else { Prefix::parse(key).map(Some) };
@@ -389,15 +379,13 @@ fn formats_by_network(value: &SourceValue) -> Vec<(ClientMatch, &SourceValue)> {
     entries.into_iter().map(|(prefix, value)| (to_clients(prefix), value)).collect()
 }
 
-/// Creates an imported service (a name whose answer depends on the client) for `owner` in a PowerDNS geoip
-/// file, with no addresses yet and the highest possible TTL. The TTL is later lowered to the minimum of its
-/// records, which can exceed the domain's TTL.
+/// Starts with the highest possible TTL. It is later lowered to the minimum of the records, which can exceed
+/// the domain's TTL.
 fn new_service(owner: Name, span: &SourceSpan) -> ImportedService {
     ImportedService::new(owner, u32::MAX, span)
 }
 
-/// Parses the records of one name in a PowerDNS geoip YAML file: `a: 192.0.2.1`, or `a: { content: 192.0.2.1,
-/// ttl: 30, weight: 50 }`. `ttl_secs` is the default TTL.
+/// Parses `a: 192.0.2.1` or `a: { content: 192.0.2.1, ttl: 30, weight: 50 }`. `ttl_secs` is the default TTL.
 fn parse_records(value: &SourceValue, ttl_secs: u32) -> Vec<RawGeoipRecord<'_>> {
     let entries = value.elements().iter().flat_map(SourceValue::entries);
     let records = entries.filter_map(|entry| {
@@ -413,8 +401,8 @@ fn parse_records(value: &SourceValue, ttl_secs: u32) -> Vec<RawGeoipRecord<'_>> 
     records.collect()
 }
 
-/// Appends a trailing dot to each domain name in a PowerDNS record's `data` that lacks one. Any word that
-/// contains a letter counts as a name.
+/// Appends a trailing dot to each name in `data` that lacks one. Any word that contains a letter counts as a
+/// name.
 fn qualify_names(data: &str) -> String {
     let is_name = |token: &str| token.bytes().any(|byte| byte.is_ascii_alphabetic()) && !token.ends_with('.');
     let tokens = data
@@ -423,13 +411,12 @@ fn qualify_names(data: &str) -> String {
     tokens.collect::<Vec<_>>().join(" ")
 }
 
-/// Returns whether at least one of the records has an explicit weight.
 fn has_weights(records: &[RawGeoipRecord<'_>]) -> bool {
     records.iter().any(|record| record.weight.is_some())
 }
 
-/// Builds a site (address group) from the addresses or CNAME targets in `records`. If they have weights, each
-/// answer has only one of them. Lowers the TTL of `service` to that of the records.
+/// If the records have weights, each answer has only one of them. Lowers the TTL of `service` to that of the
+/// records.
 fn build_site(
     site_name: &str,
     records: &[RawGeoipRecord<'_>],
@@ -462,8 +449,7 @@ fn build_site(
     site
 }
 
-/// Returns the index of the site (address group) of `service` that points to the out-of-zone host `name`,
-/// adding the site if needed. Returns `None` if `name` is invalid.
+/// Returns `None` if `name` is invalid.
 fn find_or_add_external_site(service: &mut ImportedService, name: &str) -> Option<usize> {
     if let Some(existing) = service.sites.iter().position(|site| site.name == name) {
         return Some(existing);
@@ -474,8 +460,6 @@ fn find_or_add_external_site(service: &mut ImportedService, name: &str) -> Optio
     Some(service.sites.len() - 1)
 }
 
-/// Returns the index of the site (address group) of `service` for the DNS name `name`, building it from that
-/// name's `records` if it does not exist yet.
 fn find_or_add_site(service: &mut ImportedService, name: &str, records: &[RawGeoipRecord<'_>]) -> usize {
     // For the service www.example.com, the site for gb.eu.www.example.com is named `gb.eu`.
     let owner = normalize_name(&service.owner.to_string());

@@ -47,8 +47,7 @@ pub(super) struct CustomMapping<'v> {
 }
 
 impl<'v> CustomMapping<'v> {
-    /// Reads the PowerDNS geoip settings behind the `%mp` placeholder, `custom_mapping` and
-    /// `mapping_lookup_formats`, from `domain`. Each falls back to the file-wide setting in `root`.
+    /// Reads `custom_mapping` and `mapping_lookup_formats` from `domain`, falling back to `root`.
     pub(super) fn from_config(domain: &'v SourceValue, root: &'v SourceValue) -> CustomMapping<'v> {
         let lookup = |key: &str| {
             let (own, inherited) = (domain.get(key), root.get(key));
@@ -82,8 +81,7 @@ pub(super) struct GeoipNames<'v> {
 }
 
 impl<'v> GeoipNames<'v> {
-    /// Indexes the names that a PowerDNS geoip format string can expand to, each given with whether it has
-    /// addresses. `mapping` defines the `%mp` placeholder.
+    /// Each name is given with whether it has addresses.
     pub(super) fn new(
         names: impl Iterator<Item = (String, bool)>,
         mapping: CustomMapping<'v>,
@@ -102,9 +100,8 @@ impl<'v> GeoipNames<'v> {
         GeoipNames { names, parents, mapping }
     }
 
-    /// Returns which clients get which name when PowerDNS expands `formats`, name templates such as
-    /// `%cc.example.com`. The most specific rules come first and the catch-all last. An empty name means no
-    /// addresses.
+    /// Returns which clients get which name, most specific first and the catch-all last. An empty name means
+    /// no addresses.
     pub(super) fn build_rules(&self, formats: &[&str]) -> Vec<(ClientMatch, &str)> {
         let uses = |placeholder: &str| self.uses_placeholder(formats, placeholder);
         let tokens = || {
@@ -196,16 +193,15 @@ impl<'v> GeoipNames<'v> {
         rules
     }
 
-    /// Returns whether the PowerDNS format strings use the client's region (`%re`) without its country (`%cc`
-    /// or `%co`). In that case, only countries with known regions are searched for the region code.
+    /// Returns whether `formats` use `%re` without `%cc` or `%co`. Then only countries with known regions are
+    /// searched for the region code.
     pub(super) fn is_region_ambiguous(&self, formats: &[&str]) -> bool {
         self.uses_placeholder(formats, "re")
             && !self.uses_placeholder(formats, "cc")
             && !self.uses_placeholder(formats, "co")
     }
 
-    /// Returns the placeholders in the PowerDNS geoip name templates `formats` that cannot be imported, such
-    /// as `ci` for the client's city. Their values are treated as unknown.
+    /// Their values are treated as unknown.
     pub(super) fn unsupported_placeholders(&self, formats: &[&str]) -> Vec<&'static str> {
         UNSUPPORTED_PLACEHOLDERS
             .into_iter()
@@ -213,8 +209,8 @@ impl<'v> GeoipNames<'v> {
             .collect()
     }
 
-    /// Returns what looks like a placeholder but is none in PowerDNS, such as `zz` for `%zz`, in the geoip name
-    /// templates `formats` and in the custom mapping `%mp` if they use it.
+    /// Returns what looks like a placeholder but is none in PowerDNS, such as `zz` for `%zz`. Also searches
+    /// the custom mapping if `formats` use it.
     pub(super) fn unknown_placeholders(&self, formats: &[&str]) -> BTreeSet<String> {
         let mut parts: Vec<&str> = formats.iter().copied().flat_map(split_at_placeholders).collect();
         if self.uses_placeholder(formats, "mp") {
@@ -224,8 +220,7 @@ impl<'v> GeoipNames<'v> {
         parts.into_iter().map(|part| part.chars().take(2).collect::<String>()).collect()
     }
 
-    /// Returns whether the PowerDNS geoip name templates `formats`, such as `%cc.example.com`, use
-    /// `placeholder` (given without `%`), directly or through the custom mapping `%mp`.
+    /// `placeholder` has no `%`. A use through the custom mapping `%mp` counts too.
     fn uses_placeholder(&self, formats: &[&str], placeholder: &str) -> bool {
         let contains_placeholder = |format: &&str| {
             split_at_placeholders(format).into_iter().any(|part| {
@@ -241,8 +236,7 @@ impl<'v> GeoipNames<'v> {
             || is_mapped && self.mapping.formats.iter().any(contains_placeholder)
     }
 
-    /// Returns the name that `client` gets from PowerDNS: the first of `formats` (templates such as
-    /// `%cc.example.com`) that expands to an existing name. An empty name means no addresses.
+    /// Returns the first of `formats` that expands to an existing name. An empty name means no addresses.
     fn resolve_name(&self, formats: &[&str], client: GeoipClient) -> &str {
         let mut last = String::new();
         for format in formats {
@@ -270,8 +264,7 @@ impl<'v> GeoipNames<'v> {
         ""
     }
 
-    /// Expands the placeholders in `format`, a PowerDNS geoip name template such as `%cc.example.com`, for
-    /// `client`. `use_alpha3` selects three-letter country codes for `%co`.
+    /// `use_alpha3` selects three-letter country codes for `%co`.
     fn expand_format(&self, format: &str, client: GeoipClient, use_alpha3: bool) -> String {
         let mut parts = format.split('%');
         let mut expanded = parts.next().unwrap_or_default().to_owned();
@@ -319,14 +312,11 @@ impl<'v> GeoipNames<'v> {
     }
 }
 
-/// Returns whether the PowerDNS geoip backend replaces any part of `text`, such as `%cc` with the client's
-/// country.
 pub(super) fn has_placeholder(text: &str) -> bool {
     split_at_placeholders(text).into_iter().any(starts_with_placeholder)
 }
 
-/// Returns the text after each `%` in the PowerDNS geoip template `format`, up to the next `%`. Skips `%%`,
-/// which does not start a placeholder.
+/// Returns the text after each `%`, up to the next. Skips `%%`.
 fn split_at_placeholders(format: &str) -> Vec<&str> {
     let (mut parts, mut found) = (format.split('%').skip(1), Vec::new());
     while let Some(part) = parts.next() {
@@ -339,20 +329,17 @@ fn split_at_placeholders(format: &str) -> Vec<&str> {
     found
 }
 
-/// Returns whether `text`, which follows a `%` in a PowerDNS geoip template, starts with a placeholder's name.
 fn starts_with_placeholder(text: &str) -> bool {
     SUPPORTED_PLACEHOLDERS.iter().chain(&UNSUPPORTED_PLACEHOLDERS).any(|name| text.starts_with(*name))
 }
 
-/// Converts a two-letter country code to its three-letter code.
 fn alpha3_code(code: &str) -> Option<String> {
     let row = COUNTRY_CODES.split_whitespace().find(|row| &row[3..] == code)?;
     Some(row[..3].to_owned())
 }
 
-/// Merges the imported `rules`, each a set of clients and the DNS name that they get, that have the same
-/// autonomous system and the same name, by joining their countries. A merged rule that covers all
-/// `country_count` countries gets an empty country list, which matches any country.
+/// Joins the countries of rules with the same ASN and name. A rule that covers all `country_count` countries
+/// gets an empty list, which matches any.
 fn merge_asn_rules(rules: Vec<(ClientMatch, &str)>, country_count: usize) -> Vec<(ClientMatch, &str)> {
     let mut merged: Vec<(ClientMatch, &str)> = Vec::new();
     for (clients, name) in rules {

@@ -7,7 +7,6 @@ use crate::import::merge::MAX_RULES;
 use crate::import::value::MAX_NESTING_DEPTH;
 use crate::text::wording::format_value;
 
-/// A Lua expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum LuaExpr {
     Str(String),
@@ -35,7 +34,6 @@ impl LuaExpr {
     }
 }
 
-/// A Lua statement.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum LuaStatement {
     /// Each condition with its statements. `None` is the `else` branch.
@@ -71,7 +69,6 @@ enum LuaToken {
 }
 
 impl LuaToken {
-    /// Formats the token for an error message: its Lua source, in backticks.
     fn describe(&self) -> String {
         let source = match self {
             LuaToken::Str(text) => format!("'{text}'"),
@@ -85,8 +82,7 @@ impl LuaToken {
 
 const SYMBOLS: [&str; 12] = ["==", "{", "}", "(", ")", "[", "]", ",", ";", "=", ":", "."];
 
-/// Splits Lua source into tokens, skipping `--` comments. Does not interpret escapes in strings. The error
-/// describes the text that is not a valid token.
+/// Skips `--` comments. Does not interpret escapes in strings.
 fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
@@ -124,8 +120,8 @@ fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
 /// value, because variables can expand exponentially.
 const MAX_EXPANDED_EXPRS: usize = 10_000;
 
-/// Returns `chain_len + 1`, the number of conditions in a Lua `or` or `and` chain after one more is parsed,
-/// or fails at the limit. Each adds a nesting level, so an unbounded chain would overflow the stack.
+/// Limits the length of an `or` or `and` chain. Each condition adds a nesting level, so an unbounded chain
+/// would overflow the stack.
 fn increment_chain_len(chain_len: usize) -> Result<usize, String> {
     if chain_len >= MAX_RULES {
         Err(format!("too many conditions (the maximum is {MAX_RULES})"))
@@ -145,7 +141,6 @@ struct LuaParser {
 }
 
 impl LuaParser {
-    /// Returns the next token without consuming it, or `None` at the end of the input.
     fn peek(&self) -> Option<&LuaToken> {
         self.tokens.get(self.pos)
     }
@@ -161,7 +156,6 @@ impl LuaParser {
         matches
     }
 
-    /// Consumes the punctuation or keyword `symbol`, or fails if the next token differs.
     fn expect_token(&mut self, symbol: &str) -> Result<(), String> {
         if self.consume_if(symbol) {
             return Ok(());
@@ -170,8 +164,7 @@ impl LuaParser {
         Err(format!("expected `{symbol}`, found {found}"))
     }
 
-    /// Parses the variable definitions at the start of a Lua snippet, such as `local ips = {…}`, and stores
-    /// their values for substitution in later expressions.
+    /// Parses leading definitions such as `local ips = {…}`, for substitution in later expressions.
     fn parse_variables(&mut self) -> Result<(), String> {
         loop {
             while self.consume_if(";") {}
@@ -225,7 +218,6 @@ impl LuaParser {
         }
     }
 
-    /// Increments the nesting depth, and fails if it exceeds the limit.
     fn enter_nesting(&mut self) -> Result<(), String> {
         self.depth += 1;
         if self.depth > MAX_NESTING_DEPTH {
@@ -246,7 +238,6 @@ impl LuaParser {
         Ok(expr)
     }
 
-    /// Parses one or more comparisons or primary expressions joined by `and`.
     fn parse_and(&mut self) -> Result<LuaExpr, String> {
         let mut expr = self.parse_equality()?;
         let mut chain_len = 0;
@@ -257,7 +248,6 @@ impl LuaParser {
         Ok(expr)
     }
 
-    /// Parses a primary expression, optionally followed by `==` and a second one.
     fn parse_equality(&mut self) -> Result<LuaExpr, String> {
         let expr = self.parse_primary()?;
         if self.consume_if("==") {
@@ -267,7 +257,6 @@ impl LuaParser {
         }
     }
 
-    /// Parses a literal, table, call, variable or parenthesized expression.
     fn parse_primary(&mut self) -> Result<LuaExpr, String> {
         self.enter_nesting()?;
         self.expr_count += 1;

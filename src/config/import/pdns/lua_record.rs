@@ -19,8 +19,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::CheckKind;
 use steerdns_core::steering::rules::ClientMatch;
 
-/// Converts a PowerDNS LUA or ALIAS record into a service (a name whose addresses steerdns selects at query
-/// time). Returns `None`, with a warning, if it cannot be imported.
+/// Converts a LUA or ALIAS record. Returns `None`, with a warning, if it cannot be imported.
 pub(super) fn build_service(
     entry: &VendorRecord,
     diagnostics: &mut Vec<Diagnostic>,
@@ -118,14 +117,11 @@ struct LuaContinuation<'s> {
 }
 
 impl LuaConverter<'_> {
-    /// Adds a warning about the LUA record that is being converted.
     fn warn(&mut self, message: String, hint: &str) {
         self.diagnostics.push(Diagnostic::warning(self.entry.span.clone(), message).with_hint(hint));
     }
 
-    /// Converts the `statements` of a PowerDNS LUA record into steering rules that give the clients in
-    /// `client_matches` the addresses that the code would return. Returns whether all of these clients get an
-    /// answer.
+    /// Returns whether all clients in `client_matches` get an answer.
     ///
     /// Clients that match an `if` branch without a return skip the other branches. They continue with the
     /// statements after the `if`, then with `continuation`, the rest of the enclosing blocks.
@@ -174,9 +170,8 @@ impl LuaConverter<'_> {
         Ok(false)
     }
 
-    /// Converts `rest`, the Lua statements after an `if`, into steering rules for the clients in
-    /// `client_matches`, which matched a branch without a return. Continues in the enclosing blocks until all
-    /// of them have an answer.
+    /// Converts `rest` for the clients that matched a branch without a return, continuing in the enclosing
+    /// blocks until all have an answer.
     fn convert_continuation(
         &mut self,
         rest: &LuaContinuation<'_>,
@@ -193,8 +188,6 @@ impl LuaConverter<'_> {
         Ok(())
     }
 
-    /// Converts the Lua statement `return expr` into sites (address groups) and the steering rules that send
-    /// the clients in `client_matches` to them.
     fn convert_return(&mut self, expr: &LuaExpr, client_matches: &[ClientMatch]) -> Result<(), String> {
         if let LuaExpr::Call(name, arguments) = expr
             && name == "view"
@@ -230,9 +223,8 @@ impl LuaConverter<'_> {
         Ok(())
     }
 
-    /// Adds the addresses that a Lua expression such as `pickclosest(…)` selects from to the service, as
-    /// sites (address groups). Returns their indexes in failover tiers: the first tier with a healthy site
-    /// answers with its nearest one.
+    /// Adds the sites that an expression such as `pickclosest(…)` selects from, and returns their indexes in
+    /// failover tiers.
     fn add_selection_sites(&mut self, expr: &LuaExpr) -> Result<Vec<Vec<usize>>, String> {
         let LuaExpr::Call(name, arguments) = expr else {
             return match expr {
@@ -280,8 +272,7 @@ impl LuaConverter<'_> {
         Ok(vec![vec![site]])
     }
 
-    /// Parses an address, or a host name if the LUA record's type is CNAME, into a node (a server to send
-    /// clients to) named `number`.
+    /// Parses an address, or a host name if the record's type is CNAME.
     fn parse_node(&self, number: u32, text: &str) -> Result<ImportedNode, String> {
         let name = number.to_string();
         if !self.entry.fields[0].eq_ignore_ascii_case("CNAME") {
@@ -295,8 +286,7 @@ impl LuaConverter<'_> {
         Ok(ImportedNode::from_hostname(name, target, self.entry.span.clone()))
     }
 
-    /// Adds one site (address group) with all `addresses` and the health checks `probes` to the imported
-    /// service, and returns its index. An answer has `max_answers` of the addresses; 0 means all.
+    /// Returns the site's index. `max_answers` of 0 means all.
     fn add_site(
         &mut self,
         addresses: &[&str],
@@ -311,8 +301,7 @@ impl LuaConverter<'_> {
         Ok(self.sites.len() - 1)
     }
 
-    /// Adds a separate site (a future cluster) for each address, with the health checks `probes`, so that the
-    /// nearest can be selected. Returns the sites' indexes.
+    /// Gives each address its own site, so that the nearest can be selected. Returns the sites' indexes.
     fn add_site_per_address(
         &mut self,
         addresses: &[&str],
@@ -321,8 +310,7 @@ impl LuaConverter<'_> {
         addresses.iter().map(|address| self.add_site(&[address], 1, probes)).collect()
     }
 
-    /// Adds a site (address group) from a Lua table of `{weight, address}` pairs, and returns its index. It
-    /// answers with one address, chosen by weight.
+    /// Adds a site from `{weight, address}` pairs that answers with one address, and returns its index.
     fn add_weighted_site(&mut self, values: &LuaExpr) -> Result<usize, String> {
         let mut site = ImportedSite { max_answers: 1, ..ImportedSite::default() };
         for (number, (_, pair)) in (1..).zip(table_entries(values)) {
@@ -338,11 +326,8 @@ impl LuaConverter<'_> {
         Ok(self.sites.len() - 1)
     }
 
-    /// Adds the addresses in `values` of `ifportup(port, …)` or `ifurlup(url, …)` to the service, as
-    /// health-checked sites (address groups). `name` is the Lua function. Returns the site indexes in
-    /// failover tiers.
-    ///
-    /// The first group with a healthy address answers, with the addresses that the `selector` option picks.
+    /// Converts `ifportup` or `ifurlup` (`name`), and returns the site indexes in failover tiers. The first
+    /// group with a healthy address answers, with the addresses that `selector` picks.
     fn add_probed_sites(
         &mut self,
         name: &str,
@@ -413,14 +398,11 @@ impl LuaConverter<'_> {
     }
 }
 
-/// Returns the entries of a Lua table, each an optional key and a value, or an empty slice for any other
-/// expression.
 fn table_entries(expr: &LuaExpr) -> &[(Option<String>, LuaExpr)] {
     if let LuaExpr::Table(entries) = expr { entries } else { &[] }
 }
 
-/// Returns the value of a Lua string literal, or all strings in a Lua list at any depth. Fails if there is
-/// anything else, such as a function call or an undefined variable.
+/// Flattens lists at any depth. Fails on anything but strings, such as a call or an undefined variable.
 fn collect_strings(expr: &LuaExpr) -> Result<Vec<&str>, String> {
     let strings = expr.flatten_lists().into_iter().map(|item| match item {
         LuaExpr::Str(text) => Ok(text.as_str()),

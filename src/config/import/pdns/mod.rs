@@ -32,7 +32,6 @@ const DIALECT: ZoneDialect = ZoneDialect {
     default_ttl_secs: Some(3600),
     syntax: ZoneSyntax::PowerDns,
 };
-/// The hint for zones that are not stored in files.
 const DATABASE_HINT: &str = "for zones stored in a database, run \
                              `pdnsutil list-zone example.com >example.com.zone` and import that file";
 
@@ -141,7 +140,6 @@ impl PdnsImporter<'_> {
         model.zones.iter_mut().flat_map(|zone| &mut zone.services).for_each(|service| service.ecs = ecs);
     }
 
-    /// Imports the zones of a named.conf.
     fn import_named_conf(
         &self,
         source: &Arc<SourceFile>,
@@ -172,8 +170,7 @@ impl PdnsImporter<'_> {
         self.import_zone(source, &origin, None, Path::new(&format!("{}.jnl", source.path)), diagnostics)
     }
 
-    /// Imports the BIND or PowerDNS master file `source` as the zone `origin`. Applies the pending changes in
-    /// its BIND `journal` file, and converts its LUA and ALIAS records into services (steered names).
+    /// Applies the pending changes in `journal`, and converts LUA and ALIAS records into services.
     /// `directory` is searched for `$INCLUDE` files. Returns `None` if the zone has no SOA.
     fn import_zone(
         &self,
@@ -209,8 +206,8 @@ impl PdnsImporter<'_> {
     }
 }
 
-/// Warns about each backend (source of zones) that the PowerDNS `settings` launch and that cannot be imported.
-/// The warning also covers the backend's own settings.
+/// Warns about each launched backend that cannot be imported. The warning also covers the backend's own
+/// settings.
 fn report_other_backends(settings: &SourceValue, diagnostics: &mut Vec<Diagnostic>) {
     let Some(launch) = settings.get("launch") else { return };
     for backend in split_list(launch).filter(|backend| !matches!(*backend, "bind" | "geoip")) {
@@ -222,7 +219,7 @@ fn report_other_backends(settings: &SourceValue, diagnostics: &mut Vec<Diagnosti
     }
 }
 
-/// Returns the items of a pdns.conf `setting` whose value is a list, separated by commas or whitespace.
+/// Splits at commas and whitespace.
 fn split_list(setting: &SourceValue) -> impl Iterator<Item = &str> {
     setting.as_str().unwrap_or_default().split([',', ' ', '\t']).filter(|item| !item.is_empty())
 }

@@ -29,8 +29,7 @@ const LEDGER_RULES: LedgerRules = LedgerRules {
     unset_values: &["", "no", "off"],
 };
 
-/// Loads the PowerDNS configuration file `source` and the files in its `include-dir`. Returns a table with
-/// the final value of each setting.
+/// Returns the final value of each setting, after the files in `include-dir`.
 pub(super) fn load_settings(
     source: &Arc<SourceFile>,
     loader: &ImportFileLoader<'_>,
@@ -62,9 +61,8 @@ pub(super) fn load_settings(
     settings
 }
 
-/// Applies each line of a PowerDNS configuration file to the settings in `entries`. `key=value` replaces an
-/// earlier value, `key+=value` extends it, and `key` means `key=yes`. A line that ends with a backslash
-/// continues on the next one.
+/// `key=value` replaces an earlier value, `key+=value` extends it, and `key` means `key=yes`. A trailing
+/// backslash continues the line.
 fn apply_file(source: &Arc<SourceFile>, entries: &mut Vec<SourceEntry>) {
     let mut joined = String::new();
     for (line, span) in zonefile::lines_with_spans(source) {

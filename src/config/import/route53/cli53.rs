@@ -26,8 +26,7 @@ use steerdns_core::dns::wire::name::Name;
 /// The start of the comment that holds a record's routing policy.
 const ROUTING_COMMENT_PREFIX: &str = "; AWS ";
 
-/// Returns whether a Route 53 input file is a master file, as `cli53 export` writes, rather than JSON or
-/// YAML.
+/// Returns whether `source` is a master file rather than JSON or YAML.
 pub(super) fn is_export(source: &SourceFile) -> bool {
     let is_soa =
         |line: &str| !line.contains(['"', ':']) && line.split_whitespace().any(|field| field == "SOA");
@@ -35,8 +34,6 @@ pub(super) fn is_export(source: &SourceFile) -> bool {
         && source.text.lines().any(|line| is_soa(line.split(';').next().unwrap_or_default()))
 }
 
-/// Imports a Route 53 zone from the master file that `cli53 export` writes. `references` holds the health
-/// checks and CIDR blocks that its records may refer to.
 pub(super) fn import_zone(
     source: &Arc<SourceFile>,
     references: &Route53References,
@@ -113,8 +110,7 @@ pub(super) fn import_zone(
     Some(zone)
 }
 
-/// Adds the values of `record`, one line of a `cli53 export`, to the record `set` from the preceding lines,
-/// along with any settings that only this line has.
+/// Adds the values of `record`, and any settings that only it has, to `set`.
 fn merge_into_record_set(set: &mut Json, record: &Json) {
     if let Some(values) = set["ResourceRecords"].as_array_mut() {
         values.push(record["ResourceRecords"][0].clone());
@@ -126,8 +122,7 @@ fn merge_into_record_set(set: &mut Json, record: &Json) {
     }
 }
 
-/// Parses the `key=value` and `key="quoted value"` attributes in the routing comment of a `cli53 export` line.
-/// Returns `None` if the comment contains anything else.
+/// Parses `key=value` and `key="quoted value"`. Returns `None` if the comment contains anything else.
 fn parse_attributes(mut comment: &str) -> Option<BTreeMap<&str, &str>> {
     let mut attributes = BTreeMap::new();
     while !comment.trim().is_empty() {
@@ -145,9 +140,8 @@ fn parse_attributes(mut comment: &str) -> Option<BTreeMap<&str, &str>> {
     Some(attributes)
 }
 
-/// Converts the `fields` of a `cli53 export` line, and the `routing` attributes from its comment, to the JSON
-/// of Route 53's `list-resource-record-sets`. Returns `None` if the line is not `owner ttl class type data`,
-/// or if its routing policy is unknown.
+/// Converts a line to the JSON of `list-resource-record-sets`. Returns `None` if it is not `owner ttl class
+/// type data`, or if its routing policy is unknown.
 fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Json> {
     let name = |raw: &str| match raw {
         "@" => Some(origin.to_string()),

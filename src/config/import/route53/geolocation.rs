@@ -10,9 +10,8 @@ use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Subdivision};
 
-/// Sorts imported steering rules in Route 53's match order: networks, then locations from most to least
-/// specific. Each location rule falls back to the sites (address groups) of the enclosing locations, such as
-/// a country's continent.
+/// Sorts networks first, then locations from most to least specific. Each location falls back to the sites of
+/// the enclosing ones.
 pub(super) fn sort_and_add_fallbacks(routing: &mut SiteRouting) {
     let rank = |clients: &ClientMatch| {
         let is_set = [
@@ -48,8 +47,8 @@ pub(super) fn sort_and_add_fallbacks(routing: &mut SiteRouting) {
     }
 }
 
-/// Returns the coordinates of a Route 53 `GeoProximityLocation`, or of the AWS region that it names. Warns if
-/// it has a `Bias`, which is not imported.
+/// Returns the coordinates of a `GeoProximityLocation`, or of its AWS region. Warns about a `Bias`, which is
+/// not imported.
 pub(super) fn parse_geoproximity(
     location: &SourceValue,
     diagnostics: &mut Vec<Diagnostic>,
@@ -73,8 +72,7 @@ pub(super) fn parse_geoproximity(
     point.or_else(region_point)
 }
 
-/// Converts a Route 53 `GeoLocation` to a match on the client's continent, country or subdivision; `*`
-/// matches all clients. Returns `None`, with a warning, if the location is unknown.
+/// `*` matches all clients. Returns `None`, with a warning, if the location is unknown.
 pub(super) fn parse_geolocation(
     location: &SourceValue,
     diagnostics: &mut Vec<Diagnostic>,

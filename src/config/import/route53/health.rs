@@ -16,8 +16,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::CheckKind;
 
 impl Route53Converter<'_> {
-    /// Applies the Route 53 health check of `record`, if any, to `site`, the group of addresses imported from
-    /// it. A disabled or inverted check becomes an override that forces the nodes up or down.
+    /// A disabled or inverted check becomes an override that forces the nodes up or down.
     pub(super) fn apply_health_check(
         &self,
         record: &SourceValue,
@@ -77,9 +76,8 @@ impl Route53Converter<'_> {
         }
     }
 
-    /// Describes what a Route 53 `HealthCheckConfig` probes, if that is not known to be the same as the nodes
-    /// of `site`, the group of addresses imported from the record. Route 53 probes `IPAddress` or, without
-    /// it, whatever `FullyQualifiedDomainName` resolves to.
+    /// Describes what `config` probes, unless that is known to be the nodes of `site`. Route 53 probes
+    /// `IPAddress` or, without it, whatever `FullyQualifiedDomainName` resolves to.
     fn describe_other_endpoint(&self, config: &SourceValue, site: &ImportedSite) -> Option<String> {
         let addresses: BTreeSet<IpAddr> =
             site.nodes.iter().flat_map(|node| &node.addresses).copied().collect();
@@ -103,8 +101,7 @@ impl Route53Converter<'_> {
         })
     }
 
-    /// Returns the addresses in the A record of `host` in the zone being imported. Returns `None` if there is
-    /// no such record, or if it has a routing policy.
+    /// Returns `None` if `host` has no A record in this zone, or if it has a routing policy.
     fn static_ipv4_addresses(&self, host: &Name) -> Option<BTreeSet<IpAddr>> {
         let record =
             self.address_records.get(host)?.iter().find(|record| record.peek_str("Type") == Some("A"))?;
@@ -112,8 +109,7 @@ impl Route53Converter<'_> {
         values.elements().iter().map(|value| value.peek_str("Value")?.parse().ok()).collect()
     }
 
-    /// Converts a Route 53 `HealthCheckConfig` into an imported health check. Returns `None`, with a warning,
-    /// if its type is unsupported.
+    /// Returns `None`, with a warning, if the check's type is unsupported.
     fn convert_health_check(
         &self,
         config: &SourceValue,

@@ -55,7 +55,6 @@ pub(super) const LEDGER_RULES: LedgerRules = LedgerRules {
 };
 /// The keys that have integer values.
 const INTEGER_KEYS: [&str; 5] = ["TTL", "Weight", "Port", "RequestInterval", "FailureThreshold"];
-/// The TTL of a record that has none.
 const DEFAULT_TTL_SECS: u32 = 300;
 
 /// The health checks and CIDR blocks from all files, which records refer to.
@@ -93,8 +92,8 @@ struct Route53Converter<'v> {
     cidr_blocks: &'v [SourceValue],
 }
 
-/// Imports Route 53 zones from `files`. Each holds the output of `list-resource-record-sets`,
-/// `list-health-checks`, `list-cidr-blocks` or `cli53 export`, detected by content.
+/// Each file holds the output of `list-resource-record-sets`, `list-health-checks`, `list-cidr-blocks` or
+/// `cli53 export`, detected by content.
 pub(super) fn import_files(
     files: &[PathBuf],
     loader: &ImportFileLoader<'_>,
@@ -186,16 +185,15 @@ const CHECK_LIST: (&str, &str) = ("HealthChecks", "HealthCheckConfig");
 const CIDR_LIST: (&str, &str) = ("CidrBlocks", "CidrBlock");
 const ALL_LISTS: [(&str, &str); 3] = [RECORD_LIST, CHECK_LIST, CIDR_LIST];
 
-/// Returns the list under `key` in AWS CLI output, or `root` itself if it is the bare list that `--query` and
-/// `jq` write. A bare list is recognized by an element that has the field `element_key`.
+/// Returns the list under `key`, or `root` itself if it is the bare list that `--query` and `jq` write,
+/// recognized by `element_key`.
 fn find_list<'v>(root: &'v SourceValue, (key, element_key): (&str, &str)) -> Option<&'v [SourceValue]> {
     let bare_list =
         || root.elements().iter().any(|element| element.get(element_key).is_some()).then_some(root);
     root.get(key).or_else(bare_list).map(SourceValue::elements)
 }
 
-/// Returns the owner name of a Route 53 record from its `Name` field, which may contain octal escapes.
-/// Returns `None` if the field is missing or invalid.
+/// Parses `Name`, which may contain octal escapes.
 fn record_owner(record: &SourceValue) -> Option<Name> {
     Name::parse(&octal_escapes_to_decimal(record.get_str("Name")?), Some(&Name::root())).ok()
 }
@@ -210,9 +208,7 @@ pub(super) fn decimal_escapes_to_octal(text: &str) -> String {
     convert_escapes(text, 10, |byte| format!("{byte:03o}"))
 }
 
-/// Rewrites each `\DDD` escape in `text` by parsing its three digits in base `radix` and formatting the byte
-/// with `format_byte`. This converts between Route 53's octal escapes and the decimal escapes of master
-/// files.
+/// Rewrites each `\DDD` escape by parsing it in base `radix` and formatting it with `format_byte`.
 fn convert_escapes(text: &str, radix: u32, format_byte: fn(u8) -> String) -> String {
     // An escaped backslash does not start an escape.
     let segments = text.split("\\\\").map(|text| {
@@ -230,7 +226,6 @@ fn convert_escapes(text: &str, radix: u32, format_byte: fn(u8) -> String) -> Str
     segments.collect::<Vec<_>>().join("\\\\")
 }
 
-/// Returns the name that a Route 53 alias record points to (`AliasTarget.DNSName`).
 fn alias_target(record: &SourceValue) -> Option<Name> {
     Name::parse(
         &octal_escapes_to_decimal(record.get("AliasTarget")?.get_str("DNSName")?),
@@ -239,21 +234,16 @@ fn alias_target(record: &SourceValue) -> Option<Name> {
     .ok()
 }
 
-/// Returns the `EvaluateTargetHealth` setting of a Route 53 alias record: whether the record is unhealthy when
-/// its target is. Returns `None` if the record does not have the setting.
+/// Returns `EvaluateTargetHealth`, if set: whether the alias is unhealthy when its target is.
 fn evaluates_target_health(record: &SourceValue) -> Option<bool> {
     let alias = record.get("AliasTarget")?;
     alias.get("EvaluateTargetHealth").map(|_| alias.is_enabled("EvaluateTargetHealth"))
 }
 
-/// Returns whether a Route 53 record has a routing policy, such as weighted, latency, failover or
-/// geolocation.
 fn has_routing_policy(record: &SourceValue) -> bool {
     routing_policy_key(record).is_some()
 }
 
-/// Returns the JSON key that sets a Route 53 record's routing policy, such as `Weight` or `Failover`, if it
-/// has one.
 fn routing_policy_key(record: &SourceValue) -> Option<&'static str> {
     ROUTING_POLICY_KEYS
         .into_iter()
@@ -266,9 +256,8 @@ fn is_address_record(record: &SourceValue) -> bool {
     matches!(record_type, Some("A" | "AAAA")) || record_type == Some("CNAME") && has_routing_policy(record)
 }
 
-/// Adds Route 53 `records`, in `list-resource-record-sets` format, to the `zone` being imported. Address
-/// records with a routing policy or alias become services (steered names). `references` holds the health
-/// checks and CIDR blocks that they may refer to.
+/// `records` are in `list-resource-record-sets` format. Address records with a routing policy or alias become
+/// services.
 pub(super) fn add_record_sets(
     zone: &mut ImportedZoneBuilder,
     records: &[SourceValue],
@@ -356,8 +345,6 @@ pub(super) fn add_record_sets(
     }
 }
 
-/// Warns about a Route 53 record's missing values or TTL, and about settings that are not imported, such as a
-/// traffic policy.
 fn report_record_problems(
     record: &SourceValue,
     owner: &Name,

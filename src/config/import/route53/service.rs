@@ -20,7 +20,6 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::location::Prefix;
 
-/// The maximum number of addresses in a multivalue answer.
 const MAX_MULTIVALUE_ANSWERS: usize = 8;
 /// The TTL if no record has one. Aliases have no TTL of their own.
 pub(super) const ALIAS_TTL_SECS: u32 = 60;
@@ -28,8 +27,7 @@ pub(super) const ALIAS_TTL_SECS: u32 = 60;
 const STEERABLE_TYPES: [&str; 3] = ["A", "AAAA", "CNAME"];
 
 impl Route53Converter<'_> {
-    /// Builds the service (steered name) that replaces the Route 53 records of `owner`. Returns `None` if no
-    /// addresses can be imported; the diagnostics explain why.
+    /// Returns `None` if no addresses can be imported; the diagnostics explain why.
     pub(super) fn build_service(
         &self,
         owner: &Name,
@@ -61,8 +59,7 @@ impl Route53Converter<'_> {
         services.pop()
     }
 
-    /// Converts Route 53 `records` with one name, type and routing policy into address groups and the rules
-    /// that assign clients to them. `depth` counts the aliases followed.
+    /// `records` share one name, type and routing policy. `depth` counts the aliases followed.
     fn convert_record_set(
         &self,
         owner: &Name,
@@ -127,8 +124,7 @@ impl Route53Converter<'_> {
         routing
     }
 
-    /// Converts one Route 53 record or, for an alias, its target into address groups and the rules that
-    /// assign clients to them. `depth` counts the aliases followed.
+    /// For an alias, converts its target. `depth` counts the aliases followed.
     fn convert_record(
         &self,
         owner: &Name,
@@ -193,8 +189,7 @@ impl Route53Converter<'_> {
         routing
     }
 
-    /// Converts Route 53 latency and geoproximity records into one site (address group) per region, where the
-    /// site nearest to the client answers. `depth` counts the aliases followed.
+    /// Converts latency and geoproximity records into one site per region.
     fn convert_nearest_records(
         &self,
         owner: &Name,
@@ -225,8 +220,7 @@ impl Route53Converter<'_> {
         SiteRouting::from_nearest(routings)
     }
 
-    /// Converts Route 53 weighted and multivalue records into the nodes of a single site (address group).
-    /// `depth` counts the aliases followed.
+    /// Converts weighted and multivalue records into the nodes of a single site.
     fn convert_weighted_records(
         &self,
         owner: &Name,
@@ -286,9 +280,8 @@ impl Route53Converter<'_> {
         SiteRouting::from_failover_order(if merged.nodes.is_empty() { Vec::new() } else { vec![merged] })
     }
 
-    /// Copies the health checks of `site`, the addresses of one Route 53 `record`, to the combined site
-    /// `merged` if that has none yet. Otherwise warns if they differ, because all nodes of a site share the
-    /// same checks.
+    /// Copies the checks of `site` to `merged` if that has none yet. Otherwise warns if they differ, because
+    /// all nodes of a site share the same checks.
     fn merge_health_checks(
         &self,
         owner: &Name,
@@ -310,8 +303,8 @@ impl Route53Converter<'_> {
         }
     }
 
-    /// Warns that the Route 53 alias `record` at `owner` is skipped because its target has a routing policy
-    /// of its own that cannot be converted. `is_nested` says whether that is the case; if not, does nothing.
+    /// If `is_nested`, warns that the alias is skipped because its target has a routing policy that cannot be
+    /// converted.
     fn warn_nested_routing(
         &self,
         owner: &Name,
@@ -329,8 +322,7 @@ impl Route53Converter<'_> {
         }
     }
 
-    /// Converts a Route 53 `CidrRoutingConfig` to a match on the client networks of the location that it
-    /// names. Returns `None`, with a warning, if that location's CIDR blocks are not in the imported files.
+    /// Returns `None`, with a warning, if the location's CIDR blocks are not in the imported files.
     fn resolve_cidr_location(
         &self,
         config: &SourceValue,
@@ -361,7 +353,6 @@ impl Route53Converter<'_> {
         Some(ClientMatch { prefixes, ..ClientMatch::default() })
     }
 
-    /// Converts each address or CNAME target of a Route 53 record to a node (a server to send clients to).
     /// Skips invalid values with a warning.
     fn parse_record_nodes(
         &self,
@@ -388,8 +379,7 @@ impl Route53Converter<'_> {
         nodes
     }
 
-    /// Returns the Route 53 records of `owner` and `record_type` that can become part of a steered name,
-    /// directly or as an alias target. CNAME records count only if they have a routing policy.
+    /// CNAME records count only if they have a routing policy.
     fn find_records(&self, owner: &Name, record_type: &str) -> Vec<&SourceValue> {
         let records = self.address_records.get(owner).map(Vec::as_slice).unwrap_or_default();
         let is_match = |record: &&&SourceValue| {

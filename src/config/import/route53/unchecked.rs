@@ -11,22 +11,18 @@ use steerdns_core::dns::wire::name::Name;
 /// The reason in the override of a node whose record has no health check.
 const UNCHECKED_REASON: &str = "record had no health check in Route 53";
 
-/// Forces up the nodes of `site`, the group of addresses imported from one Route 53 record, until a health
-/// check is applied to the site.
+/// Forces the nodes up until a health check is applied to the site.
 pub(super) fn mark_unchecked(site: &mut ImportedSite) {
     site.nodes.iter_mut().for_each(|node| node.override_state = Some(("up", UNCHECKED_REASON.into())));
 }
 
-/// Stops forcing up the nodes of `site`, an imported address group, that [`mark_unchecked`] forced up because
-/// their Route 53 record had no health check. Keeps other overrides.
+/// Undoes [`mark_unchecked`], and keeps other overrides.
 pub(super) fn clear_unchecked_marks(site: &mut ImportedSite) {
     site.nodes.iter_mut().filter(|node| is_marked(node)).for_each(|node| node.override_state = None);
 }
 
-/// Decides which nodes of the steered name `owner` stay forced up because their Route 53 record has no health
-/// check, and returns a warning at `span` if any do. They are probed like the name's other nodes.
-///
-/// If no record has a health check, no node is forced up, and all get the import's default check.
+/// Decides which nodes stay forced up, and returns a warning if any do. They are probed like the name's other
+/// nodes. If no record has a health check, no node is forced up, and all get the default check.
 pub(super) fn resolve_unchecked_nodes(
     owner: &Name,
     sites: &mut [ImportedSite],
@@ -60,7 +56,6 @@ pub(super) fn resolve_unchecked_nodes(
     has_forced_nodes.then(|| Diagnostic::warning(span.clone(), message).with_hint(hint).advisory())
 }
 
-/// Returns whether `node` is forced up because its Route 53 record has no health check.
 fn is_marked(node: &ImportedNode) -> bool {
     node.override_state.as_ref().is_some_and(|(_, reason)| reason == UNCHECKED_REASON)
 }

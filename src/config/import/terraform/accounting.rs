@@ -97,18 +97,15 @@ const FORMAT_KEYS: [(&str, &str); 5] = [
     ),
 ];
 
-/// Returns whether the space-separated `list` contains `word`.
 fn is_listed(list: &str, word: &str) -> bool {
     list.split_whitespace().any(|listed| listed == word)
 }
 
-/// Returns whether the importer converts Terraform resources of the type `resource_type`.
 pub(super) fn is_supported_type(resource_type: &str) -> bool {
     RECORD_TYPES.iter().chain(&RELATED_TYPES).chain(&HELPER_TYPES).any(|types| types.contains(&resource_type))
 }
 
-/// Returns whether Terraform resources of the type `resource_type` may affect DNS answers, whether or not the
-/// importer converts them.
+/// Returns whether the type may affect DNS answers, whether or not the importer converts it.
 pub(super) fn is_dns_type(resource_type: &str) -> bool {
     let name = resource_type.replace("_recorder", "");
     let has_fragment = DNS_TYPE_FRAGMENTS.split_whitespace().any(|fragment| name.contains(fragment));
@@ -133,9 +130,8 @@ pub(super) fn warn_unknown_values(state: &TerraformState, diagnostics: &mut Vec<
     }
 }
 
-/// Ensures that no Terraform resource in `state` is dropped silently; call it after converting them. Warns
-/// once for each type of unsupported or unused DNS resources, and registers the others with `ledger`, which
-/// later warns about the attributes that the importer never read.
+/// Call this after converting the resources. Warns once for each type of unsupported or unused DNS resource,
+/// and registers the others with `ledger`.
 pub(super) fn account_for_resources(
     state: &TerraformState,
     ledger: &ImportLedger,
@@ -180,8 +176,7 @@ pub(super) fn account_for_resources(
     }
 }
 
-/// Warns about the keys around the resources of a Terraform state or plan that are not part of a known format
-/// version, because they may change what the resources mean. `root` is the JSON of the file at `path`.
+/// Warns about keys that no known format version has, because they may change what the resources mean.
 pub(super) fn warn_unknown_format_keys(root: &Json, path: &str, diagnostics: &mut Vec<Diagnostic>) {
     let mut unknown = BTreeSet::new();
     // A file has the same keys as the state inside a plan.
@@ -195,8 +190,8 @@ pub(super) fn warn_unknown_format_keys(root: &Json, path: &str, diagnostics: &mu
     }
 }
 
-/// Adds to `unknown` the keys that Terraform's JSON formats do not define for `json`, the value of the key
-/// `section`, or for the modules and resources in it. All keys of a resource without a type are unknown.
+/// `json` is the value of the key `section`. Recurses into modules and resources. All keys of a resource
+/// without a type are unknown.
 fn collect_unknown_keys<'j>(json: &'j Json, section: &str, unknown: &mut BTreeSet<&'j str>) {
     let Some((_, known)) = FORMAT_KEYS.iter().find(|(sections, _)| is_listed(sections, section)) else {
         return;

@@ -29,8 +29,8 @@ const UNSUPPORTED_CHECK_ATTRIBUTES: &str = "child_healthchecks child_health_thre
 const CONVERTED_RECORD_RULES: LedgerRules =
     LedgerRules { irrelevant: route53::LEDGER_RULES.irrelevant, unset_values: UNSET_VALUES };
 
-/// Adds all Route 53 records in the Terraform `state` to their `zones`. Converting a record to the AWS CLI's
-/// format consumes its attributes, so the result is registered with the `ledger`, which reports unread values.
+/// Converting a record to the AWS CLI's format consumes its attributes, so the result is registered with
+/// `ledger`.
 pub(super) fn import_records(
     state: &TerraformState,
     zones: &mut TerraformZones,
@@ -72,8 +72,7 @@ pub(super) fn import_records(
     }
 }
 
-/// Converts the Route 53 health checks and CIDR locations in the Terraform `state` that any of `records` uses.
-/// `records` holds the records of each zone, in `list-resource-record-sets` format.
+/// Converts the health checks and CIDR locations that any of `records`, in the AWS CLI's format, uses.
 fn collect_references(
     state: &TerraformState,
     records: &BTreeMap<Name, Vec<SourceValue>>,
@@ -106,8 +105,6 @@ fn collect_references(
     references
 }
 
-/// Converts `value`, the attributes of a Terraform `aws_route53_health_check`, to the JSON of the AWS CLI's
-/// `list-health-checks`.
 fn health_check_to_cli_json(value: &SourceValue) -> Json {
     let attr = |key: &str| value.get(key).filter(|attribute| is_set(attribute)).and_then(SourceValue::as_str);
     json!({ "Id": attr("id"), "HealthCheckConfig": {
@@ -118,8 +115,6 @@ fn health_check_to_cli_json(value: &SourceValue) -> Json {
     } })
 }
 
-/// Converts `value`, the attributes of a Terraform `aws_route53_record` named `owner`, to the JSON of the AWS
-/// CLI's `list-resource-record-sets`.
 fn record_to_cli_json(value: &SourceValue, owner: &Name) -> Json {
     let record_type = string_attr(value, "type").unwrap_or_default();
     // The provider quotes the text. A `""` inside it ends one string and starts the next.

@@ -15,9 +15,7 @@ pub(super) const RECORD_TYPES: [&str; 1] = ["google_dns_record_set"];
 /// The type of health checks. Those that no record uses belong to load balancers.
 pub(super) const HEALTH_CHECK_TYPE: &str = "google_compute_health_check";
 
-/// Adds a Google Cloud DNS record set from Terraform to the zone being imported. One that has a routing
-/// policy, or is a CNAME to one of the Azure `traffic_managers`, becomes a service (steered name) instead of
-/// static records.
+/// A record set with a routing policy, or a CNAME to one of the `traffic_managers`, becomes a service.
 pub(super) fn import_record_set(
     record: RecordInZone<'_>,
     state: &TerraformState,
@@ -62,8 +60,6 @@ pub(super) fn import_record_set(
     zone.add_service(service, diagnostics);
 }
 
-/// Converts a Google Cloud DNS routing `policy` (weighted, geo or failover) into sites (address groups) and
-/// steering rules, and returns `service` with them added.
 fn apply_routing_policy(
     mut service: ImportedService,
     policy: &SourceValue,
@@ -144,8 +140,6 @@ fn apply_routing_policy(
     service
 }
 
-/// Builds a site (address group) from `static_addresses` and the addresses of Google Cloud DNS's
-/// health-checked `targets`, with `probe` as its health check. Warnings point to `context`.
 fn build_site(
     name: &str,
     static_addresses: &[&str],
@@ -181,8 +175,7 @@ fn build_site(
     site
 }
 
-/// Converts a Terraform `google_compute_health_check` resource into an imported health check. Returns `None`,
-/// with a warning, if it is not HTTP, HTTPS or TCP.
+/// Returns `None`, with a warning, if the check is not HTTP, HTTPS or TCP.
 fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedProbe> {
     let kinds = [("http_health_check", 80), ("https_health_check", 443), ("tcp_health_check", 443)];
     let Some((key, port, block)) =

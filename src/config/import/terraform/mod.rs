@@ -53,8 +53,7 @@ const IMPORTERS: [(&[&str], ResourceImporter); 4] = [
     (&azure::RECORD_TYPES, azure::import_record_set),
 ];
 
-/// Imports the DNS zones in Terraform state and plan `files`. Resources in one file can refer to those in
-/// another.
+/// Resources in one file can refer to those in another.
 pub(super) fn import_files(
     files: &[PathBuf],
     options: &ImportOptions,

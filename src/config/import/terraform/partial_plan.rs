@@ -14,12 +14,11 @@ use crate::diagnostic::Diagnostic;
 use crate::import::{format_truncated_list, global_warning};
 use crate::text::wording::format_value;
 
-/// The hint for a plan that may lack resources or changes.
 const PARTIAL_PLAN_HINT: &str = "to import everything, create the plan without `-target` or `-exclude`, or \
      import the state after `terraform apply`";
 
-/// Adds to the `planned` resources of a Terraform plan those of its `prior` state that it omits but does not
-/// delete, and warns about what the plan leaves out. `root` is the plan's JSON, and `path` is its file.
+/// Adds the `prior` resources that the plan omits but does not delete to `planned`, and warns about what the
+/// plan leaves out.
 pub(super) fn add_unplanned_resources(
     planned: &mut Vec<RawResourceInstance>,
     prior: Vec<RawResourceInstance>,
@@ -89,9 +88,8 @@ pub(super) fn add_unplanned_resources(
     }
 }
 
-/// Appends to `found` the addresses of the importable resources that a `module` of a Terraform plan's
-/// configuration and its children always create. Those with `count` or `for_each` may have no instances, and
-/// are skipped. `prefix` is the module's address with a trailing dot.
+/// Collects the addresses of the importable resources that `module` and its children always create. Those
+/// with `count` or `for_each` may have no instances. `prefix` is the module's address with a trailing dot.
 fn collect_configured_resources(module: &Json, prefix: &str, found: &mut Vec<String>) {
     let is_single =
         |block: &Json| block.get("count_expression").or(block.get("for_each_expression")).is_none();

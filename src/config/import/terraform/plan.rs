@@ -43,8 +43,7 @@ const UNNEEDED_ATTRIBUTES: &str = "id arn tags tags_all labels timeouts descript
 /// more.
 const MAX_REFERENCES_FOLLOWED: usize = 1000;
 
-/// Fills in the IDs and names of referenced resources that a Terraform plan leaves unknown until `apply`, and
-/// records which other values remain unknown. `root` is the plan's JSON, and `path` is its file.
+/// Fills in the IDs and names of referenced resources, and records which other values remain unknown.
 pub(super) fn fill_unknown_values(
     instances: &mut [RawResourceInstance],
     root: &Json,
@@ -108,8 +107,7 @@ pub(super) fn fill_unknown_values(
     }
 }
 
-/// Splits a Terraform resource address or reference into (name, index) parts. `a.b["c.d"]` becomes `a` with
-/// no index, and `b` with `["c.d"]`.
+/// Splits into (name, index) parts: `a.b["c.d"]` becomes `a` with no index, and `b` with `["c.d"]`.
 fn split_address(address: &str) -> Vec<(&str, &str)> {
     let (mut parts, mut start, mut is_quoted, mut is_escaped) = (Vec::new(), 0, false, false);
     for (offset, character) in address.char_indices().chain([(address.len(), '.')]) {
@@ -124,14 +122,12 @@ fn split_address(address: &str) -> Vec<(&str, &str)> {
     parts
 }
 
-/// Joins (name, index) parts into the prefix of a Terraform resource address, with a trailing dot, such as
-/// `module.dns[0].`.
+/// Joins (name, index) parts with a trailing dot, as in `module.dns[0].`.
 fn join_address_parts(parts: &[(&str, &str)]) -> String {
     parts.iter().map(|(name, index)| format!("{name}{index}.")).collect()
 }
 
-/// Removes the final index from a Terraform resource address: `aws_route53_record.www[0]` becomes
-/// `aws_route53_record.www`.
+/// `aws_route53_record.www[0]` becomes `aws_route53_record.www`.
 fn strip_index(address: &str) -> String {
     address[..address.len() - split_address(address).last().map_or(0, |(_, index)| index.len())].into()
 }
@@ -148,8 +144,7 @@ struct ReferenceResolver<'p> {
 }
 
 impl<'p> ReferenceResolver<'p> {
-    /// Returns the part of a Terraform plan's configuration that defines the module at `address`, which is a
-    /// path such as `module.a.module.b` split into (name, index) parts.
+    /// `address` is a path such as `module.a.module.b`, in (name, index) parts.
     fn module_config(&self, address: &[(&str, &str)]) -> &'p Json {
         address
             .iter()
@@ -158,8 +153,7 @@ impl<'p> ReferenceResolver<'p> {
             .fold(self.root, |module, (name, _)| &module["module_calls"][name]["module"])
     }
 
-    /// Returns the attribute expressions (constants and references) that a Terraform plan's configuration has
-    /// for the resource `instance`, or `null` if there are none.
+    /// Returns `null` if the instance has no expressions.
     fn resource_expressions(&self, instance: &RawResourceInstance) -> &'p Json {
         let address = strip_index(&instance.address);
         let resources = json_elements(&self.module_config(&split_address(&instance.module))["resources"]);
@@ -230,8 +224,8 @@ impl<'p> ReferenceResolver<'p> {
         }
     }
 
-    /// Returns the fully qualified DNS name of a Terraform resource that is a Route 53 record or an Azure
-    /// Traffic Manager profile. Returns `None` for other resources, or if the name is not known.
+    /// Returns `None` unless the resource is a Route 53 record or a Traffic Manager profile whose name is
+    /// known.
     fn resource_fqdn(&self, instance: &RawResourceInstance) -> Option<String> {
         let values = &instance.values;
         match &*instance.resource_type {
@@ -258,9 +252,8 @@ struct UnknownValueFiller<'f> {
 }
 
 impl UnknownValueFiller<'_> {
-    /// Fills in the values of a resource or block that a Terraform plan leaves unknown, using the references
-    /// in its configuration `expressions`. `unknown` mirrors the structure of `values`, with `true` for each
-    /// unknown value. `path` is the block's attribute path prefix.
+    /// `unknown` mirrors the structure of `values`, with `true` for each unknown value. `path` is the block's
+    /// attribute path prefix.
     fn fill_block(&mut self, values: &mut Json, unknown: &Json, expressions: &Json, path: &str) {
         let Some(values) = values.as_object_mut() else { return };
         for (key, unknown) in unknown
@@ -301,8 +294,7 @@ impl UnknownValueFiller<'_> {
         }
     }
 
-    /// Fills in an attribute that a Terraform plan leaves unknown with the IDs or names of the resources that
-    /// its `expression` refers to. Returns whether it is now fully known.
+    /// Returns whether the attribute is now fully known.
     fn fill_attribute(&self, key: &str, value: &mut Json, expression: &Json) -> bool {
         let is_id = ID_ATTRIBUTES.contains(&key) || ID_LIST_ATTRIBUTES.contains(&key);
         let is_list = ID_LIST_ATTRIBUTES.contains(&key) || NAME_LIST_ATTRIBUTES.contains(&key);
@@ -358,8 +350,8 @@ fn has_value_known_after_apply(unknown: &Json) -> bool {
     }
 }
 
-/// Returns whether `block`, from a Terraform plan, agrees with every constant string in the configuration
-/// block `expressions`. This pairs up blocks that the plan lists in a different order.
+/// Returns whether `block` agrees with every constant string in `expressions`. This pairs up blocks that the
+/// plan lists in a different order.
 fn matches_constants(block: &Json, expressions: &Json) -> bool {
     expressions.as_object().into_iter().flatten().all(|(key, expression)| {
         expression["constant_value"]

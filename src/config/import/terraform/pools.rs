@@ -12,8 +12,7 @@ use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, HttpCheck};
 use steerdns_core::topology::cluster::WEIGHT_MAX;
 
-/// Parses `raw`, an IP address or a host name, into a node (a server to send clients to) called `name`.
-/// Returns `None`, with a warning at `context`, if `raw` is neither.
+/// Returns `None`, with a warning at `context`, if `raw` is neither an IP address nor a host name.
 pub(super) fn parse_node(
     name: &str,
     raw: &str,
@@ -33,8 +32,7 @@ pub(super) fn parse_node(
     node
 }
 
-/// Builds a site (an imported group of servers, which becomes a cluster) whose answers contain all of
-/// `addresses`. Warnings about invalid addresses point to `context`.
+/// Builds a site whose answers contain all of `addresses`.
 pub(super) fn build_site(
     name: &str,
     addresses: &[&str],
@@ -50,16 +48,15 @@ pub(super) fn build_site(
     site
 }
 
-/// Forces `nodes` (servers to send clients to) up, because the provider serves them whatever their health, for
-/// the given `reason`. Nodes that have another override or weight 0 are unchanged.
+/// Leaves nodes that have another override or weight 0 unchanged.
 pub(super) fn force_nodes_up(nodes: &mut [ImportedNode], reason: &str) {
     for node in nodes.iter_mut().filter(|node| node.weight > 0 && node.override_state.is_none()) {
         node.override_state = Some(("up", reason.into()));
     }
 }
 
-/// Copies the first health check among `sites` (the address groups of one name) to those that have none, so
-/// that they are not probed on an unrelated default port.
+/// Copies the first check among `sites` to those that have none, so that they are not probed on an unrelated
+/// default port.
 pub(super) fn share_health_check(sites: &mut [ImportedSite]) {
     let Some(probes) = sites.iter().map(|site| &site.probes).find(|probes| !probes.is_empty()).cloned()
     else {
@@ -68,8 +65,7 @@ pub(super) fn share_health_check(sites: &mut [ImportedSite]) {
     sites.iter_mut().filter(|site| site.probes.is_empty()).for_each(|site| site.probes.clone_from(&probes));
 }
 
-/// Merges weighted sites (imported groups of servers) into one that answers with a single address, chosen by
-/// weight. Each site's weight is split among its nodes.
+/// The result answers with a single address, chosen by weight. Each site's weight is split among its nodes.
 pub(super) fn merge_weighted_sites(
     sites: Vec<(f64, ImportedSite)>,
     context: &SourceValue,
@@ -135,8 +131,7 @@ pub(super) fn merge_weighted_sites(
     merged
 }
 
-/// Scales imported load balancing weights, which may be fractional, to integers in the same ratio. Whole
-/// numbers are unchanged if all weights are whole, and only 0 becomes 0.
+/// Keeps the ratio. Weights are unchanged if all are whole, and only 0 becomes 0.
 pub(super) fn to_integer_weights(weights: &[f64]) -> Vec<u32> {
     let max_weight = weights.iter().copied().fold(0.0, f64::max);
     let fits =
@@ -145,8 +140,6 @@ pub(super) fn to_integer_weights(weights: &[f64]) -> Vec<u32> {
     weights.iter().map(|weight| ((weight * scale).round() as u32).max(u32::from(*weight > 0.0))).collect()
 }
 
-/// Creates an imported health check that marks a node down after `fall` failures, `interval_secs` apart.
-/// `context` is the source setting that diagnostics point to.
 pub(super) fn build_probe(
     kind: CheckKind,
     port: u16,
@@ -160,7 +153,6 @@ pub(super) fn build_probe(
     ImportedProbe { check, span: context.span.clone(), detection_time: interval * fall.min(1000) + timeout }
 }
 
-/// Returns the HTTP settings of an HTTP or HTTPS check.
 pub(super) fn http_settings_mut(kind: &mut CheckKind) -> Option<&mut HttpCheck> {
     match kind {
         CheckKind::Http(http) | CheckKind::Https(http, _) => Some(http),
@@ -178,8 +170,8 @@ pub(super) fn set_header(http: &mut HttpCheck, name: &str, value: &str) {
     http.headers.push((name.into(), value.into()));
 }
 
-/// Sets the HTTP status codes that the imported health check `http` accepts, from `patterns` such as `200`,
-/// `2xx` or `200-299`. If any pattern is invalid, warns at `context` and leaves the check unchanged.
+/// Takes `patterns` such as `200`, `2xx` or `200-299`. If any is invalid, warns and leaves the check
+/// unchanged.
 pub(super) fn set_expected_statuses(
     http: &mut HttpCheck,
     patterns: &[&str],

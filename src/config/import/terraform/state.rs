@@ -16,7 +16,6 @@ use crate::import::value::{SourceContent, SourceValue};
 use crate::text::wording::format_value;
 use crate::zonefile::encoding;
 
-/// The hint on how to export a supported file.
 const EXPORT_HINT: &str = "export the state with `terraform show -json >state.json`, or a plan with `terraform show -json PLAN \
      >plan.json`";
 
@@ -56,8 +55,7 @@ pub(super) struct TerraformState {
 }
 
 impl TerraformState {
-    /// Loads the resources of Terraform state and plan `files` in JSON format, and indexes them by ID. An
-    /// invalid file is reported and skipped.
+    /// An invalid file is reported and skipped.
     pub(super) fn load(
         files: &[PathBuf],
         loader: &ImportFileLoader<'_>,
@@ -90,7 +88,7 @@ impl TerraformState {
         state
     }
 
-    /// Returns the Terraform resources of the given `types`, excluding data sources.
+    /// Excludes data sources.
     pub(super) fn managed_resources<'s>(
         &'s self,
         types: &'s [&str],
@@ -105,8 +103,8 @@ impl TerraformState {
         self.ids.get(&id.to_ascii_lowercase()).map(|index| &self.resources[*index])
     }
 
-    /// Returns the Terraform resource with the `id` that the value `referrer` refers to. If there is none,
-    /// adds a warning whose hint starts with `consequence`, such as `the alias is not imported`.
+    /// If there is no such resource, adds a warning whose hint starts with `consequence`, such as `the alias
+    /// is not imported`.
     pub(super) fn resolve_reference(
         &self,
         id: &str,
@@ -128,8 +126,7 @@ impl TerraformState {
     }
 }
 
-/// Returns whether a Terraform attribute has a value other than null, empty, `false`, zero or `none`.
-/// Terraform writes such zero values for unset attributes.
+/// Terraform writes null, empty, `false`, zero or `none` for an unset attribute.
 pub(super) fn is_set(value: &SourceValue) -> bool {
     match &value.content {
         SourceContent::Null => false,
@@ -139,32 +136,27 @@ pub(super) fn is_set(value: &SourceValue) -> bool {
     }
 }
 
-/// Returns the first non-empty string among the attributes of the Terraform resource or block `value` that
-/// are named in the space-separated `keys`. Attribute names differ between provider versions.
+/// Returns the first non-empty string among the space-separated `keys`. Attribute names differ between
+/// provider versions.
 pub(super) fn string_attr<'v>(value: &'v SourceValue, keys: &str) -> Option<&'v str> {
     keys.split(' ').find_map(|key| value.get_str(key).filter(|text| !text.is_empty()))
 }
 
-/// Returns the nested blocks named `key` in a Terraform resource or block. Accepts both a list and a single
-/// object, because provider versions differ in which they use.
+/// Accepts both a list and a single object, because provider versions differ in which they use.
 pub(super) fn nested_blocks<'v>(value: &'v SourceValue, key: &str) -> &'v [SourceValue] {
     value.get(key).map(SourceValue::elements).unwrap_or_default()
 }
 
-/// Returns the strings in the list attribute `key` of a Terraform resource or block, or an empty list if the
-/// attribute is missing.
 pub(super) fn string_list_attr<'v>(value: &'v SourceValue, key: &str) -> Vec<&'v str> {
     value.get(key).map(SourceValue::string_elements).unwrap_or_default()
 }
 
-/// Marks the attributes of a Terraform resource or block that are named in the space-separated `keys` as
-/// accounted for, so that they are not reported. Use this if the provider ignores them in this context, or if
-/// a warning already covers them.
+/// Consumes the space-separated `keys`. Use this if the provider ignores them in this context, or if a
+/// warning already covers them.
 pub(super) fn consume_attrs(value: &SourceValue, keys: &str) {
     keys.split_whitespace().filter_map(|key| value.get(key)).for_each(SourceValue::consume);
 }
 
-/// Loads the resource instances of one Terraform state or plan file in JSON format.
 fn load_instances(
     file: &Path,
     loader: &ImportFileLoader<'_>,
@@ -216,13 +208,11 @@ fn load_instances(
     Ok(found)
 }
 
-/// Returns the elements of a JSON array, or an empty slice for any other value.
 pub(super) fn json_elements(json: &Json) -> &[Json] {
     json.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Appends to `found` the resource instances of a Terraform `module` and its child modules, given in
-/// `terraform show -json` format.
+/// Reads `terraform show -json` format, including child modules.
 fn collect_module_instances(module: &Json, found: &mut Vec<RawResourceInstance>) {
     let module_prefix = module["address"].as_str().map(|address| format!("{address}.")).unwrap_or_default();
     for resource in
@@ -233,8 +223,7 @@ fn collect_module_instances(module: &Json, found: &mut Vec<RawResourceInstance>)
     json_elements(&module["child_modules"]).iter().for_each(|child| collect_module_instances(child, found));
 }
 
-/// Appends the instances of a `resource` from a terraform.tfstate file (one per `count` or `for_each` key) to
-/// `found`.
+/// Reads a terraform.tfstate resource, which has one instance per `count` or `for_each` key.
 fn collect_tfstate_instances(resource: &Json, found: &mut Vec<RawResourceInstance>) {
     let module_prefix = resource["module"].as_str().map(|address| format!("{address}.")).unwrap_or_default();
     for instance in
@@ -244,9 +233,7 @@ fn collect_tfstate_instances(resource: &Json, found: &mut Vec<RawResourceInstanc
     }
 }
 
-/// Builds a Terraform resource instance and its address, such as `module.dns.aws_route53_record.www[0]`.
-/// `module` is the module's address with a trailing dot, and `index` is the `count` or `for_each` key, or
-/// null.
+/// `module` is the module's address with a trailing dot. `index` is the `count` or `for_each` key, or null.
 fn build_instance(module: &str, resource: &Json, index: &Json, values: &Json) -> RawResourceInstance {
     let [resource_type, name] = ["type", "name"].map(|key| resource[key].as_str().unwrap_or_default());
     let is_data = resource["mode"] == "data";

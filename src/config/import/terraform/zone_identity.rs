@@ -65,7 +65,6 @@ pub(super) struct ZoneDefinition<'s> {
 }
 
 impl DnsProvider {
-    /// Returns the DNS service that a Terraform zone or record `resource` belongs to, from its type.
     fn from_resource(resource: &TerraformResource) -> DnsProvider {
         let prefixes = [
             ("aws_", DnsProvider::Route53),
@@ -77,8 +76,7 @@ impl DnsProvider {
         found.map_or(DnsProvider::Cloudflare, |(_, provider)| provider)
     }
 
-    /// Returns whether to assume that a zone at this DNS provider is public or private when the Terraform
-    /// files do not define the zone, or `None` if both are common.
+    /// Returns the visibility to assume for a zone that no file defines, or `None` if both are common.
     pub(super) fn default_visibility(self) -> Option<ZoneVisibility> {
         match self {
             DnsProvider::Route53 | DnsProvider::CloudDns => None,
@@ -89,7 +87,6 @@ impl DnsProvider {
 }
 
 impl ZoneReference {
-    /// Reads the zone ID or name of a Terraform DNS `record`, and its project or resource group.
     pub(super) fn from_record(record: &TerraformResource) -> ZoneReference {
         let key = normalize_key(string_attr(&record.value, ZONE_REFERENCE_ATTRIBUTES).unwrap_or_default());
         let (scope, key) = match split_managed_zone_path(&key) {
@@ -101,9 +98,8 @@ impl ZoneReference {
 }
 
 impl<'s> ZoneDefinition<'s> {
-    /// Reads a Terraform zone resource or data source. Returns `None` for any other `resource`, or if the
-    /// zone's DNS name is unknown or invalid. `vpc_zone_ids` are the Route 53 zones that other resources
-    /// attach to a VPC.
+    /// Returns `None` if `resource` is not a zone, or if its DNS name is unknown or invalid. `vpc_zone_ids`
+    /// are the Route 53 zones that other resources attach to a VPC.
     pub(super) fn from_resource(
         resource: &'s TerraformResource,
         vpc_zone_ids: &[&str],
@@ -127,9 +123,7 @@ impl<'s> ZoneDefinition<'s> {
         Some(ZoneDefinition { resource, provider, origin, visibility, scope: find_scope(value), keys })
     }
 
-    /// Returns whether `reference`, the zone ID or name in a Terraform DNS record, can mean this zone. The
-    /// DNS provider must match, and so must the Google Cloud project or Azure resource group if both sides
-    /// specify one.
+    /// The provider must match, and so must the scope if both sides specify one.
     pub(super) fn matches(&self, reference: &ZoneReference) -> bool {
         self.provider == reference.provider
             && self.keys.contains(&reference.key)
@@ -146,8 +140,7 @@ impl<'s> ZoneDefinition<'s> {
     }
 }
 
-/// Returns whether the attributes of a Terraform `zone` resource make it private, or may do so once a plan is
-/// applied.
+/// Returns whether the zone's attributes make it private, or may do so once a plan is applied.
 fn has_private_settings(zone: &TerraformResource) -> bool {
     let value = &zone.value;
     // Other Cloudflare zone types stay unread, so that they are reported.
@@ -166,8 +159,7 @@ fn has_private_settings(zone: &TerraformResource) -> bool {
     signs.contains(&true)
 }
 
-/// Normalizes `key`, a zone ID or name from Terraform, for comparison: converts it to lowercase, and removes
-/// the optional `/hostedzone/` prefix and trailing dot.
+/// Lowercases `key`, and removes the optional `/hostedzone/` prefix and trailing dot.
 fn normalize_key(key: &str) -> String {
     key.trim_start_matches("/hostedzone/").trim_end_matches('.').to_ascii_lowercase()
 }

@@ -46,8 +46,6 @@ pub(super) struct RecordInZone<'r> {
     pub(super) zone: &'r mut ImportedZoneBuilder,
 }
 
-/// Parses a record's owner, which can be relative to `origin` or fully qualified, with or without a trailing
-/// dot.
 pub(super) fn parse_owner(raw: &str, origin: &Name) -> Option<Name> {
     if ["", "@"].contains(&raw) {
         return Some(origin.clone());
@@ -56,15 +54,13 @@ pub(super) fn parse_owner(raw: &str, origin: &Name) -> Option<Name> {
     fqdn.or_else(|| Name::parse(&octal_escapes_to_decimal(raw), Some(origin)).ok())
 }
 
-/// Parses a fully qualified name, with or without a trailing dot.
 pub(super) fn parse_fqdn(raw: &str) -> Option<Name> {
     Name::parse(&octal_escapes_to_decimal(raw), Some(&Name::root())).ok()
 }
 
 impl TerraformZones {
-    /// Collects the DNS zones that the Terraform `state` defines, infers those that no input file defines, and
-    /// assigns each of the `records` to its zone. Warns about the records that are not imported, such as those
-    /// of private zones.
+    /// Assigns each of `records` to its zone, inferring zones that no file defines. Warns about the records
+    /// that are not imported.
     pub(super) fn new(
         state: &TerraformState,
         records: &[&TerraformResource],
@@ -139,8 +135,8 @@ impl TerraformZones {
         zones
     }
 
-    /// Imports a `zone` that the Terraform files define, with its `records`, and warns about the zone settings
-    /// that are lost. Skips the zone if it is private in an import of public zones, or the reverse.
+    /// Warns about the zone settings that are lost. Skips the zone if it is private in an import of public
+    /// zones, or the reverse.
     fn add_defined_zone(
         &mut self,
         zone: &ZoneDefinition<'_>,
@@ -177,8 +173,7 @@ impl TerraformZones {
         self.add_zone(origin, &value.span, records, diagnostics);
     }
 
-    /// Assigns the Terraform `records` of one of the provider's zones to the imported zone `origin`. Warns at
-    /// `span` if another zone with that name is also imported.
+    /// Assigns `records` to `origin`. Warns if another zone with that name is also imported.
     fn add_zone(
         &mut self,
         origin: &Name,
@@ -197,8 +192,7 @@ impl TerraformZones {
         self.origins.extend(records.iter().map(|record| (record.index, origin.clone())));
     }
 
-    /// Skips the Terraform `records` of the zone `origin`, which is private in an import of public zones or the
-    /// reverse. Returns the warning about it, at `span`.
+    /// Skips a zone that is private in an import of public zones, or the reverse, and returns the warning.
     fn skip_other_view(
         &self,
         origin: &Name,
@@ -218,17 +212,13 @@ impl TerraformZones {
         Diagnostic::warning(span.clone(), message).with_hint(hint).omitting(1 + records.len())
     }
 
-    /// Returns the builder that collects the imported records of the zone `origin`, creating it if needed.
-    /// `span` is the source location for diagnostics about a new zone.
     pub(super) fn get_or_create(&mut self, origin: &Name, span: &SourceSpan) -> &mut ImportedZoneBuilder {
         self.builders
             .entry(origin.clone())
             .or_insert_with(|| ImportedZoneBuilder::new(origin.clone(), span.clone()))
     }
 
-    /// Returns the owner name of a Terraform DNS record and the builder of the zone that it belongs to.
-    /// Returns `None` if the record is skipped, for example because its zone is unknown; a warning explains
-    /// why.
+    /// Returns the record's owner and its zone's builder, or `None`, with a warning, if it is skipped.
     pub(super) fn resolve_record(
         &mut self,
         record: &TerraformResource,
@@ -253,26 +243,23 @@ impl TerraformZones {
         Some((owner, self.get_or_create(&origin, &value.span)))
     }
 
-    /// Finishes the Terraform import by turning the records collected for each DNS zone into an imported
-    /// zone. Skips zones that cannot be built.
+    /// Skips zones that cannot be built.
     pub(super) fn build_all(self, diagnostics: &mut Vec<Diagnostic>) -> Vec<ImportedZone> {
         self.builders.into_values().filter_map(|builder| builder.build(diagnostics)).collect()
     }
 }
 
-/// Returns the name of a Terraform DNS record, fully qualified if possible, or an empty string if it has none.
+/// Returns the name, fully qualified if possible, or an empty string.
 fn record_name(record: &TerraformResource) -> &str {
     string_attr(&record.value, RECORD_NAME_ATTRIBUTES).unwrap_or_default()
 }
 
-/// Returns the names of the Terraform DNS `records` that may be fully qualified, because they have several
-/// labels.
+/// Returns the names that may be fully qualified, because they have several labels.
 fn qualified_names(records: &[&TerraformResource]) -> Vec<Name> {
     let names = records.iter().filter_map(|record| parse_fqdn(record_name(record)));
     names.filter(|name| name.label_count() > 1).collect()
 }
 
-/// Returns whether any attribute of a Terraform DNS record is a private IP address.
 fn has_private_address(record: &TerraformResource) -> bool {
     record.value.any_scalar(&|scalar: &SourceValue| {
         scalar
@@ -282,7 +269,7 @@ fn has_private_address(record: &TerraformResource) -> bool {
     })
 }
 
-/// Returns the DNS zones that the resources and data sources in the Terraform `state` define, each once.
+/// Returns each zone once.
 fn collect_definitions(state: &TerraformState) -> Vec<ZoneDefinition<'_>> {
     let associations = state.managed_resources(&VPC_ASSOCIATION_TYPES);
     let vpc_zone_ids: Vec<&str> =
@@ -305,9 +292,8 @@ fn collect_definitions(state: &TerraformState) -> Vec<ZoneDefinition<'_>> {
     unique
 }
 
-/// Returns the indexes of the zones among `definitions` that the Terraform `records` may belong to, given
-/// `reference`, the zone ID or name that they specify. If a Terraform plan does not know that value yet,
-/// these are all zones of the same DNS provider, unless the records' names are outside all of them.
+/// Returns indexes of `definitions`. If a plan does not know `reference` yet, these are all zones of the same
+/// provider, unless the records' names are outside all of them.
 fn find_candidates(
     reference: &ZoneReference,
     records: &[&TerraformResource],
@@ -325,9 +311,8 @@ fn find_candidates(
     if names.is_empty() || names.iter().any(is_enclosed) { candidates } else { Vec::new() }
 }
 
-/// Chooses the zone that a Terraform DNS `record` belongs to among `candidates`, which are indexes of
-/// `definitions`, preferring the closest enclosing zone. Returns `None` if the record's name does not decide
-/// it, or if it fits both a public and a private zone.
+/// Prefers the closest enclosing zone. Returns `None` if the record's name does not decide it, or if it fits
+/// both a public and a private zone.
 fn choose_candidate(
     record: &TerraformResource,
     candidates: &[usize],
@@ -347,9 +332,8 @@ fn choose_candidate(
     remaining.iter().all(is_compatible).then_some(chosen)
 }
 
-/// Determines the DNS zones of Terraform `records` whose `reference` matches no zone resource. Uses their
-/// attributes, otherwise the `known` zones, and otherwise guesses their common ancestor with a warning. Warns
-/// about the records that fit no zone.
+/// For `records` whose `reference` matches no zone resource, uses their attributes, otherwise the `known`
+/// zones, and otherwise their common ancestor with a warning. Warns about the records that fit no zone.
 fn infer_zones<'s>(
     reference: &ZoneReference,
     records: &[&'s TerraformResource],
@@ -386,9 +370,8 @@ fn infer_zones<'s>(
     zones.map(|(origin, records)| UndefinedZone { reference: reference.clone(), origin, records }).collect()
 }
 
-/// Leaves the Terraform records of `zone` out of the import, and returns the warning about that. Use this if
-/// no input file defines their zone but one defines a different zone with the same DNS name, so that theirs
-/// may be a private one.
+/// Use this if no file defines `zone` but one defines a different zone with the same name, so that `zone` may
+/// be a private one.
 fn skip_foreign_records(zone: &UndefinedZone<'_>) -> Diagnostic {
     zone.records.iter().for_each(|record| record.value.consume());
     let message = format!(
@@ -401,8 +384,6 @@ fn skip_foreign_records(zone: &UndefinedZone<'_>) -> Diagnostic {
     zone.records[0].value.warning(message, hint).omitting(zone.records.len())
 }
 
-/// Creates the warning, at `span`, that the zone `origin` has records in the Terraform files but is managed
-/// elsewhere, so that it may have more.
 fn unmanaged_zone_warning(origin: &Name, span: &SourceSpan) -> Diagnostic {
     let message = format!(
         "zone `{origin}` is not managed by this Terraform configuration and may have records that are not in \
@@ -413,8 +394,6 @@ fn unmanaged_zone_warning(origin: &Name, span: &SourceSpan) -> Diagnostic {
         .advisory()
 }
 
-/// Creates the warning, at `span`, that the zone `origin`, which no Terraform file defines, is imported as a
-/// public zone although it has private addresses.
 fn maybe_private_warning(origin: &Name, span: &SourceSpan) -> Diagnostic {
     let message = format!(
         "zone `{origin}` has private addresses, and the input files do not show whether it is public"
@@ -426,8 +405,7 @@ fn maybe_private_warning(origin: &Name, span: &SourceSpan) -> Diagnostic {
         .advisory()
 }
 
-/// Returns the DNS zone of a Terraform record resource from its own attributes: `zone_name`, or else its FQDN
-/// without its relative name.
+/// Returns the record's `zone_name`, or else its FQDN without its relative name.
 fn declared_zone(record: &TerraformResource) -> Option<Name> {
     if let Some(zone) = string_attr(&record.value, "zone_name") {
         return parse_fqdn(zone);
@@ -440,8 +418,8 @@ fn declared_zone(record: &TerraformResource) -> Option<Name> {
     std::iter::successors(Some(name), Name::parent).nth(labels).filter(|zone| zone.label_count() > 1)
 }
 
-/// Guesses the zone of the owner `names` by returning their longest common ancestor, or `None` if that has
-/// fewer than two labels. If there is only one distinct name, it is assumed to be below the apex.
+/// Returns `None` if the ancestor has fewer than two labels. A single distinct name is assumed to be below
+/// the apex.
 fn common_ancestor(names: &[Name]) -> Option<Name> {
     let first = names.first()?;
     let is_single_name = first.label_count() > 2 && names.iter().all(|name| name == first);

@@ -33,15 +33,12 @@ pub(super) const ALERT_BODY: BodyTemplateSpec = BodyTemplateSpec {
                    `{{count}}` and `{{firing}}` unquoted",
 };
 
-/// Parses a built-in template for the body of an alert webhook request, such as Slack's. Panics if it is
-/// invalid.
+/// Panics if the template is invalid.
 pub(super) fn builtin_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &PLACEHOLDERS).expect("built-in templates are valid")
 }
 
-/// Parses the `body` setting of an alert receiver or other hook as a JSON template. `spec` gives the allowed
-/// placeholders and the default body, which is used if `value` is `None`. Reports an invalid template and
-/// returns `None`.
+/// Uses the default of `spec` if `value` is `None`.
 pub(super) fn parse_json_body(
     value: Option<&ConfigValue<'_>>,
     spec: &BodyTemplateSpec,
@@ -61,9 +58,7 @@ pub(super) fn parse_json_body(
     parsed.map_err(report).ok()
 }
 
-/// Parses the `body` template of a webhook whose content type is `application/x-www-form-urlencoded`, and
-/// returns it with the escaping for its placeholders, which `spec` lists. A JSON template stays JSON, as with
-/// `curl -d`. Reports an invalid template and returns `None`.
+/// Also returns the escaping for the placeholders. A JSON template stays JSON, as with `curl -d`.
 pub(super) fn parse_form_body(
     value: &ConfigValue<'_>,
     spec: &BodyTemplateSpec,
@@ -90,8 +85,7 @@ pub(super) fn parse_form_body(
     Some((form, BodyEscaping::Form))
 }
 
-/// Returns the text of an alert webhook's `body` setting, or reports that it is not a string or is too long.
-/// Unlike other strings, it may contain line breaks.
+/// Unlike other strings, the body may contain line breaks.
 fn parse_body_text<'d>(value: &ConfigValue<'d>) -> Option<&'d str> {
     let Some(text) = value.as_str() else {
         value.parse_string();
@@ -105,8 +99,6 @@ fn parse_body_text<'d>(value: &ConfigValue<'d>) -> Option<&'d str> {
     Some(text)
 }
 
-/// Builds the error for the setting `value`, an alert or webhook message template that failed to parse with
-/// `error`. `names` lists the allowed `{{…}}` placeholders, for the hint.
 pub(super) fn template_diagnostic(
     value: &ConfigValue<'_>,
     error: &TemplateError,
@@ -133,7 +125,6 @@ pub(super) fn template_diagnostic(
     }
 }
 
-/// Parses an alert receiver's `expect` table, which says what HTTP response counts as a successful delivery.
 /// `status` holds the accepted status code ranges, which the caller has already parsed.
 pub(super) fn parse_expected_response(
     mut table: TableReader<'_>,

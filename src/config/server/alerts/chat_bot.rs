@@ -10,8 +10,7 @@ use steerdns_core::observability::alert::receiver::{ChatBotConfig, ChatPlatform}
 /// Maximum length of a phone number or user ID, in bytes.
 const MENTION_BYTES_MAX: usize = 64;
 
-/// Parses the settings of an alert receiver that posts to a DingTalk, Feishu or WeCom chat bot. Returns the
-/// bot without its signing secret, and the path of the secret file.
+/// Returns the bot without its signing secret, and the path of the secret file.
 pub(super) fn parse_chat_bot(
     table: &mut TableReader<'_>,
     platform: ChatPlatform,
@@ -37,7 +36,6 @@ pub(super) fn parse_chat_bot(
     (ChatBotConfig { platform, secret: None, mentions }, secret.and_then(|value| value.parse_path()))
 }
 
-/// Parses the list of chat users to @-mention in alert messages, and reports duplicates.
 fn parse_mentions(value: &ConfigValue<'_>, platform: ChatPlatform) -> Vec<String> {
     let diagnostics = value.diagnostics();
     let elements = value.parse_list();
@@ -49,7 +47,7 @@ fn parse_mentions(value: &ConfigValue<'_>, platform: ChatPlatform) -> Vec<String
     reject_duplicates(elements, diagnostics).into_iter().map(|element| element.value).collect()
 }
 
-/// Parses a chat user to @-mention in alert messages: an open ID for Feishu, otherwise a phone number.
+/// Parses an open ID for Feishu, otherwise a phone number.
 fn parse_mention(value: &ConfigValue<'_>, platform: ChatPlatform) -> Option<String> {
     let text = value.parse_non_empty_string()?;
     let (is_valid, expected) = match platform {

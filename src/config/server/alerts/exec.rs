@@ -12,8 +12,7 @@ use steerdns_core::observability::alert::template::MessageTemplate;
 /// Maximum size of `env_file`, in bytes. The kernel cannot start a program with a variable twice this size.
 const ENV_FILE_BYTES_MAX: usize = 64 * 1024;
 
-/// Parses the keys specific to an alert receiver that runs a program. Reports placeholders in the program's
-/// arguments, where they would allow injection.
+/// Reports placeholders in the program's arguments, where they would allow injection.
 pub(super) fn parse_exec_receiver(
     table: &mut TableReader<'_>,
     spec: &BodyTemplateSpec,

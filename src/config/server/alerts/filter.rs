@@ -8,9 +8,7 @@ use crate::text::wording::closest_match;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
 use steerdns_core::observability::alert::filter::AlertFilter;
 
-/// Parses the keys that select which alerts are sent to an alert receiver (a notification destination):
-/// `severity`, `alerts` and `regions`. Also returns the region names with their spans, to be validated
-/// against clusters.toml later.
+/// Also returns the region names with their spans, to be validated against clusters.toml later.
 pub(super) fn parse_alert_filter(table: &mut TableReader<'_>) -> (AlertFilter, Vec<SpannedValue<Arc<str>>>) {
     let min_severity = table.take_enum("severity", &AlertSeverity::ALL);
     let kinds = table.take("alerts").map(|value| value.parse_list()).unwrap_or_default();
@@ -21,8 +19,7 @@ pub(super) fn parse_alert_filter(table: &mut TableReader<'_>) -> (AlertFilter, V
     (AlertFilter { min_severity, kinds, regions }, raw_regions)
 }
 
-/// Parses an alert name in an alert receiver's `alerts` filter. Warns if that alert would never be sent
-/// because its severity is below the receiver's `min_severity`. Reports an unknown name and returns `None`.
+/// Warns if the alert would never be sent because its severity is below `min_severity`.
 fn parse_alert_kind(value: &ConfigValue<'_>, min_severity: AlertSeverity) -> Option<AlertKind> {
     let name = value.parse_non_empty_string()?;
     let Some(kind) = AlertKind::ALL.into_iter().find(|kind| kind.name() == name) else {

@@ -7,9 +7,7 @@ use crate::document::{ConfigValue, TableReader, enforce_max_count, reject_duplic
 use crate::text::wording::invalid_key_reason;
 use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
 
-/// Parses the settings of an alert receiver that sends email, such as its SMTP server and TLS mode.
-/// `has_password` is whether it sets `password_file`. Returns `None` if a required setting is missing or
-/// invalid.
+/// `has_password` is whether the receiver sets `password_file`.
 pub(super) fn parse_email_receiver(
     table: &mut TableReader<'_>,
     has_password: bool,

@@ -33,7 +33,6 @@ use steerdns_core::observability::alert::timing::AlertTiming;
 /// Maximum length of the runbook URL, in bytes. Every message includes it, and WeCom limits a message to 2048
 /// bytes.
 const RUNBOOK_BYTES_MAX: usize = 512;
-/// The values of `kind`.
 const KINDS: [(&str, ReceiverKindTag); 9] = [
     ("alertmanager", ReceiverKindTag::Alertmanager),
     ("webhook", ReceiverKindTag::Webhook),
@@ -46,8 +45,6 @@ const KINDS: [(&str, ReceiverKindTag); 9] = [
     ("email", ReceiverKindTag::Email),
 ];
 
-/// Parses `[alert]` in steerdns.toml: the timing of alerts, and the destinations that they are sent to. Does
-/// not read secret files.
 pub(crate) fn parse_alerts(mut table: TableReader<'_>) -> RawAlertConfig {
     let timing = AlertTiming {
         hold: table.take_duration("hold"),
@@ -71,9 +68,7 @@ pub(crate) fn parse_alerts(mut table: TableReader<'_>) -> RawAlertConfig {
     RawAlertConfig { timing, database_age, measurements_age, runbook, receivers }
 }
 
-/// Parses the `runbook` setting: a template for the link to troubleshooting instructions that alert
-/// notifications include, with an optional placeholder for the alert's name. Reports an error and returns
-/// `None` if it is empty, too long or invalid.
+/// Parses a link template with an optional placeholder for the alert's name.
 fn parse_runbook(value: &ConfigValue<'_>) -> Option<RunbookLink> {
     let text = value.parse_non_empty_string()?;
     if text.len() > RUNBOOK_BYTES_MAX {
@@ -88,9 +83,6 @@ fn parse_runbook(value: &ConfigValue<'_>) -> Option<RunbookLink> {
     parsed.map_err(|error| value.report(template_diagnostic(value, &error, &[ALERT_PLACEHOLDER]))).ok()
 }
 
-/// Parses one `[alert.to.…]` table, which defines a destination for alerts, such as a webhook or an email
-/// address. `default_proxy` is the HTTP proxy of `[alert]`. Returns `None` if its delivery settings are
-/// invalid.
 fn parse_receiver(value: &ConfigValue<'_>, default_proxy: &ProxySetting) -> Option<RawReceiver> {
     let name = value.parse_key_as_label("receiver").value;
     let mut table = value.parse_named_table("receiver")?;
@@ -107,9 +99,7 @@ fn parse_receiver(value: &ConfigValue<'_>, default_proxy: &ProxySetting) -> Opti
     Some(RawReceiver { name, filter, regions, send_resolved, delivery, proxy })
 }
 
-/// Parses the remaining keys in `table` as the delivery settings (HTTP, email or a program, according to
-/// `kind`) of an alert receiver or of an eviction hook, which disconnects a node's clients. `spec` gives the
-/// placeholders and default of the `body` template. Returns `None` if the settings are invalid.
+/// Parses the remaining keys in `table` as the delivery settings of a receiver or an eviction hook.
 pub(crate) fn parse_delivery(
     mut table: TableReader<'_>,
     kind: Option<ReceiverKindTag>,

@@ -12,12 +12,10 @@ pub(super) enum ProxySetting {
     Unset,
     /// `proxy = false`.
     Direct,
-    /// Requests go through this proxy.
     Proxy(SpannedValue<RawProxy>),
 }
 
-/// Consumes `proxy`, `proxy_user` and `proxy_password_file` from `table`, which is `[alert]` or an alert
-/// receiver that uses HTTP. Reports invalid values and incomplete credentials.
+/// Consumes `proxy`, `proxy_user` and `proxy_password_file`, and reports incomplete credentials.
 pub(super) fn parse_proxy(table: &mut TableReader<'_>) -> ProxySetting {
     let [url, user, password] = ["proxy", "proxy_user", "proxy_password_file"].map(|key| table.take(key));
     let Some(value) = url.as_ref().filter(|value| !value.is_bool()) else {
@@ -52,9 +50,8 @@ pub(super) fn parse_proxy(table: &mut TableReader<'_>) -> ProxySetting {
     }
 }
 
-/// Returns the HTTP proxy for an alert receiver with the settings `delivery`: its `own`, or else the
-/// `default` from `[alert]`. The default does not apply to a receiver on this machine, which the proxy could
-/// not reach. Reports an error if the proxy would carry a secret across the network without TLS.
+/// Returns `own`, or else `default`, except for a receiver on this machine, which the proxy could not reach.
+/// Reports an error if the proxy would carry a secret across the network without TLS.
 pub(super) fn select_proxy(
     delivery: &RawDelivery,
     own: ProxySetting,

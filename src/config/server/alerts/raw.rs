@@ -16,7 +16,6 @@ use steerdns_core::observability::alert::timing::AlertTiming;
 /// Maximum number of receivers, and of recipients per email.
 pub(super) const RECEIVERS_MAX: usize = 64;
 
-/// The parsed `[alert]` table.
 #[derive(Clone, Debug)]
 pub struct RawAlertConfig {
     pub(super) timing: AlertTiming,
@@ -27,15 +26,12 @@ pub struct RawAlertConfig {
 }
 
 impl RawAlertConfig {
-    /// Returns the paths of the files that hold the tokens, passwords, signing secrets and environment
-    /// variables of all alert receivers.
     pub fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         let proxies = self.receivers.iter().filter_map(|receiver| receiver.proxy.as_ref());
         let passwords = proxies.filter_map(|proxy| proxy.password_file.as_ref());
         self.receivers.iter().flat_map(|receiver| receiver.delivery.secret_files()).chain(passwords)
     }
 
-    /// Returns the region names in the `regions` filters of all alert receivers, with their spans.
     pub(crate) fn regions(&self) -> impl Iterator<Item = &SpannedValue<Arc<str>>> {
         self.receivers.iter().flat_map(|receiver| &receiver.regions)
     }
@@ -73,8 +69,6 @@ pub(crate) struct RawDelivery {
 }
 
 impl RawDelivery {
-    /// Returns the paths of the files that hold the token, password, signing secret or environment variables
-    /// needed to deliver a notification by HTTP, email or a program.
     pub(crate) fn secret_files(&self) -> impl Iterator<Item = &SpannedValue<PathBuf>> {
         let other = match &self.method {
             RawDeliveryMethod::Http { payload: RawPayload::ChatBot(_, file), .. }
@@ -116,7 +110,6 @@ pub(super) enum RawPayload {
     ChatBot(ChatBotConfig, Option<SpannedValue<PathBuf>>),
 }
 
-/// The value of a receiver's `kind` key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiverKindTag {
     Alertmanager,

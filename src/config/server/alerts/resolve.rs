@@ -26,9 +26,7 @@ use steerdns_core::observability::alert::template::MessageTemplate;
 /// Maximum length of a secret, in bytes.
 const SECRET_BYTES_MAX: usize = 4096;
 
-/// Builds the runtime alerting configuration from the parsed `[alert]` table, reading secrets and
-/// certificates with `read_file`. An alert receiver with an unreadable or invalid file is reported and
-/// skipped.
+/// A receiver with an unreadable or invalid file is reported and skipped.
 pub fn resolve_alerts(
     raw: &RawAlertConfig,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
@@ -68,9 +66,7 @@ pub fn resolve_alerts(
     }
 }
 
-/// Builds the runtime settings for delivering a notification, such as by webhook or email, from the parsed
-/// settings `raw`. Reads the secret and certificate files that they name with `read_file`, and returns `None`
-/// if a file is unusable.
+/// Returns `None` if a secret or certificate file is unusable.
 pub(crate) fn resolve_delivery(
     raw: &RawDelivery,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
@@ -139,8 +135,7 @@ pub(crate) fn resolve_delivery(
     })
 }
 
-/// Reads the password of an HTTP proxy with `read_file`. Returns `Some(None)` if the proxy has no password,
-/// and `None` if the file is unusable.
+/// Returns `Some(None)` if the proxy has no password, and `None` if the file is unusable.
 fn read_proxy_password(
     proxy: &RawProxy,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
@@ -158,7 +153,6 @@ fn read_optional_file<T>(
     path.as_ref().map_or(Some(None), |path| read(path).map(Some))
 }
 
-/// Builds an error whose message is the file's path followed by `problem`.
 fn file_error(path: &SpannedValue<PathBuf>, problem: &str) -> Diagnostic {
     Diagnostic::error(
         path.span.clone(),
@@ -236,7 +230,6 @@ fn read_root_certificates(
     Some(pem.into())
 }
 
-/// Reads a file with `read_file`. On failure, reports an error at the span of `path` and returns `None`.
 fn read_file_bytes(
     path: &SpannedValue<PathBuf>,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,

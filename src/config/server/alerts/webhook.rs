@@ -18,8 +18,7 @@ use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplat
 /// The content type that selects form encoding for placeholders.
 const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
 
-/// Parses the settings of an alert receiver that is notified over HTTP. If it has a `token_file` but none of
-/// its templates uses `{{token}}`, the token is sent as a bearer token.
+/// If there is a `token_file` but no template uses `{{token}}`, the token is sent as a bearer token.
 pub(super) fn parse_http_receiver(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
@@ -83,9 +82,7 @@ pub(super) fn parse_http_receiver(
     Some(RawDeliveryMethod::Http { url, headers, user, expect, payload })
 }
 
-/// Parses the settings for the HTTP request body that is sent to an alert receiver of `kind`. For a generic
-/// webhook, `spec` gives the placeholders and default of the `body` template, and the content type in
-/// `headers` selects between form and JSON encoding. Returns `None` if the template is invalid.
+/// For a generic webhook, the content type in `headers` selects between form and JSON encoding.
 fn parse_payload(
     table: &mut TableReader<'_>,
     kind: ReceiverKindTag,
@@ -118,8 +115,7 @@ fn parse_payload(
     Some(RawPayload::Body(body, escaping))
 }
 
-/// Parses an alert receiver's user name for Basic authentication (RFC 7617 §2). Reports an error if it has a
-/// colon, or if the receiver also sets an `Authorization` header (`has_authorization`).
+/// Rejects a colon (RFC 7617 §2), and a receiver that also sets an `Authorization` header.
 fn parse_basic_auth_user(value: &ConfigValue<'_>, has_authorization: bool) -> Option<String> {
     let user = value.parse_non_empty_string()?;
     if user.contains(':') {
@@ -138,15 +134,12 @@ fn parse_basic_auth_user(value: &ConfigValue<'_>, has_authorization: bool) -> Op
     Some(user.to_owned())
 }
 
-/// Parses a built-in template for part of an alert request. Its only placeholder is `{{token}}`, which stands
-/// for the receiver's secret token. Panics if it is invalid.
+/// Parses a built-in template whose only placeholder is `{{token}}`. Panics if it is invalid.
 fn token_template(text: &str) -> MessageTemplate {
     MessageTemplate::parse(text, &[TOKEN_PLACEHOLDER])
         .expect("built-in token templates should contain no placeholders other than `{{token}}`")
 }
 
-/// Parses `text`, the `url` of an alert receiver, such as `http://host:port/path` or `https://[v6]/`. Reports
-/// an error at `value` and returns `None` if it is invalid.
 fn parse_url_value(text: &str, value: &ConfigValue<'_>) -> Option<ReceiverUrl> {
     match parse_url(text) {
         Ok(url) => Some(url),
@@ -207,8 +200,8 @@ pub(crate) fn split_host_port(text: &str) -> Result<(String, Option<u16>), Strin
     Ok((host.to_owned(), port.transpose()?))
 }
 
-/// Parses the `headers` table of a webhook into lowercase HTTP header names and value templates, in which
-/// `{{token}}` stands for the webhook's secret token. Reports and skips invalid headers.
+/// Returns lowercase header names, and value templates that may use `{{token}}`. Reports and skips invalid
+/// headers.
 fn parse_header_templates(value: &ConfigValue<'_>) -> Vec<(String, MessageTemplate)> {
     let mut headers: Vec<(String, MessageTemplate)> = Vec::new();
     for entry in value.parse_entries() {

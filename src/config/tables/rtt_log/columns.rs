@@ -45,13 +45,9 @@ const JSON_CONTAINERS: [&str; 5] = ["request.", "httpRequest.", "jsonPayload.", 
 /// A value that is read from each log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogField {
-    /// The timestamp.
     Time,
-    /// The client's IP address.
     Address,
-    /// The name of the cluster that served the client.
     Cluster,
-    /// The round-trip time.
     Rtt,
 }
 
@@ -106,17 +102,13 @@ pub(super) struct ColumnResolver {
 impl LogField {
     const ALL: [LogField; 4] = [LogField::Time, LogField::Address, LogField::Cluster, LogField::Rtt];
 
-    /// Returns the field's name in the `--columns` flag of `steerdns learn`.
     pub fn keyword(self) -> &'static str {
         ["time", "address", "cluster", "rtt"][self as usize]
     }
 }
 
 impl ColumnSelection {
-    /// Parses a selection of log columns, such as `address=client_ip,rtt=-1,time=none`.
-    ///
-    /// # Errors
-    /// A message that describes the invalid item.
+    /// Parses a selection such as `address=client_ip,rtt=-1,time=none`.
     pub fn parse(text: &str) -> Result<ColumnSelection, String> {
         let mut selection = ColumnSelection::default();
         for item in text.split(',') {
@@ -144,12 +136,10 @@ impl ColumnSelection {
         Ok(selection)
     }
 
-    /// Returns whether the operator selected any log column by its number.
     pub(super) fn has_numbers(&self) -> bool {
         self.0.iter().any(|column| matches!(column, Some(SelectedColumn::Number(_))))
     }
 
-    /// Returns whether the operator selected any log column by its name.
     pub(super) fn has_names(&self) -> bool {
         self.0.iter().any(|column| matches!(column, Some(SelectedColumn::Name(_))))
     }
@@ -173,9 +163,8 @@ impl ColumnSelection {
         is_selected || is_in(ADDRESS_NAMES, name) || is_in(RTT_NAMES, split_unit(name).0)
     }
 
-    /// Returns the index among an access log's column `names` of the column that the operator selected for
-    /// `field`, such as the client address. Returns `None` if there is no selection, and `Some(None)` if the
-    /// field is ignored. A selection by number does not apply if the `source` of the names is a JSON object.
+    /// Returns `None` if there is no selection for `field`, and `Some(None)` if it is ignored. A selection by
+    /// number does not apply to JSON.
     fn find_index(
         &self,
         field: LogField,
@@ -199,9 +188,7 @@ impl ColumnSelection {
 }
 
 impl ColumnResolver {
-    /// Finds the columns of the time, client address, cluster and round-trip time among an access log's
-    /// column `names`, and caches the result. `source` says whether the names come from a header, JSON keys
-    /// or `key=value` pairs, and `selection` holds the columns that the operator chose.
+    /// Finds the columns among `names`, and caches the result.
     pub(super) fn resolve(
         &mut self,
         names: &[impl AsRef<str>],
@@ -220,18 +207,14 @@ impl ColumnResolver {
         indexes
     }
 
-    /// Returns the access log column names in which this resolver last looked for the client address, the
-    /// round-trip time and the other fields.
     pub(super) fn names(&self) -> &[String] {
         &self.names
     }
 }
 
 impl ColumnIndexes {
-    /// Finds the columns of the time, client address, cluster and round-trip time among an access log's
-    /// column `names`. Uses the operator's `selection`, a common name, or the position in the standard
-    /// format, `[time,]address[,cluster],rtt`, if a header has that shape. `source` says whether the names
-    /// come from a header, JSON keys or `key=value` pairs.
+    /// Uses the operator's `selection`, a common name, or the position in `[time,]address[,cluster],rtt` if a
+    /// header has that shape.
     fn find(
         names: &[String],
         source: NameSource,
@@ -278,7 +261,6 @@ impl ColumnIndexes {
         })
     }
 
-    /// Reads a round-trip time sample from the `values` of a log line, one for each column.
     /// `utc_offset_secs` applies to a timestamp that has no offset.
     pub(super) fn read_sample<'t>(
         &self,
@@ -326,9 +308,7 @@ fn suggests_rtt(name: &str) -> bool {
     name.is_empty() || name.starts_with("ping") || RTT_NAME_PARTS.iter().any(|part| name.contains(*part))
 }
 
-/// Finds the access log columns with a well-known name for a field. Each of `groups` is a space-separated
-/// list of such names, in order of precedence. Returns the indexes of the `normalized` column names that are
-/// in the first group with any match.
+/// Returns the indexes of the `normalized` names that are in the first group with any match.
 fn find_named(normalized: &[String], groups: NameGroups) -> Vec<usize> {
     let mut matches = groups.iter().map(|group| {
         (0..normalized.len()).filter(|index| is_in_group(group, &normalized[*index])).collect::<Vec<_>>()
@@ -336,7 +316,6 @@ fn find_named(normalized: &[String], groups: NameGroups) -> Vec<usize> {
     matches.find(|indexes| !indexes.is_empty()).unwrap_or_default()
 }
 
-/// Returns whether `name` is one of the space-separated words in `group`.
 fn is_in_group(group: &str, name: &str) -> bool {
     group.split(' ').any(|word| word == name)
 }

@@ -29,8 +29,7 @@ pub(super) struct HeaderlessParser {
 }
 
 impl LogHeader {
-    /// Parses an access log line as a header of column names, and finds the column positions with `resolver`.
-    /// Returns `None` unless it names a client address or round-trip time column.
+    /// Returns `None` unless the line names a client address or RTT column.
     pub(super) fn parse(
         line: &str,
         options: &LogParseOptions,
@@ -55,8 +54,7 @@ impl LogHeader {
         })
     }
 
-    /// Parses a comment line as the `#Fields:` directive of a W3C extended log. Returns `None` for any other
-    /// comment.
+    /// Returns `None` unless the comment is a `#Fields:` directive.
     pub(super) fn parse_w3c(
         comment: &str,
         options: &LogParseOptions,
@@ -67,8 +65,6 @@ impl LogHeader {
         Some(LogHeader::from_names(&names, None, options, resolver))
     }
 
-    /// Creates the header of an access log whose columns are called `names` and are delimited by `separator`.
-    /// Uses `resolver` and `options` to find the columns of the client address and the round-trip time.
     fn from_names(
         names: &[Cow<'_, str>],
         separator: Option<u8>,
@@ -84,19 +80,17 @@ impl LogHeader {
         LogHeader { separator, column_count: names.len(), columns, is_exclusive, doubtful_rtt_name }
     }
 
-    /// Returns whether this access log header identifies the columns of both the client address and the
-    /// round-trip time.
+    /// Returns whether both the client address and the RTT column are known.
     pub(super) fn is_complete(&self) -> bool {
         self.columns.is_ok()
     }
 
-    /// Returns whether the lines below this access log header must be parsed only by its columns. Falling
-    /// back to the default line format would then read a wrong column as the round-trip time.
+    /// Returns whether the lines below must be parsed only by this header, because the default format would
+    /// read a wrong column as the RTT.
     pub(super) fn is_exclusive(&self) -> bool {
         self.is_exclusive
     }
 
-    /// Parses a round-trip time sample from a log line below this header.
     pub(super) fn parse_row<'t>(
         &self,
         line: &'t str,
@@ -116,9 +110,7 @@ impl LogHeader {
 }
 
 impl HeaderlessParser {
-    /// Parses a round-trip time sample from an access log line by its `key=value` pairs, or by the column
-    /// numbers that the operator selected in `options`. Tries each field separator; if none works, returns
-    /// the error for the one that gives the most fields. `resolver` finds and caches the column positions.
+    /// Tries each field separator. If none works, returns the error for the one that gives the most fields.
     pub(super) fn parse_line<'t>(
         &mut self,
         line: &'t str,

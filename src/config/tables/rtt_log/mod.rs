@@ -38,7 +38,6 @@ const WRAPPERS_MAX: usize = 2;
 /// One RTT measurement from a log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RttLogSample<'t> {
-    /// The client's address.
     pub address: IpAddr,
     /// The cluster that took the measurement, if the line names one.
     pub cluster: Option<Cow<'t, str>>,
@@ -46,7 +45,6 @@ pub struct RttLogSample<'t> {
     pub is_cluster_tentative: bool,
     /// The round-trip time, if the connection has one.
     pub rtt: Option<LoggedRtt>,
-    /// The time of the measurement.
     pub time: LogTime,
 }
 
@@ -91,7 +89,6 @@ pub struct LogLineParser<'o> {
 }
 
 impl RttLogSample<'_> {
-    /// Copies the cluster name, so that the sample no longer borrows from its log line.
     fn into_owned(self) -> RttLogSample<'static> {
         let RttLogSample { address, cluster, is_cluster_tentative, rtt, time } = self;
         let cluster = cluster.map(|cluster| Cow::Owned(cluster.into_owned()));
@@ -100,8 +97,6 @@ impl RttLogSample<'_> {
 }
 
 impl<'o> LogLineParser<'o> {
-    /// Creates a parser that extracts round-trip time samples from the lines of one access log, beginning at
-    /// its first line.
     pub fn new(options: &'o LogParseOptions) -> LogLineParser<'o> {
         LogLineParser {
             options,
@@ -113,10 +108,7 @@ impl<'o> LogLineParser<'o> {
         }
     }
 
-    /// Parses the next line of an access log. Returns `None` for a header, a comment or an empty line.
-    ///
-    /// # Errors
-    /// The line has no valid client address and round-trip time.
+    /// Returns `None` for a header, a comment or an empty line.
     pub fn parse_line<'t>(&mut self, line: &'t str) -> Result<Option<RttLogSample<'t>>, LogLineError> {
         let parsed = self.parse_unwrapped(line, 0);
         self.has_samples |= matches!(parsed, Ok(Some(_)));
@@ -128,15 +120,14 @@ impl<'o> LogLineParser<'o> {
         self.resolver.names().iter().map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// Returns the name of the first log column that was read as the round-trip time only because it is the
-    /// last in its header, although the name does not suggest a round-trip time.
+    /// Returns the first column that was read as the RTT only because it is the last, although its name does
+    /// not suggest one.
     pub fn doubtful_rtt_name(&self) -> Option<&str> {
         self.doubtful_rtt_name.as_deref()
     }
 
-    /// Parses a round-trip time sample from an access log line in any supported format. `wrappers` is the
-    /// number of JSON objects, such as those of a log shipper, that the line was extracted from, and limits
-    /// the recursion. Returns `None` for a header, a comment or an empty line.
+    /// `wrappers` counts the JSON objects that the line was extracted from, and limits the recursion. Returns
+    /// `None` for a header, a comment or an empty line.
     fn parse_unwrapped<'t>(
         &mut self,
         line: &'t str,
@@ -176,10 +167,8 @@ impl<'o> LogLineParser<'o> {
         Ok(None)
     }
 
-    /// Parses a round-trip time sample from an access log line that is not JSON. Tries the columns of the
-    /// current header, then the standard format (`[time,]address[,cluster],rtt`), then `key=value` pairs and
-    /// the column numbers that the operator selected. If all fail, returns the first error that is specific
-    /// to a format.
+    /// Tries the current header, then the standard format, then `key=value` pairs and selected column
+    /// numbers. If all fail, returns the first error that is specific to a format.
     fn parse_text<'t>(&mut self, line: &'t str) -> Result<RttLogSample<'t>, LogLineError> {
         let mut first_error = None;
         if let Some(header) = &self.header {
@@ -207,9 +196,8 @@ impl<'o> LogLineParser<'o> {
         parsed.map_err(|error| first_error.unwrap_or(error))
     }
 
-    /// Reads a round-trip time sample from the keys of a JSON log `object`, or from the access log line that
-    /// a log shipper has wrapped in it. `wrappers` is the number of objects around this one. Returns `None`
-    /// if the wrapped line is a header, a comment or empty.
+    /// Reads the keys of `object`, or the line that a log shipper has wrapped in it. Returns `None` if that
+    /// line is a header, a comment or empty.
     fn parse_json(
         &mut self,
         object: &json::JsonLogObject,
@@ -230,7 +218,6 @@ impl<'o> LogLineParser<'o> {
         })
     }
 
-    /// Reads a round-trip time sample from a JSON object, whose keys are the column names.
     fn parse_json_keys(
         &mut self,
         object: &json::JsonLogObject,

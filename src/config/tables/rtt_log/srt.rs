@@ -42,11 +42,7 @@ pub fn has_srt_list(text: &[u8]) -> bool {
         && (find_last(text, b"\"msRTT\"").is_some() || find_last(text, b"\"pageCount\"").is_some())
 }
 
-/// Parses one or more concatenated responses from MediaMTX's `/v3/srtconns/list`, and calls `on_item` for
-/// each connection and each invalid response.
-///
-/// # Errors
-/// Reading failed.
+/// Calls `on_item` for each connection and each invalid response.
 pub fn parse_srt_connections(
     mut reader: impl BufRead,
     mut on_item: impl FnMut(SrtListItem<'_>),
@@ -71,10 +67,8 @@ pub fn parse_srt_connections(
     Ok(())
 }
 
-/// Parses one `part` of MediaMTX's JSON lists of SRT connections, and passes each round-trip time sample or
-/// error to `on_item`. A part runs from the start of one JSON object to the start of the next, and is a
-/// connection, the start of a list, or an error response. `is_list_open` says whether the part starts inside
-/// a list, and the result whether it ends inside one.
+/// A `part` runs from the start of one JSON object to the start of the next. `is_list_open` says whether it
+/// starts inside a list, and the result whether it ends inside one.
 fn parse_part(part: &[u8], is_list_open: bool, on_item: &mut impl FnMut(SrtListItem<'_>)) -> bool {
     let mut entries = serde_json::Deserializer::from_slice(part).into_iter::<SrtConnectionEntry>();
     let rest = match entries.next() {
@@ -110,7 +104,7 @@ fn parse_part(part: &[u8], is_list_open: bool, on_item: &mut impl FnMut(SrtListI
     false
 }
 
-/// Returns the offset of the last occurrence of `needle` in `text`. `needle` must not be empty.
+/// `needle` must not be empty.
 fn find_last(text: &[u8], needle: &[u8]) -> Option<usize> {
     text.windows(needle.len()).rposition(|window| window[0] == needle[0] && window == needle)
 }

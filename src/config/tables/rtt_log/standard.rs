@@ -9,8 +9,7 @@ use super::time::{LogTime, parse_log_time};
 use super::values::{last_word, parse_client_address, parse_rtt};
 use super::{LogLineError, LogParseOptions, RttLogSample};
 
-/// Parses a round-trip time sample from a log line of the form `[time,]address[,cluster],rtt`, with
-/// `separator` in place of the commas. Reads from the right, so that any syslog prefix is ignored.
+/// Reads from the right, so that any syslog prefix is ignored.
 pub(super) fn parse_line<'t>(
     line: &'t str,
     separator: u8,

@@ -26,7 +26,6 @@ const DATE_TIME_FORMATS: [(usize, u8, &str); 4] = [
 /// The timestamp of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogTime {
-    /// The line has no timestamp.
     Absent,
     /// Unix time, in seconds.
     Unix(u32),

@@ -23,7 +23,6 @@ pub enum RttUnit {
     Microseconds,
     /// `ms`, HAProxy's default.
     Milliseconds,
-    /// `s`.
     Seconds,
 }
 
@@ -59,7 +58,6 @@ impl RttUnit {
         UNIT_NAMES.get((self as usize).checked_add_signed(steps)?).map(|(unit, _)| *unit)
     }
 
-    /// Converts `value` from this unit to microseconds.
     pub fn to_micros(self, value: f64) -> f64 {
         match self {
             RttUnit::Nanoseconds => value / 1e3,

@@ -21,8 +21,6 @@ pub(super) fn parse_apl(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Resu
     Ok(())
 }
 
-/// Converts one `[!]family:address/length` item of an APL record (RFC 3123) to wire format. Returns `None` if
-/// it is invalid.
 fn encode_item(text: &str) -> Option<Vec<u8>> {
     let (negated, text) = match text.strip_prefix('!') {
         Some(text) => (0x80, text),
@@ -45,7 +43,7 @@ fn encode_item(text: &str) -> Option<Vec<u8>> {
     Some(wire)
 }
 
-/// Returns whether `wire` is valid RDATA for an APL record: a sequence of address prefix items (RFC 3123).
+/// Validates APL RDATA (RFC 3123).
 pub(super) fn is_valid_apl(mut wire: &[u8]) -> bool {
     while !wire.is_empty() {
         let [_, _, _, len, rest @ ..] = wire else { return false };

@@ -26,9 +26,6 @@ pub(super) struct RdataCursor<'a> {
 }
 
 impl<'a> RdataCursor<'a> {
-    /// Creates a cursor over `tokens`, the RDATA fields of one record in the zone file `text`. `origin`, in
-    /// wire format, completes relative names, and `type_range` is the byte range of the record type that
-    /// precedes the fields.
     pub(super) fn new(
         text: &'a str,
         origin: &'a [u8],
@@ -38,12 +35,10 @@ impl<'a> RdataCursor<'a> {
         RdataCursor { text, origin, tokens, consumed: 0, type_range }
     }
 
-    /// Returns the next token without consuming it.
     pub(super) fn peek(&self) -> Option<ZoneToken> {
         self.tokens.get(self.consumed).copied()
     }
 
-    /// Consumes and returns the next token, or returns `None` at the end of the record.
     pub(super) fn next_token(&mut self) -> Option<ZoneToken> {
         let token = self.peek()?;
         self.consumed += 1;
@@ -86,8 +81,7 @@ impl<'a> RdataCursor<'a> {
         Ok(token)
     }
 
-    /// Returns the next RDATA token without consuming it, unlike [`RdataCursor::require_token`]. If there is
-    /// none, fails with an error that `field_name` is missing.
+    /// `field_name` names the token in the error if it is missing.
     pub(super) fn peek_required(&self, field_name: &str) -> Result<ZoneToken, ZoneSyntaxError> {
         let missing =
             || ZoneSyntaxError::new(self.last_range(), format!("incomplete record: missing {field_name}"));
@@ -182,7 +176,6 @@ impl<'a> RdataCursor<'a> {
         self.check_rdata_len(out)
     }
 
-    /// Fails if `out` exceeds the maximum RDATA length.
     pub(super) fn check_rdata_len(&self, out: &[u8]) -> Result<(), ZoneSyntaxError> {
         if out.len() > RDATA_BYTES_MAX {
             return Err(self

@@ -59,9 +59,7 @@ pub(crate) fn embedded_names(rtype: u16, rdata: &[u8]) -> impl Iterator<Item = (
     fields.filter(|(_, name)| name.as_wire().len() > 1)
 }
 
-/// Returns a warning message and hint if the digest in an `rtype` record, such as DS, has the wrong length
-/// for its `digest_type`, which suggests an incomplete copy. `digest_types` lists the expected length in
-/// bytes of each known type.
+/// A digest of the wrong length suggests an incomplete copy. Returns a message and hint.
 fn lint_digest_length(
     rtype: u16,
     digest_type: u8,

@@ -110,7 +110,6 @@ pub(super) fn lacks_protocol(rdata: &[u8]) -> bool {
     keys.contains(&NO_DEFAULT_ALPN) && !keys.contains(&ALPN)
 }
 
-/// Returns whether SVCB or HTTPS `rdata` consists of a priority, a target name and valid parameters.
 pub(super) fn is_valid_svcb(rdata: &[u8]) -> bool {
     params_bytes(rdata).is_some_and(is_valid_param_list)
 }
@@ -152,7 +151,6 @@ fn format_param_key(key: u16) -> String {
         .map_or_else(|| format!("key{key}"), |(name, _)| (*name).to_string())
 }
 
-/// Returns a hint that describes the value syntax of a SvcParamKey.
 fn value_syntax_hint(key: u16) -> &'static str {
     match key {
         MANDATORY => {
@@ -226,8 +224,7 @@ fn is_valid_param_value(key: u16, wire: &[u8]) -> bool {
     }
 }
 
-/// Returns whether `wire` is a valid value for the SVCB `alpn` parameter: one or more non-empty,
-/// length-prefixed protocol IDs.
+/// Requires one or more non-empty, length-prefixed protocol IDs.
 fn is_valid_alpn_list(mut wire: &[u8]) -> bool {
     let is_nonempty = !wire.is_empty();
     while let Some((&len, rest)) = wire.split_first() {

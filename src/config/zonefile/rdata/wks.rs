@@ -27,8 +27,6 @@ const SERVICES: [(&str, u16); 18] = [
     ("syslog", 514),
 ];
 
-/// Parses the IP protocol and the service names or port numbers that end a WKS record, and appends the
-/// protocol number and port bitmap to `out`.
 pub(super) fn parse_wks_services(
     fields: &mut RdataCursor<'_>,
     out: &mut Vec<u8>,

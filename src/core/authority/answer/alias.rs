@@ -15,12 +15,9 @@ use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 
-/// Answers for a configured service that steers by CNAME because it may select a CDN; `alias` holds its CNAME
-/// target for each cluster. Writes the CNAME for the client's cluster at `cursor`, followed by the addresses
-/// if that cluster has its own nodes. With ECS, the addresses are left to the next query because they have
-/// their own ECS scope (RFC 7871 §7.2.1).
-///
-/// `rotations` holds the round-robin counters that rotate the order of records.
+/// Writes the CNAME for the client's cluster, followed by the addresses if that cluster has its own nodes.
+/// With ECS, the addresses are left to the next query because they have their own ECS scope (RFC 7871
+/// §7.2.1).
 #[cold]
 pub(super) fn answer_alias(
     ctx: &QueryContext<'_>,
@@ -33,11 +30,8 @@ pub(super) fn answer_alias(
     answer_service_cname(ctx, buf, service, Some(alias), cursor, rotations)
 }
 
-/// Chooses a cluster for the client and writes the service's CNAME to it at `cursor`. `alias` holds a
-/// configured service's CNAME target for each cluster. It is `None` for a name added by DNS UPDATE, whose
-/// targets are the host names that clusters published for it.
-///
-/// `rotations` holds the round-robin counters that rotate the order of records.
+/// Chooses a cluster and writes the CNAME to it. `alias` is `None` for a dynamic name, whose targets are the
+/// host names that clusters published for it.
 #[inline]
 pub(super) fn answer_service_cname(
     ctx: &QueryContext<'_>,

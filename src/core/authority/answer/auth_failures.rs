@@ -58,8 +58,6 @@ pub struct AuthFailure {
 }
 
 impl AuthFailure {
-    /// Describes, for the log and metrics, the authentication failure of a DNS UPDATE from `client` that has
-    /// no TSIG record.
     pub(super) fn unsigned_update(client: IpAddr) -> AuthFailure {
         let client = client.to_canonical();
         AuthFailure {
@@ -72,15 +70,10 @@ impl AuthFailure {
         }
     }
 
-    /// Describes, for the log and metrics, the authentication failure of a DNS UPDATE from `client` that
-    /// cannot be parsed as far as its TSIG record.
     pub(super) fn malformed_update(client: IpAddr) -> AuthFailure {
         AuthFailure { cause: AuthFailureCause::Malformed, ..AuthFailure::unsigned_update(client) }
     }
 
-    /// Describes, for the log and metrics, why the TSIG record of the request `message` from `client` was
-    /// rejected. `keys` are the configured TSIG keys. `query` and `parse_result` are the results of parsing
-    /// `message`.
     pub(super) fn from_tsig_error(
         tsig_error: &TsigError,
         keys: &[Arc<TsigKey>],
@@ -109,8 +102,7 @@ impl AuthFailure {
         AuthFailure { client: client.to_canonical(), request, cause, claim, key, unix_secs }
     }
 
-    /// Returns whether two TSIG authentication failures have the same cause and involve the same configured
-    /// key, regardless of the client.
+    /// Returns whether both have the same cause and configured key, regardless of the client.
     fn is_similar(&self, other: &AuthFailure) -> bool {
         self.cause == other.cause
             && self.key.as_ref().map(|key| &key.name) == other.key.as_ref().map(|key| &key.name)
@@ -126,7 +118,6 @@ impl AuthFailure {
 }
 
 impl fmt::Display for AuthFailure {
-    /// Writes a log message that says which request from which client failed TSIG authentication, and why.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} from {} rejected: ", self.request, self.client)?;
         let Some(claim) = &self.claim else {
@@ -192,8 +183,8 @@ struct FailureSamples {
 }
 
 impl AuthFailureTracker {
-    /// Counts a failed TSIG authentication, and keeps it as a sample for the log unless the current logging
-    /// period already has a duplicate or too many samples. Never blocks.
+    /// Counts the failure, and samples it unless the period already has a duplicate or too many samples.
+    /// Never blocks.
     #[cold]
     pub(super) fn record(&self, failure: AuthFailure) {
         self.counts[failure.cause as usize].increment_shared();
@@ -207,7 +198,7 @@ impl AuthFailureTracker {
         }
     }
 
-    /// Returns the TSIG failures that were kept as samples for the log and that no earlier call returned.
+    /// Returns the samples that no earlier call returned.
     pub fn take_samples(&self) -> Vec<AuthFailure> {
         let mut samples = lock_ignore_poison(&self.samples);
         let new_samples = samples.failures[samples.logged_count..].to_vec();
@@ -215,20 +206,18 @@ impl AuthFailureTracker {
         new_samples
     }
 
-    /// Starts a new logging period, in which TSIG failures that were already logged can be sampled for the
-    /// log again.
+    /// Starts a new period, in which failures that were already logged can be sampled again.
     pub fn start_period(&self) {
         let mut samples = lock_ignore_poison(&self.samples);
         let logged_count = std::mem::take(&mut samples.logged_count);
         samples.failures.drain(..logged_count);
     }
 
-    /// Returns the number of TSIG authentication failures since startup.
+    /// Returns the number of failures since startup.
     pub fn total(&self) -> u64 {
         self.counts.iter().map(Counter::count).sum()
     }
 
-    /// Writes the `steerdns_tsig_failures_total` metric.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let help = "Total number of requests that failed TSIG authentication, including unsigned UPDATEs.";
         let mut family = exposition.family("steerdns_tsig_failures_total", MetricKind::Counter, help);

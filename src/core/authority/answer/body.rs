@@ -50,7 +50,6 @@ impl ResponseBody {
         }
     }
 
-    /// Attaches an extended DNS error that explains the response.
     pub(super) fn with_error(self, error: &'static ExtendedError) -> ResponseBody {
         ResponseBody { error: Some(error), ..self }
     }

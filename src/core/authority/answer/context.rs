@@ -32,9 +32,8 @@ pub(super) struct QueryContext<'q> {
 }
 
 impl<'q> QueryContext<'q> {
-    /// Identifies the client by its ECS subnet or its resolver's address, and looks it up for the service
-    /// behind `route`. The mapping holds its clusters in order of preference, its slot (one of 64 equal
-    /// shares of the clients) and the ECS scope of the answer.
+    /// Identifies the client by its ECS subnet or its resolver's address, and looks it up in the map of
+    /// `route`.
     pub(super) fn map_client(&self, route: &ServiceRoute) -> (SteeringClient, ClientMapping<'q>) {
         let plan = &self.snapshot.plan;
         let subnet = self.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
@@ -76,8 +75,6 @@ impl<'q> QueryOptions<'q> {
         QueryOptions { requested: edns.requested, cookie: edns.cookie().and_then(check_cookie), ..options }
     }
 
-    /// Returns whether the query's DNS cookie is valid, invalid or only a client cookie, or `None` if there
-    /// is none.
     #[inline]
     pub(super) fn cookie_status(&self) -> Option<CookieStatus> {
         self.cookie.map(|(sender, _)| sender)
@@ -104,8 +101,7 @@ pub(super) struct SizeLimit {
 }
 
 impl SizeLimit {
-    /// Computes the offsets by which a response's records and its OPT record must end in a buffer of
-    /// `buf_len` bytes. Allows for the transport, the EDNS payload size and any TSIG record.
+    /// Allows for the transport, the EDNS payload size and any TSIG record.
     #[inline(always)]
     pub(super) fn for_query(
         plan: &Plan,

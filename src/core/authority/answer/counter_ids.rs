@@ -62,8 +62,6 @@ pub struct CounterLabels<'a> {
 }
 
 impl Default for CounterRegistry {
-    /// Creates a registry of metrics counters with no services or clusters, and only the two reserved zone
-    /// labels: for queries outside all zones, and for zones without their own counters.
     fn default() -> CounterRegistry {
         // In the order of `ZoneCounterId::NONE` and `ZoneCounterId::OTHER`.
         let zones = vec![NO_ZONE_LABEL.into(), OTHER_LABEL.into()];
@@ -72,8 +70,7 @@ impl Default for CounterRegistry {
 }
 
 impl CounterRegistry {
-    /// Assigns metrics counters to the services, clusters and zones of `plan` (the compiled configuration),
-    /// and stores their IDs in it. Names that were registered before keep their counters.
+    /// Stores the counter IDs in `plan`. Names that were registered before keep their counters.
     pub fn assign_counters(&mut self, plan: &mut Plan) {
         let cluster_indexes: Vec<u16> =
             plan.inventory.clusters.iter().map(|cluster| self.register_cluster(cluster)).collect();
@@ -104,7 +101,7 @@ impl CounterRegistry {
         }
     }
 
-    /// Returns the metric labels of a counter of steered answers, or `None` if the counter is unassigned.
+    /// Returns `None` if the counter is unassigned.
     pub fn labels(&self, id: AnswerCounterId) -> Option<CounterLabels<'_>> {
         let (service, cluster) = match usize::from(id.0).checked_sub(CLUSTERS_MAX) {
             None => (OTHER_LABEL, id.0),
@@ -114,14 +111,11 @@ impl CounterRegistry {
         Some(CounterLabels { service, cluster: key, region: region.as_deref().unwrap_or_default() })
     }
 
-    /// Returns the zone names that label the per-zone metrics, indexed by `ZoneCounterId`.
     pub(crate) fn zone_names(&self) -> &[Arc<str>] {
         &self.zones
     }
 
-    /// Returns the index under which a cluster's answers are counted in the metrics, assigning one if the
-    /// cluster is new. If the process sees more than [`CLUSTERS_MAX`] distinct clusters, the rest share the
-    /// last index.
+    /// Returns the cluster's index. Beyond [`CLUSTERS_MAX`] distinct clusters, the rest share the last one.
     fn register_cluster(&mut self, cluster: &Cluster) -> u16 {
         let index = self.clusters.iter().position(|labels| labels.key == cluster.key).unwrap_or_else(|| {
             if self.clusters.len() < CLUSTERS_MAX {
@@ -133,9 +127,8 @@ impl CounterRegistry {
         index as u16
     }
 
-    /// Assigns a metrics counter of answers to each cluster that a service can select. Returns the counters
-    /// by cluster index, or `None` if too few are left. `cluster_indexes` maps each `ClusterId` to its index
-    /// in this registry.
+    /// Returns the service's counters by cluster index, or `None` if too few are left. `cluster_indexes` maps
+    /// each `ClusterId` to its index in this registry.
     fn register_service(
         &mut self,
         service: &Service,
@@ -160,8 +153,7 @@ impl CounterRegistry {
         Some(service_counters)
     }
 
-    /// Returns the ID of the metrics counters for the zone `name`, assigning one if the zone is new. Returns
-    /// the shared `other` ID if all are in use.
+    /// Returns the shared `other` ID if all are in use.
     fn register_zone(&mut self, name: &str) -> ZoneCounterId {
         match self.zones.iter().position(|zone| **zone == *name) {
             Some(index) => ZoneCounterId(index as u8),

@@ -144,8 +144,6 @@ impl ZoneCounters {
 }
 
 impl QueryCounters {
-    /// Creates one thread's zeroed query and response counters, which the metrics label with `transport` and
-    /// `family`.
     pub fn new(transport: Transport, family: IpFamily) -> QueryCounters {
         QueryCounters {
             labels: [("proto", transport.as_str()), ("family", family.label())],
@@ -159,7 +157,6 @@ impl QueryCounters {
         }
     }
 
-    /// Counts an answered query.
     #[inline]
     pub fn record_response(&self, info: &ResponseInfo) {
         self.zones[usize::from(info.zone.0) % ZONE_COUNTERS].record_response(info.qtype, info.rcode);
@@ -194,16 +191,13 @@ impl QueryCounters {
         self.zones[0].record_response(0, SERVFAIL);
     }
 
-    /// Counts a query that was dropped because the queue of the slow path, which handles expensive work such
-    /// as signing, was full.
+    /// Counts a query that was dropped because the slow path's queue was full.
     #[cold]
     pub fn record_slow_path_full(&self) {
         self.counts[QueryEvent::DeferredDropped].increment();
         self.slow_path_rejections.increment();
     }
 
-    /// Returns how many queries were dropped because the queue of the slow path, which handles expensive work
-    /// such as signing, was full.
     pub fn slow_path_rejections(&self) -> u64 {
         self.slow_path_rejections.count()
     }

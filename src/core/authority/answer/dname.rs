@@ -20,11 +20,8 @@ use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::SteeredKind;
 
-/// Answers for the owner name in `cursor`, which is below `dname`, by writing the DNAME and its synthesized
-/// CNAME (RFC 6672) and then the target's records. Follows further DNAMEs and CNAMEs, up to the chain limit.
-///
-/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
-/// the order of records.
+/// Writes the DNAME, its synthesized CNAME (RFC 6672) and the target's records. Follows further DNAMEs and
+/// CNAMEs, up to the chain limit.
 #[cold]
 pub(super) fn substitute_dname(
     ctx: &QueryContext<'_>,
@@ -129,8 +126,6 @@ struct MessageName {
 }
 
 impl MessageName {
-    /// Decompresses the domain name at `offset` in the DNS message `buf`, and records its position there.
-    /// Returns `None` if there is no valid name.
     fn parse(buf: &[u8], offset: usize) -> Option<MessageName> {
         let (mut bytes, mut len, mut pos, mut first_pointer_end) = ([0; NAME_LEN_MAX], 0, offset, None);
         loop {
@@ -152,7 +147,6 @@ impl MessageName {
         }
     }
 
-    /// Returns the name in wire format.
     fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
@@ -178,9 +172,8 @@ enum DnameSubstitution {
 }
 
 impl AnswerSection {
-    /// Appends the DNAME record `dname`, unless `is_repeated` says that the response already has it, and the
-    /// CNAME that it synthesizes for `source`, a name below the DNAME that is already in `buf`. Returns the
-    /// CNAME's target, or that the target is too long or the records do not fit.
+    /// Appends `dname`, unless `is_repeated`, and the CNAME that it synthesizes for `source`, a name that is
+    /// already in `buf`.
     fn apply_dname(
         &mut self,
         ctx: &QueryContext<'_>,
@@ -214,17 +207,15 @@ impl AnswerSection {
         }
     }
 
-    /// Returns whether this answer section, which begins at offset `start` in the response `buf`, already has
-    /// a record of type `rtype` whose owner is `name`, ignoring case.
+    /// `start` is the offset of the answer section in `buf`. Ignores case.
     fn has_record(self, buf: &[u8], start: usize, rtype: u16, name: &MessageName) -> bool {
         scan_records(buf, start, self.count).any(|(_, owner, record_type)| {
             record_type == rtype && owner.as_bytes().eq_ignore_ascii_case(name.as_bytes())
         })
     }
 
-    /// Appends a record to the answer section in `buf`. `owner` is its name in wire format, possibly
-    /// compressed, and `first` and `second` are concatenated as its RDATA. Returns the offset of the RDATA,
-    /// or `None` if the record does not fit.
+    /// `owner` may be compressed, and `first` and `second` are concatenated as the RDATA. Returns the offset
+    /// of the RDATA, or `None` if the record does not fit.
     fn write_record(
         &mut self,
         ctx: &QueryContext<'_>,
@@ -247,7 +238,7 @@ impl AnswerSection {
         Some(self.end - usize::from(rdata_len))
     }
 
-    /// Finishes the answer section as an authoritative response with `rcode` and the records written so far.
+    /// Finishes an authoritative response with the records written so far.
     fn into_body(self, rcode: u16) -> ResponseBody {
         ResponseBody::new_unsteered(
             self.end,
@@ -255,9 +246,7 @@ impl AnswerSection {
         )
     }
 
-    /// Finishes the response with the address, HTTPS, SVCB or SRV records that a service chooses for this
-    /// client. Their owner is the name at `owner_offset` in `buf`. `rotations` holds the counters that rotate
-    /// the order of records.
+    /// Finishes the response with a service's records, owned by the name at `owner_offset`.
     fn append_steered(
         self,
         ctx: &QueryContext<'_>,
@@ -288,10 +277,9 @@ impl AnswerSection {
         }
     }
 
-    /// Finishes the response with the precompiled records `id`, which answer for `name`, the target of a
-    /// CNAME synthesized from a DNAME. Adjusts their compression pointers to the position of `name` in `buf`,
-    /// where it must be uncompressed. Also returns how many bytes longer `name` is than the name that the
-    /// records were compiled for.
+    /// Finishes the response with the precompiled records `id`, relocated to `name`, which must be
+    /// uncompressed in `buf`. Also returns how many bytes longer `name` is than the name that they were
+    /// compiled for.
     fn append_template(
         self,
         ctx: &QueryContext<'_>,
@@ -357,10 +345,8 @@ fn truncated_response(ctx: &QueryContext<'_>) -> ResponseBody {
     ResponseBody::new_unsteered(ctx.query.question_end, header)
 }
 
-/// Returns the new target of a compression pointer in precompiled records that were copied to `offset` in a
-/// response. `name` is the name that they answer for, with its position in that response, and `old_target` is
-/// the pointer's target in a message whose question was `name`. Returns `None` if the new target is out of
-/// range.
+/// Returns the new target of a pointer in records copied to `offset`, or `None` if it is out of range.
+/// `old_target` is its target in a message whose question was `name`.
 fn relocate_pointer(old_target: usize, name: &MessageName, offset: usize) -> Option<usize> {
     let question_end = HEADER_LEN + name.len + 4;
     let new_target = if old_target < question_end {
@@ -371,10 +357,8 @@ fn relocate_pointer(old_target: usize, name: &MessageName, offset: usize) -> Opt
     (new_target <= POINTER_OFFSET_MAX).then_some(new_target)
 }
 
-/// Rewrites the compression pointers in precompiled `records` that were copied to `offset` in a response, to
-/// answer for a DNAME's target. They were encoded as if that target, `name`, were the question; `name` also
-/// says where it is in this response. Returns `None` if a record is truncated or a new target does not fit
-/// into a pointer's 14 bits.
+/// Rewrites the pointers in `records`, which were encoded as if `name` were the question and copied to
+/// `offset`. Returns `None` if a record is truncated or a new target does not fit into 14 bits.
 fn relocate_pointers(records: &mut [u8], offset: usize, name: &MessageName) -> Option<()> {
     let mut pos = 0;
     while pos < records.len() {
@@ -394,10 +378,8 @@ fn relocate_pointers(records: &mut [u8], offset: usize, name: &MessageName) -> O
     Some(())
 }
 
-/// Adjusts the compression pointer, if any, that ends the domain name at `pos` in precompiled `records`,
-/// which were copied to `offset` in a response. `name` is the question that they were encoded for, with its
-/// position in that response. Returns the position after the name at `pos`, or `None` if that name is
-/// truncated or the pointer's new target is out of range.
+/// Relocates the pointer, if any, that ends the name at `pos`. Returns the position after that name, or
+/// `None` if it is truncated or the new target is out of range.
 fn relocate_name_pointer(
     records: &mut [u8],
     mut pos: usize,

@@ -41,9 +41,7 @@ pub(super) struct SigningParams {
 }
 
 impl SigningParams {
-    /// Returns the signing parameters for a query that has the DO bit or asks for RRSIG or NSEC records, and
-    /// `None` for other queries. `may_sign` is whether this thread may compute signatures that are not
-    /// cached.
+    /// Returns `None` unless the query has the DO bit or asks for RRSIG or NSEC records.
     #[inline]
     pub(super) fn for_query(query: &Query, now: QueryTime, may_sign: bool) -> Option<SigningParams> {
         let dnssec_ok = query.edns.as_ref().is_some_and(|edns| edns.dnssec_ok);
@@ -56,10 +54,7 @@ impl SigningParams {
 pub(super) type SignedRecords = (usize, ResponseHeader);
 
 /// Signs a response from a signed zone in place, and leaves others unchanged. The records must end by offset
-/// `limit`.
-///
-/// # Errors
-/// A signature is not cached, and this thread may not compute it.
+/// `limit`. Fails if a signature is not cached, and this thread may not compute it.
 #[inline(never)]
 pub(super) fn sign_response(
     snapshot: &Snapshot,
@@ -127,7 +122,6 @@ impl SignedZone<'_> {
 const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_LEN as u8];
 
 impl<'q> ResponseSigner<'q> {
-    /// Returns whether the query has the DO bit.
     pub(super) fn is_dnssec_ok(&self) -> bool {
         self.query.edns.as_ref().is_some_and(|edns| edns.dnssec_ok)
     }
@@ -237,8 +231,8 @@ impl<'q> ResponseSigner<'q> {
         Some(Ok((out.offset, header)))
     }
 
-    /// Computes the DNSSEC signature of the RRset `records` with `signing_key`, for the first time or as a
-    /// renewal, and caches it under `fingerprint`. `covered` gives the owner, type and original TTL to sign.
+    /// Also caches the signature under `fingerprint`. `covered` gives the owner, type and original TTL to
+    /// sign.
     #[cold]
     #[inline(never)]
     fn compute_signature(

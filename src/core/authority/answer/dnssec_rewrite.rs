@@ -32,8 +32,7 @@ pub(super) struct ResponseSections {
 }
 
 impl ResponseSections {
-    /// Notes that the response must include the NSEC or NSEC3 record `link` of the zone with index `zone` as
-    /// a proof of nonexistence, unless it is already listed.
+    /// Adds `link` of the zone with index `zone`, unless it is already listed.
     fn add_proof(&mut self, zone: u32, link: NsecId) {
         if !self.proofs.contains(&(zone, link)) {
             self.proofs.push((zone, link));
@@ -42,10 +41,8 @@ impl ResponseSections {
 }
 
 impl<'q> ResponseSigner<'q> {
-    /// Signs any response by parsing and rewriting it. Leaves responses from unsigned zones unchanged.
-    ///
-    /// # Errors
-    /// A signature is not cached, and this thread may not compute it.
+    /// Leaves responses from unsigned zones unchanged. Fails if a signature is not cached, and this thread
+    /// may not compute it.
     pub(super) fn sign_by_rewriting(
         &self,
         buf: &mut [u8],
@@ -127,10 +124,9 @@ impl<'q> ResponseSigner<'q> {
         Ok(final_name)
     }
 
-    /// Copies the `authority` records of a referral or negative response into `sections`, and adds signatures
-    /// and the DS, NSEC or NSEC3 records that validators need. `final_name` is the query name after following
-    /// CNAMEs, whose nonexistence or missing type is to be proved. Returns whether the zone is signed and the
-    /// response needs DNSSEC records.
+    /// Copies `authority` into `sections` with signatures and the DS, NSEC or NSEC3 records that validators
+    /// need. `final_name` is the query name after CNAMEs. Returns whether the zone is signed and the response
+    /// needs DNSSEC records.
     fn sign_authority_section(
         &self,
         authority: &[Record],

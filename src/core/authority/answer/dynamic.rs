@@ -25,15 +25,14 @@ use crate::dns::zone::transfer_data::WireRecordList;
 use crate::dns::zone::tree::RouteId;
 use crate::dns::zone::version::ZoneVersion;
 
-/// Returns the identity under which the query's TSIG key updates the dynamic zone with index `zone`: a
-/// cluster, or the zone's shared keys. It determines which records the key sees. Returns `None` if the query
-/// has no key or the key cannot write there.
+/// Returns the writer (a cluster, or the zone's shared keys) whose records the query's TSIG key sees, or
+/// `None` if it has no key that can write to `zone`.
 pub(super) fn writer_for_key(plan: &Plan, zone: u32, signer: Option<&TsigSigner>) -> Option<RrsetWriter> {
     plan.dynamic_config(zone)?.writer_for_key(signer?.key_name())
 }
 
-/// Returns a version of the dynamic zone with index `zone` that has only its SOA and NS records. They start
-/// the zone transfer to a DNS UPDATE client, which otherwise sees only its own records.
+/// Returns a version with only the SOA and NS records. They start the transfer to a writer, which otherwise
+/// sees only its own records.
 pub(super) fn apex_only_version(snapshot: &Snapshot, zone: u32) -> Option<ZoneVersion> {
     let (soa, others): (Vec<Record>, Vec<Record>) = snapshot
         .plan
@@ -49,8 +48,6 @@ pub(super) fn apex_only_version(snapshot: &Snapshot, zone: u32) -> Option<ZoneVe
     ))
 }
 
-/// Returns all RRsets that `writer` (a cluster or other DNS UPDATE client) has added to the dynamic zone with
-/// index `zone`.
 pub(super) fn collect_writer_rrsets(
     snapshot: &Snapshot,
     zone: u32,
@@ -60,8 +57,7 @@ pub(super) fn collect_writer_rrsets(
     names.flat_map(|(_, entry)| entry.writes_by(writer)).cloned().collect()
 }
 
-/// Flattens RRsets that were added by DNS UPDATE into a wire-format record list for a zone transfer, with the
-/// records as they were written.
+/// Flattens the RRsets for a zone transfer, with the records as they were written.
 pub(super) fn rrsets_to_content(writes: &[Arc<RrsetWrite>]) -> WireRecordList {
     WireRecordList::from_unsorted(writes.iter().flat_map(|write| {
         let RrsetWrite { key: subject, ttl_secs, rdatas, .. } = &**write;
@@ -74,11 +70,8 @@ pub(super) fn rrsets_to_content(writes: &[Arc<RrsetWrite>]) -> WireRecordList {
     }))
 }
 
-/// Answers a query for a name in the zone with index `zone`, whose records come from DNS UPDATE, by writing
-/// records at `cursor`. A CNAME is not followed: the resolver queries its target, whose answer has its own
-/// ECS scope (RFC 7871 §7.2.1).
-///
-/// `rotations` holds the round-robin counters that rotate the order of records.
+/// A CNAME is not followed: the resolver queries its target, whose answer has its own ECS scope (RFC 7871
+/// §7.2.1).
 pub(super) fn answer_dynamic(
     ctx: &QueryContext<'_>,
     buf: &mut [u8],
@@ -141,9 +134,8 @@ pub(super) fn answer_dynamic(
     ResponseBody { zone, ..body }
 }
 
-/// Returns the name and service that a `_why.<name>` query, which asks for an explanation of a steering
-/// decision, refers to in a dynamic zone: the name's A service, or AAAA if it has no A. Returns `None` if no
-/// cluster added that name by DNS UPDATE, or if the `_why` name itself exists.
+/// Returns the name and service that `_why.<name>` refers to: its A service, or else AAAA. Returns `None` if
+/// no cluster added that name, or if the `_why` name itself exists.
 pub(crate) fn find_why_service<'s>(
     snapshot: &'s Snapshot,
     name: &QueryName,
@@ -156,8 +148,7 @@ pub(crate) fn find_why_service<'s>(
     Some((service_name, service_for(rtype::A).or_else(|| service_for(rtype::AAAA))?))
 }
 
-/// Returns the route (the steering settings of one service and address family) that a `_why.<name>`
-/// diagnostic query in a dynamic zone asks about. See [`find_why_service`] for how the service is found.
+/// Returns the route of [`find_why_service`].
 pub(super) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let ServiceView { route, nodes, .. } = find_why_service(snapshot, name)?.1;
     snapshot.plan.dynamic_config(route.zone)?.services[nodes?.service].routes[route.family as usize]

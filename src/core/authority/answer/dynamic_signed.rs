@@ -12,11 +12,8 @@ use crate::dns::zone::denial::remove_type;
 use crate::dns::zone::record::{Record, rtype};
 
 impl ResponseSigner<'_> {
-    /// Signs a response from a dynamic zone: one RRset at the query name, or a SOA. Leaves it unchanged if
-    /// the zone is unsigned.
-    ///
-    /// # Errors
-    /// A signature is not cached, and this thread may not compute it.
+    /// Signs one RRset at the query name, or a SOA, unless the zone is unsigned. Fails if a signature is not
+    /// cached, and this thread may not compute it.
     pub(super) fn sign_dynamic_response(
         &self,
         buf: &mut [u8],

@@ -4,13 +4,10 @@ use crate::dns::wire::edns::{
     EDE_NOT_AUTHORITATIVE, EDE_NOT_SUPPORTED, EDE_OTHER, EDE_PROHIBITED, ExtendedError,
 };
 
-/// No served zone contains the name.
 pub(super) static NOT_SERVED: ExtendedError =
     ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "not authoritative for this name" };
-/// The class is not IN.
 pub(super) static UNSUPPORTED_CLASS: ExtendedError =
     ExtendedError { code: EDE_NOT_SUPPORTED, text: "unsupported query class; use class IN" };
-/// The type is a meta-type that is not served.
 pub(super) static UNSUPPORTED_META_TYPE: ExtendedError =
     ExtendedError { code: EDE_NOT_SUPPORTED, text: "unsupported query type" };
 /// All nodes are down, and the response fails open.
@@ -47,10 +44,8 @@ pub(super) static ZONE_NOT_READY: ExtendedError =
 /// A dynamic zone may still be missing records after startup.
 pub(super) static CATCHING_UP: ExtendedError =
     ExtendedError { code: EDE_OTHER, text: "server is starting and still syncing records from the fleet" };
-/// The name is not the apex of a zone.
 pub(super) static NOT_A_ZONE: ExtendedError =
     ExtendedError { code: EDE_NOT_AUTHORITATIVE, text: "not authoritative for this zone" };
-/// The UPDATE has no TSIG.
 pub(super) static UNSIGNED_UPDATE: ExtendedError =
     ExtendedError { code: EDE_PROHIBITED, text: "UPDATE requires a TSIG signature" };
 /// A transfer needs TCP or TLS; IXFR may also start over UDP.

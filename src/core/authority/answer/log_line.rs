@@ -36,8 +36,7 @@ pub struct QueryLogEntry {
 }
 
 impl QueryLogEntry {
-    /// Builds the query log entry for a sampled query and its response. If `anonymize` is set, addresses are
-    /// truncated to their networks.
+    /// With `anonymize`, addresses are truncated to their networks.
     pub fn from_exchange(exchange: &TappedExchange<'_>, anonymize: bool) -> QueryLogEntry {
         let mut message = exchange.query.to_vec();
         message.resize(message.len().max(BUFFER_LEN_MIN), 0);
@@ -80,7 +79,6 @@ impl QueryLogEntry {
     }
 }
 
-/// The reason logged for rate-limited queries.
 const RATE_LIMITED_REASON: &str = "limited";
 
 /// Returns the mnemonic of a query type, or `TYPE<n>` for an unlisted one.
@@ -105,7 +103,6 @@ mod tests {
     use crate::authority::answer::query_tap::{ExchangeEndpoints, QueryTap, TapSampling};
     use crate::authority::answer::worker::Transport;
 
-    /// Returns the log entry for a query from `peer`.
     fn log_entry(query: &[u8], peer: &str, outcome: QueryOutcome, anonymize: bool) -> QueryLogEntry {
         let sampling = Arc::<TapSampling>::default();
         sampling.set_rates([1.0, 0.0]);

@@ -14,13 +14,11 @@ use crate::topology::cluster::{AnswerCounterId, IpFamily};
 pub struct TransportTotals(Vec<Arc<QueryCounters>>);
 
 impl TransportTotals {
-    /// Returns the number of queries answered.
     pub fn answered_count(&self) -> u64 {
         (0..ZONE_COUNTERS).flat_map(|zone| self.counts_by_rcode(zone)).map(|(_, count)| count).sum()
     }
 
-    /// Returns how often each counted event, such as a truncated, rate-limited or dropped response, occurred
-    /// on this transport, summed over its threads and indexed by `QueryEvent`.
+    /// Returns the sums over all threads, indexed by `QueryEvent`.
     pub fn event_counts(&self) -> [u64; QueryEvent::LEN] {
         let mut counts = sum_counters(&self.0, |counters| &counters.counts);
         let scopes = [0, 1].map(|family| sum_counters(&self.0, |counters| &counters.scopes[family]));
@@ -64,8 +62,6 @@ pub struct QueryTotals {
 }
 
 impl QueryTotals {
-    /// Creates a view that sums the query counters of all threads for the metrics, grouped by transport and
-    /// address family.
     pub fn new(thread_counters: &[Arc<QueryCounters>]) -> QueryTotals {
         let mut groups: Vec<TransportTotals> = Vec::new();
         for counters in thread_counters {
@@ -77,8 +73,7 @@ impl QueryTotals {
         QueryTotals { by_transport: groups, thread_counters: thread_counters.to_vec() }
     }
 
-    /// Returns how many steered answers were sent for each counter ID (a service and a cluster) and each
-    /// reason for choosing that cluster. Omits zero counts.
+    /// Omits zero counts.
     pub fn steered_counts(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
         (0..STEERED_COUNTERS).flat_map(|index| {
             let counts = sum_counters(&self.thread_counters, |counters| &counters.steered[index]);
@@ -87,8 +82,7 @@ impl QueryTotals {
         })
     }
 
-    /// Returns how many answers sent clients to each cluster, summed over all services. The key is the
-    /// cluster's name and the reason for choosing it.
+    /// Sums over all services, by cluster name and reason.
     pub fn steered_counts_by_cluster<'a>(
         &self,
         registry: &'a CounterRegistry,
@@ -102,7 +96,6 @@ impl QueryTotals {
         sums
     }
 
-    /// Returns the number of queries answered.
     pub fn answered_count(&self) -> u64 {
         self.by_transport.iter().map(TransportTotals::answered_count).sum()
     }
@@ -113,7 +106,6 @@ impl QueryTotals {
         groups.flat_map(|group| (0..ZONE_COUNTERS).flat_map(move |zone| group.counts_by_rcode(zone)))
     }
 
-    /// Writes all totals as metrics. `registry` supplies the labels of the counters.
     pub fn write_metrics(&self, exposition: &mut Exposition, registry: &CounterRegistry) {
         let help = "Total number of queries answered, by zone and query type.";
         self.write_zone_metric(

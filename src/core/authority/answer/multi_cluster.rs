@@ -12,10 +12,8 @@ use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
 use crate::topology::cluster::IpFamily;
 
-/// Writes an A or AAAA answer that may span several clusters (`spread_answers`) at `cursor`: the addresses of
-/// the chosen cluster, then one address from each of the client's next preferred clusters that accept it.
-///
-/// `rotations` holds the round-robin counters that rotate the order of records.
+/// Writes the addresses of the chosen cluster, then one address from each of the client's next preferred
+/// clusters that accept it.
 #[cold]
 pub(super) fn answer_multi_cluster(
     ctx: &QueryContext<'_>,

@@ -40,15 +40,11 @@ pub struct BatchPrefetcher {
 }
 
 impl BatchPrefetcher {
-    /// Creates a prefetcher, which parses a batch of up to `batch_size` received queries and loads the data
-    /// for their answers into the CPU cache before they are answered.
     pub fn new(batch_size: usize) -> BatchPrefetcher {
         let queries = (0..batch_size).map(|_| Box::default()).collect();
         BatchPrefetcher { queries, lookups: vec![PrefetchHint::default(); batch_size], has_subnets: false }
     }
 
-    /// Parses the first `len` bytes of `buf` as query number `index` of a received batch, so that its lookup
-    /// data can be prefetched before it is answered.
     #[inline]
     pub fn parse_query(&mut self, index: usize, buf: &[u8], len: usize) {
         let parsed = &mut self.queries[index];
@@ -69,8 +65,7 @@ impl BatchPrefetcher {
         }
     }
 
-    /// Runs each step of the name lookups for the first `count` queries of the batch, only to load their data
-    /// into the CPU cache.
+    /// Runs each step of the name lookups only to load their data into the CPU cache.
     fn prefetch_names(&mut self, plan: &Plan, count: usize) {
         let queries = &self.queries[..count];
         let lookups = &mut self.lookups[..count];
@@ -89,9 +84,8 @@ impl BatchPrefetcher {
         }
     }
 
-    /// Runs each step of steering for those of the first `count` queries that have a client subnet, only to
-    /// load their data into the CPU cache. Assumes the common case, in which the subnet decides and its first
-    /// cluster is up.
+    /// Runs each step of steering only to load its data into the CPU cache. Assumes the common case, in which
+    /// the subnet decides and its first cluster is up.
     fn prefetch_subnets(&self, snapshot: &Snapshot, count: usize) {
         let plan = &*snapshot.plan;
         let queries = self.queries.iter().zip(&self.lookups[..count]);
@@ -122,8 +116,7 @@ impl BatchPrefetcher {
         }
     }
 
-    /// Moves the already parsed query number `index` of a received batch into `worker`, the thread's state
-    /// for answering queries, which answers it next.
+    /// Moves the parsed query `index` into `worker`, which answers it next.
     #[inline]
     pub fn hand_to_worker(&mut self, index: usize, worker: &mut Worker) {
         mem::swap(&mut self.queries[index], &mut worker.current);
@@ -152,8 +145,7 @@ struct SubnetLookup<'p> {
 }
 
 impl<'p> SubnetLookup<'p> {
-    /// Starts prefetching for the query `parsed`, whose name probably has the answer in `lookup`. Returns
-    /// `None` unless the name is steered and the query has a client subnet.
+    /// Returns `None` unless the name is steered and the query has a client subnet.
     #[inline]
     fn new(plan: &'p Plan, parsed: &ParsedQuery, lookup: &PrefetchHint) -> Option<SubnetLookup<'p>> {
         let LookupResult::Steered(route) = lookup.result else { return None };

@@ -32,16 +32,13 @@ pub enum TapObserver {
 }
 
 impl TapObserver {
-    /// Both observers.
     pub const ALL: [TapObserver; 2] = [TapObserver::Dnstap, TapObserver::Log];
 }
 
 /// The client and server addresses of an exchange, and its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExchangeEndpoints {
-    /// The client's address.
     pub peer: SocketAddr,
-    /// The server's address.
     pub local: SocketAddr,
     /// The transport, which limits the response size.
     pub transport: Transport,
@@ -58,8 +55,7 @@ pub struct TapSampling {
 }
 
 impl TapSampling {
-    /// Sets the probability with which each observer (dnstap, then the query log) samples a query; 0 disables
-    /// the observer.
+    /// Sets the probabilities for dnstap, then the query log; 0 disables an observer.
     pub fn set_rates(&self, rates: [f64; 2]) {
         self.rates
             .iter()
@@ -68,15 +64,13 @@ impl TapSampling {
         self.is_enabled.store(rates.iter().any(|rate| *rate > 0.0), Ordering::Relaxed);
     }
 
-    /// Refills the token bucket that rate-limits the query log: allows `lines` more lines, up to a total of
-    /// `burst`.
+    /// Allows `lines` more lines, up to a total of `burst`.
     pub fn refill_log_budget(&self, lines: u32, burst: u32) {
         let refill = |remaining: u32| Some(remaining.saturating_add(lines).min(burst));
         let _ = self.log_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
     }
 
-    /// Takes one token from the bucket that rate-limits the query log. Returns `false` if none is left, in
-    /// which case the query must not be logged.
+    /// Returns `false` if the budget is exhausted, in which case the query must not be logged.
     fn try_take_log_line(&self) -> bool {
         let decrement = |remaining: u32| remaining.checked_sub(1);
         self.log_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
@@ -86,7 +80,6 @@ impl TapSampling {
 /// How a query was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryOutcome {
-    /// The query was answered.
     Answered(ResponseInfo),
     /// Answering the query panicked; the client got SERVFAIL.
     Panicked,
@@ -114,13 +107,11 @@ struct ExchangeHeader {
 #[derive(Clone, Copy, Debug)]
 pub struct TappedExchange<'o> {
     sampled_by: [bool; 2],
-    /// Client, server and transport.
     pub endpoints: ExchangeEndpoints,
     /// When the batch with the query was received.
     pub received_at: Instant,
     /// When the response was ready.
     pub answered_at: Instant,
-    /// How the query was handled.
     pub outcome: QueryOutcome,
     /// The query as received.
     pub query: &'o [u8],
@@ -129,7 +120,6 @@ pub struct TappedExchange<'o> {
 }
 
 impl TappedExchange<'_> {
-    /// Returns whether `observer` (dnstap or the query log) sampled this query and its response.
     pub fn is_sampled_by(&self, observer: TapObserver) -> bool {
         self.sampled_by[observer as usize]
     }
@@ -161,8 +151,7 @@ pub struct TapReceiver {
 }
 
 impl QueryTap {
-    /// Creates both ends of the queue that carries one worker thread's sampled queries and responses to
-    /// dnstap and the query log. `seed` must be random.
+    /// Creates both ends of a thread's queue. `seed` must be random.
     pub fn new(sampling: Arc<TapSampling>, seed: u64) -> (QueryTap, TapReceiver) {
         let (headers, header_reader) = RingBuffer::new(QUEUE_EXCHANGES_MAX);
         let (messages, message_reader) = RingBuffer::new(QUEUE_BYTES_MAX);
@@ -186,15 +175,13 @@ impl QueryTap {
         )
     }
 
-    /// Returns whether dnstap or the query log may sample any of the next `queries` queries. If not, counts
-    /// them all as skipped.
+    /// If no observer would sample any of the next `queries`, counts them all as skipped and returns `false`.
     #[inline]
     pub fn may_sample_batch(&mut self, queries: usize) -> bool {
         self.sampling.is_enabled.load(Ordering::Relaxed) && !self.try_skip_batch(queries as u64)
     }
 
-    /// Counts the next `queries` queries as skipped if neither dnstap nor the query log would sample any of
-    /// them. Returns whether it did.
+    /// Counts the next `queries` as skipped if no observer would sample any. Returns whether it did.
     fn try_skip_batch(&mut self, queries: u64) -> bool {
         self.refresh_rates();
         let is_log_throttled = self.sampling.log_budget.load(Ordering::Relaxed) == 0;
@@ -207,15 +194,14 @@ impl QueryTap {
         can_skip
     }
 
-    /// Copies the query if dnstap or the query log samples it, and returns whether one did. Call this before
-    /// answering in place. If it returns `true`, the caller must then call `submit`.
+    /// Copies the query if an observer samples it. Call this before answering in place. If it returns `true`,
+    /// the caller must then call `submit`.
     #[inline]
     pub fn capture_query(&mut self, query: &[u8]) -> bool {
         self.sampling.is_enabled.load(Ordering::Relaxed) && self.sample_and_copy(query)
     }
 
-    /// Decides whether dnstap and the query log sample the query, and copies it if either does. Returns
-    /// whether one does.
+    /// Returns whether any observer samples the query.
     fn sample_and_copy(&mut self, query: &[u8]) -> bool {
         self.refresh_rates();
         self.sampled_by = TapObserver::ALL.map(|observer| self.sample_next(observer));
@@ -227,8 +213,7 @@ impl QueryTap {
         is_sampled
     }
 
-    /// Decides whether `observer` (dnstap or the query log) samples the next query, and updates the number of
-    /// queries that it skips before its next sample.
+    /// Returns whether `observer` samples the next query, and updates its skip count.
     fn sample_next(&mut self, observer: TapObserver) -> bool {
         let index = observer as usize;
         if self.skip_counts[index] > 0 {
@@ -242,8 +227,7 @@ impl QueryTap {
         true
     }
 
-    /// Reads the shared sampling probabilities of dnstap and the query log. For each one that changed,
-    /// redraws the number of queries to skip before the next sample.
+    /// Redraws the skip count of each observer whose rate changed.
     fn refresh_rates(&mut self) {
         for index in 0..self.rates.len() {
             let rate = self.sampling.rates[index].load(Ordering::Relaxed);
@@ -268,8 +252,7 @@ impl QueryTap {
         (uniform.ln() / (1.0 - rate).ln()) as u64
     }
 
-    /// Queues the query that `capture_query` copied, with its `outcome` and `response`, for dnstap and the
-    /// query log. Counts it as dropped if the queue is full.
+    /// Queues the query that `capture_query` copied, or counts it as dropped if the queue is full.
     pub fn submit(
         &mut self,
         endpoints: ExchangeEndpoints,
@@ -298,8 +281,7 @@ impl QueryTap {
         }
     }
 
-    /// Adds the buffered query and response bytes to the queue for dnstap and the query log, if they all fit.
-    /// Returns whether they did.
+    /// Queues the buffered bytes if they all fit. Returns whether they did.
     fn push_messages(&mut self) -> bool {
         let Ok(mut chunk) = self.messages.write_chunk(self.buffer.len()) else { return false };
         let (front, rest) = chunk.as_mut_slices();
@@ -312,8 +294,7 @@ impl QueryTap {
 }
 
 impl TapReceiver {
-    /// Removes the next sampled query and its response from the queue for dnstap and the query log, and
-    /// copies both messages into `bytes`. Returns `None` if the queue is empty.
+    /// Copies both messages into `bytes`. Returns `None` if the queue is empty.
     pub fn pop_exchange<'o>(&mut self, bytes: &'o mut Vec<u8>) -> Option<TappedExchange<'o>> {
         let ExchangeHeader {
             sampled_by,
@@ -345,8 +326,7 @@ impl TapReceiver {
         })
     }
 
-    /// Returns how many sampled query-response pairs were dropped from the full queue since the last call:
-    /// first for dnstap, then for the query log.
+    /// Returns the exchanges dropped since the last call: first for dnstap, then for the query log.
     pub fn take_dropped_counts(&self) -> [u64; 2] {
         TapObserver::ALL.map(|observer| self.dropped[observer as usize].swap(0, Ordering::Relaxed))
     }

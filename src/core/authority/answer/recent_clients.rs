@@ -27,7 +27,6 @@ pub struct RecentClients {
 }
 
 impl Default for RecentClients {
-    /// Creates an empty ring buffer for the networks of recent clients.
     fn default() -> RecentClients {
         RecentClients {
             entries: Box::new([const { AtomicU64::new(0) }; RING_CAPACITY]),
@@ -54,8 +53,7 @@ impl RecentClients {
         self.record_client(subnet.and_then(ClientSubnet::address).unwrap_or(resolver), unix_secs);
     }
 
-    /// Stores the network of `client` with the current minute in the ring buffer of recently seen clients,
-    /// replacing the oldest entry.
+    /// Stores the network of `client` with the current minute, replacing the oldest entry.
     fn record_client(&self, client: IpAddr, unix_secs: u64) {
         let network = match client.to_canonical() {
             IpAddr::V4(v4) => u64::from(u32::from(v4) >> (32 - PREFIX_LEN_V4)) << (64 - PREFIX_LEN_V4),
@@ -66,8 +64,6 @@ impl RecentClients {
         self.write_count.increment();
     }
 
-    /// Returns the sampled client networks that sent queries in the last `minutes` before `unix_secs`, each
-    /// with how long ago that was.
     pub fn networks_within(&self, minutes: u16, unix_secs: u64) -> impl Iterator<Item = RecentNetwork> {
         let entries = self.entries.iter().take(self.write_count.count().min(RING_CAPACITY as u64) as usize);
         let recent = entries.map(move |recent| {

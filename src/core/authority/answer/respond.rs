@@ -65,9 +65,8 @@ pub fn respond(
     }
 }
 
-/// Answers the query in the first `len` bytes of `buf`, in place, on a server with signed zones (see
-/// [`respond`]). Keeps a copy of the query, so that it can be deferred to the slow path if a signature is not
-/// cached.
+/// Like [`respond`], on a server with signed zones. Keeps a copy of the query, so that it can be deferred to
+/// the slow path if a signature is not cached.
 #[inline(never)]
 fn respond_with_dnssec(
     snapshot: &Snapshot,
@@ -128,9 +127,8 @@ fn parse_and_respond<const DNSSEC: bool>(
     respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, None)
 }
 
-/// Answers packets that the fast path does not handle, such as UPDATEs, meta-queries, TSIG-signed queries,
-/// and packets that are not valid queries. `parse_result` is the outcome of parsing the first `len` bytes of
-/// `buf` into `worker`. `signer` is set if the query's TSIG was verified.
+/// Answers what the fast path does not handle, such as UPDATEs, meta-queries, TSIG-signed queries and invalid
+/// packets. `signer` is set if the query's TSIG was verified.
 #[cold]
 #[inline(never)]
 #[expect(
@@ -188,9 +186,7 @@ pub(super) fn respond_uncommon(
     body.map_or_else(|reply| reply, |body| finish::rate_limit_and_finish(&ctx, limiter, buf, body))
 }
 
-/// Looks up and answers an ordinary query: class IN and not a meta-type such as AXFR, with any EDNS options.
-/// The query has been parsed into `worker` from the first `len` bytes of `buf`, where the response is
-/// written. `DNSSEC` enables signing.
+/// Answers a class IN query that is not a meta-type, already parsed into `worker`. `DNSSEC` enables signing.
 #[inline(always)]
 #[expect(
     clippy::too_many_arguments,
@@ -284,11 +280,8 @@ fn answer_data_query<const DNSSEC: bool>(
     finish_response::<DNSSEC>(snapshot, query, name, buf, body, transport, options)
 }
 
-/// Writes the records of `end`, the final target of a CNAME chain, at `cursor`. Used when the chain ends in
-/// something other than a service's plain addresses, such as HTTPS records or a name below a DNAME.
-///
-/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
-/// the order of records.
+/// Writes the records of `end`, for a CNAME chain that ends in something other than a service's plain
+/// addresses, such as HTTPS records or a name below a DNAME.
 #[cold]
 fn answer_cname_target(
     ctx: &QueryContext<'_>,
@@ -311,13 +304,8 @@ fn answer_cname_target(
     }
 }
 
-/// Answers a query whose name lookup (`found`) needs more than a precompiled response or one cluster's
-/// addresses. Handles records that are built per query, such as HTTPS or SRV
-/// ([`ComputedAnswer`](crate::authority::plan::ComputedAnswer)), names below a DNAME, and names outside all
-/// zones (REFUSED).
-///
-/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
-/// the order of records.
+/// Handles records that are built per query ([`ComputedAnswer`](crate::authority::plan::ComputedAnswer)),
+/// names below a DNAME, and names outside all zones (REFUSED).
 #[cold]
 fn answer_special(
     ctx: &QueryContext<'_>,
@@ -335,11 +323,7 @@ fn answer_special(
     }
 }
 
-/// Answers a name below `dname` with the DNAME, its synthesized CNAME and the target's records, written at
-/// `cursor`. Attributes the response to the DNAME's zone.
-///
-/// `scratch` is a work buffer for name lookups, and `rotations` holds the round-robin counters that rotate
-/// the order of records.
+/// Attributes the response to the DNAME's zone.
 fn answer_below_dname(
     ctx: &QueryContext<'_>,
     scratch: &mut QueryName,
@@ -352,8 +336,7 @@ fn answer_below_dname(
     ResponseBody { zone, ..substitute_dname(ctx, scratch, rotations, buf, cursor, dname) }
 }
 
-/// Returns whether the precompiled CNAME chain `alias` ends at a service, whose addresses depend on the
-/// client.
+/// Returns whether the CNAME chain `alias` ends at a service.
 #[inline]
 fn is_alias_steered(plan: &Plan, alias: AliasId) -> bool {
     matches!(plan.zones.alias(alias).end, AliasEnd::Steered(_))
@@ -522,18 +505,15 @@ fn is_allowed_why_query(snapshot: &Snapshot, name: &QueryName, found: LookupResu
     is_unused_name && is_allowed && find_why_route(snapshot, name).is_some()
 }
 
-/// Returns the route (a service's steering settings for one address family) that the diagnostic TXT query
-/// `_why.<service>` asks to have explained: that of the service's A records, or AAAA if it has no A. For a
-/// service that may select a CDN, this is the route of its CNAME. Returns `None` if `name` refers to no
-/// service.
+/// Returns the route that `_why.<service>` refers to: that of its A records, or else AAAA, or that of its
+/// CNAME if it may select a CDN.
 pub(crate) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<RouteId> {
     let plan = &*snapshot.plan;
     let route_for = |qtype| plan.route_for_lookup(plan.zones.lookup_without_first_label(name, qtype));
     route_for(rtype::A).or_else(|| route_for(rtype::AAAA)).or_else(|| dynamic::find_why_route(snapshot, name))
 }
 
-/// Returns the action that hands the query in the first `len` bytes of `buf` to the slow path, which does
-/// expensive work, such as signing, outside the worker threads.
+/// Hands the query in the first `len` bytes of `buf` to the slow path.
 #[cold]
 pub(super) fn defer_query(buf: &[u8], len: usize) -> ReplyAction {
     ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: None })

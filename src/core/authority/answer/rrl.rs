@@ -38,8 +38,6 @@ pub(crate) enum RrlCategory {
 }
 
 impl RrlCategory {
-    /// Classifies a response for rate limiting, by its RCODE and answer count, as data, NODATA, NXDOMAIN or
-    /// an error.
     #[inline]
     pub(crate) fn from_header(header: &ResponseHeader) -> RrlCategory {
         match header.rcode() {
@@ -75,7 +73,7 @@ pub struct SharedRateCounts {
 }
 
 impl SharedRateCounts {
-    /// Creates empty rate limit counts for `threads` worker threads. `seed` must be random.
+    /// `seed` must be random.
     pub fn new(threads: usize, seed: u64) -> Arc<SharedRateCounts> {
         let buckets = (0..2 * BUCKET_PAIRS).map(|_| Default::default()).collect();
         Arc::new(SharedRateCounts { buckets, seed, threads })
@@ -138,7 +136,6 @@ struct ThreadRateCounts {
 }
 
 impl ResponseRateLimiter {
-    /// Creates the limiter for one of the worker threads that enforce a limit together through `shared`.
     pub(crate) fn new(shared: &Arc<SharedRateCounts>) -> ResponseRateLimiter {
         let buckets = vec![[0; 2]; BUCKET_PAIRS].into_boxed_slice().try_into().ok();
         let counts = buckets.map(|buckets| ThreadRateCounts {
@@ -195,8 +192,8 @@ impl ResponseRateLimiter {
         }
     }
 
-    /// Counts a response to the network of `peer` in the second `unix_secs`. Returns by how many responses
-    /// the network now exceeds the rate limit, or `None` if it does not.
+    /// Returns by how many responses the network of `peer` now exceeds the rate limit, or `None` if it does
+    /// not.
     #[inline(always)]
     fn count_response(
         &mut self,
@@ -230,8 +227,7 @@ impl ResponseRateLimiter {
     }
 }
 
-/// Decides whether to send, slip or drop a response to `peer`, whose network is `excess` responses over the
-/// rate limit. Exempt networks always get `Send`.
+/// `excess` is how many responses the network is over the limit. Exempt networks always get `Send`.
 #[cold]
 fn action_over_limit(config: &RrlConfig, peer: IpAddr, excess: u64) -> RrlAction {
     if config.exempt.iter().any(|network| network.contains(peer)) {
@@ -240,8 +236,7 @@ fn action_over_limit(config: &RrlConfig, peer: IpAddr, excess: u64) -> RrlAction
     slip_or_drop(config, excess)
 }
 
-/// Returns whether a response that is `excess` (at least 1) over a rate limit is dropped, or replaced by an
-/// empty one that makes a real client retry.
+/// `excess` is at least 1.
 fn slip_or_drop(config: &RrlConfig, excess: u64) -> RrlAction {
     // The first excess response slips, so that a client barely over the limit soon switches to TCP.
     match (excess - 1).checked_rem(config.slip.into()) {

@@ -17,8 +17,8 @@ use crate::steering::choose::ChoiceReason;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::IpFamily;
 
-/// Chooses a cluster for the client and writes a configured service's A or AAAA records at `cursor`. The
-/// records must end by offset `limit`. `rotations` holds the counters that rotate the order of addresses.
+/// Chooses a cluster for the client and writes a configured service's A or AAAA records, which must end by
+/// offset `limit`.
 #[inline(always)]
 #[expect(
     clippy::too_many_arguments,
@@ -46,11 +46,8 @@ pub(super) fn answer_steered(
     )
 }
 
-/// Chooses a cluster for the client and writes its A or AAAA records at `cursor`. Like [`answer_steered`],
-/// but also works for names added by DNS UPDATE. It is inlined so that configured services pay nothing for
-/// that support.
-///
-/// `rotations` holds the round-robin counters that rotate the order of records.
+/// Like [`answer_steered`], but also for dynamic names. It is inlined so that configured services pay nothing
+/// for that support.
 #[inline(always)]
 pub(super) fn answer_service_addresses(
     service: ServiceView<'_>,
@@ -128,8 +125,7 @@ pub(super) fn answer_service_addresses(
     }
 }
 
-/// Returns the extended DNS error (RFC 8914) for an answer whose cluster was chosen for `reason`. There is
-/// one only if down nodes are served (fail open) or the fallback cluster is used.
+/// Only failing open and using the fallback cluster have an extended error (RFC 8914).
 #[inline]
 pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static ExtendedError> {
     match reason {

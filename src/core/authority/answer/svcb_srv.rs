@@ -51,9 +51,8 @@ struct FamilySteering<'s> {
 }
 
 impl<'s> FamilySteering<'s> {
-    /// Looks up the client and chooses the cluster that serves it for an HTTPS, SVCB or SRV answer. `route`
-    /// is the service's steering settings for one address family. `home_cluster` is set if the queried name
-    /// is a CNAME target generated for one cluster, which is then preferred.
+    /// `home_cluster` is set if the queried name is a CNAME target generated for one cluster, which is then
+    /// preferred.
     fn new(
         ctx: &QueryContext<'s>,
         route: &'s ServiceRoute,
@@ -65,10 +64,8 @@ impl<'s> FamilySteering<'s> {
         FamilySteering { route, mapping, address_source: client.source, choice }
     }
 
-    /// Returns the addresses of cluster `id` that an HTTPS, SVCB or SRV answer gives this client in one
-    /// address family. For the chosen cluster, these are the A or AAAA answer. For another cluster, they are
-    /// what the client would get if it were chosen, or `None` if it does not currently accept the client.
-    /// `rotation` is a round-robin counter.
+    /// For the chosen cluster, returns the A or AAAA answer. For another, returns what the client would get
+    /// if it were chosen, or `None` if it does not accept the client.
     fn cluster_addresses(
         &self,
         snapshot: &'s Snapshot,
@@ -85,10 +82,8 @@ impl<'s> FamilySteering<'s> {
         Some(snapshot.addresses_for_client(self.route, &choice, &self.mapping, self.address_source, rotation))
     }
 
-    /// Returns the TTL for an HTTPS, SVCB or SRV answer in one address family: the lowest among the client's
-    /// addresses in its chosen cluster and in the other clusters `listed` in the answer. Returns `None` if
-    /// they have no addresses in this family. `rotation` is the round-robin counter that selects the
-    /// addresses.
+    /// Returns the lowest TTL of the client's addresses in its chosen cluster and the `listed` ones, or
+    /// `None` if they have none in this family.
     fn lowest_ttl_secs(&self, ctx: &QueryContext<'s>, listed: &[ClusterId], rotation: u32) -> Option<u32> {
         let chosen = self.choice.map(|choice| choice.cluster);
         let others = listed.iter().copied().filter(|id| Some(*id) != chosen);
@@ -96,8 +91,7 @@ impl<'s> FamilySteering<'s> {
         sets.map(|set| set.effective_ttl_secs(self.route.ttl_secs, ctx.now.instant)).min()
     }
 
-    /// Returns whether the node with index `node` in cluster `id` may appear in this client's responses for
-    /// this address family: it is in rotation, or its cluster is served because no healthy one is left.
+    /// Returns whether the node is in rotation, or its cluster is served because no healthy one is left.
     fn is_node_served(&self, snapshot: &Snapshot, id: ClusterId, node: usize) -> bool {
         let pool = &snapshot.pools_for_client(self.route, &self.mapping)[usize::from(id.0)].pools
             [usize::from(self.route.kind)];
@@ -105,8 +99,7 @@ impl<'s> FamilySteering<'s> {
         pool.slots[node] > 0 || is_chosen && pool.slots.iter().all(|slots| *slots == 0)
     }
 
-    /// Returns whether a cluster may serve this client: it is in the client's preference list, is up, and
-    /// accepts the client's slot (one of 64 equal shares of the clients).
+    /// Returns whether the cluster is in the client's ranked list, is up, and accepts the client's slot.
     fn is_cluster_open(&self, snapshot: &Snapshot, id: ClusterId) -> bool {
         let pools = snapshot.pools_for_client(self.route, &self.mapping);
         self.mapping.list.clusters.contains(&id)
@@ -121,8 +114,7 @@ struct ResponseClusters {
 }
 
 impl ResponseClusters {
-    /// Appends cluster `id` to those that an HTTPS, SVCB or SRV response lists, best first, unless it is
-    /// already listed or the list is full.
+    /// Appends `id`, unless it is already listed or the list is full.
     fn push_unique(&mut self, id: ClusterId) {
         if self.len < CLUSTERS_MAX && !self.ids[..self.len].contains(&id) {
             self.ids[self.len] = id;
@@ -131,11 +123,7 @@ impl ResponseClusters {
     }
 }
 
-/// Writes the answer identified by `id`, which is computed per query instead of precompiled, at `cursor`.
-/// Builds HTTPS, SVCB and SRV records, and delegates the other kinds, such as service CNAMEs, ACME challenges
-/// and dynamic records, to their modules.
-///
-/// `rotations` holds the round-robin counters that rotate the order of records.
+/// Builds HTTPS, SVCB and SRV records, and delegates the other computed answers to their modules.
 #[cold]
 pub(super) fn answer_computed(
     ctx: &QueryContext<'_>,
@@ -247,8 +235,7 @@ impl RecordWriter<'_> {
         Some(())
     }
 
-    /// Writes the host name of a cluster, `<cluster>.<zone>`, where `origin` is the zone's name in wire
-    /// format. Returns `None` if it does not fit.
+    /// Writes `<cluster>.<origin>`, with `origin` in wire format. Returns `None` if it does not fit.
     fn write_cluster_name(&mut self, cluster: &Cluster, origin: &[u8]) -> Option<()> {
         self.write_label(&cluster.key)?;
         self.write_bytes(origin)
@@ -261,12 +248,11 @@ impl RecordWriter<'_> {
     }
 }
 
-/// Writes one HTTPS or SVCB record for each of the `ranked` clusters, best first, with its node addresses as
-/// hints. Returns the numbers of answer and additional records, or `None` if they do not fit.
+/// Writes one record for each of the `ranked` clusters, with its addresses as hints. Returns the numbers of
+/// answer and additional records, or `None` if they do not fit.
 ///
 /// The first record points to `target`, and the others to `<cluster>.<zone>`. `params` holds the encoded
-/// SvcParams that precede the hints, `families` the client's IPv4 and IPv6 cluster choices, and `rotation` a
-/// round-robin counter.
+/// SvcParams that precede the hints.
 #[expect(clippy::too_many_arguments, reason = "each argument is a separate input to the answer")]
 fn write_svcb_records(
     out: &mut RecordWriter<'_>,
@@ -308,12 +294,9 @@ fn write_svcb_records(
     Some((ranked.len as u16, 0))
 }
 
-/// Writes one SRV record per node that the client gets from the `ranked` clusters, best first, followed by
-/// the nodes' addresses if they all fit. Returns the numbers of answer and additional records, or `None` if
-/// the SRV records do not fit or no port is known.
-///
-/// `families` holds the client's IPv4 and IPv6 cluster choices, and `rotation` is a round-robin counter.
-/// `port` defaults to the port of the cluster's health check.
+/// Writes one record per node of the `ranked` clusters, followed by the nodes' addresses if they all fit.
+/// `port` defaults to that of the cluster's check. Returns the numbers of answer and additional records, or
+/// `None` if the SRV records do not fit or no port is known.
 #[expect(clippy::too_many_arguments, reason = "each argument is a separate input to the answer")]
 fn write_srv_records(
     out: &mut RecordWriter<'_>,

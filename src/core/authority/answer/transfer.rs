@@ -151,7 +151,6 @@ fn parse_client_serial(message: &[u8], query: &Query) -> Option<u32> {
     read_soa_serial(message.get(offset + 10..offset + 10 + rdata_len)?).filter(|_| is_soa)
 }
 
-/// Encodes the SOA record of a zone `version` for sending in a zone transfer, which starts and ends with it.
 fn soa_part(version: &ZoneVersion) -> TransferPart {
     TransferPart::Soa(transfer_data::encode_record(version.soa()).into())
 }
@@ -187,8 +186,7 @@ enum TransferPart {
 }
 
 impl TransferPart {
-    /// Returns the record at `index` in this run of zone transfer records. Returns `None` past the end, or
-    /// for dynamic RRsets that are not yet converted to wire format.
+    /// Returns `None` past the end, or for dynamic RRsets that are not yet converted.
     fn record_at(&self, index: usize) -> Option<WireRecord<'_>> {
         match self {
             TransferPart::Soa(bytes) => (index == 0).then(|| WireRecord::from_wire(bytes)),
@@ -210,8 +208,7 @@ struct TransferCursor {
 }
 
 impl TransferCursor {
-    /// Creates a cursor at the first record of `parts`, the runs of records that make up a zone transfer.
-    /// That record must be a SOA.
+    /// The first record must be a SOA.
     fn new(parts: Vec<TransferPart>) -> TransferCursor {
         TransferCursor {
             parts,
@@ -221,19 +218,18 @@ impl TransferCursor {
         }
     }
 
-    /// Returns the next record to send, without advancing, or `None` if there is none.
+    /// Returns the next record to send, without advancing.
     fn current_record(&self) -> Option<WireRecord<'_>> {
         self.parts.get(self.position.0)?.record_at(self.position.1)
     }
 
-    /// Returns whether the cursor is past the last part of the transfer.
     fn is_finished(&self) -> bool {
         self.position.0 >= self.parts.len()
     }
 
-    /// Replaces the contents of the cursor's `body` buffer with the next records of the zone transfer, until
-    /// it reaches `target_len` bytes, without exceeding `capacity`. `base_offset` is the offset that `body`
-    /// will have in the message, for name compression. Returns the record count.
+    /// Refills `body` with the next records until it reaches `target_len` bytes, without exceeding
+    /// `capacity`. `base_offset` is its offset in the message, for name compression. Returns the record
+    /// count.
     fn fill_body(&mut self, base_offset: usize, capacity: usize, target_len: usize) -> u16 {
         let mut count = 0;
         self.body.clear();
@@ -253,8 +249,7 @@ impl TransferCursor {
         count
     }
 
-    /// Moves to the next record of the zone transfer, skipping empty parts (runs of records), so that
-    /// `is_finished` is true right after the last record.
+    /// Skips empty parts, so that `is_finished` is true right after the last record.
     fn advance(&mut self) {
         self.position.1 += 1;
         while !self.is_finished() && self.current_record().is_none() {
@@ -330,13 +325,11 @@ pub struct ZoneTransfer {
 }
 
 impl ZoneTransfer {
-    /// Sets the TSIG `signer` that signs each message of this zone transfer. Call it if the request was
-    /// signed.
+    /// Call this if the request was signed.
     pub(super) fn set_signer(&mut self, signer: TsigSigner) {
         self.signer = Some(signer);
     }
 
-    /// Returns the zone version that is being transferred.
     pub fn zone_version(&self) -> &ZoneVersion {
         &self.version
     }

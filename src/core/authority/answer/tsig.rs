@@ -74,8 +74,7 @@ pub(super) fn respond_with_tsig(
     }
 }
 
-/// Responds with NOTAUTH to a request whose TSIG verification failed, and reports the reason, `rejected`, in
-/// a TSIG record if that fits.
+/// Reports the reason, `rejected`, in a TSIG record if that fits.
 fn respond_notauth(
     snapshot: &Snapshot,
     worker: &mut Worker,

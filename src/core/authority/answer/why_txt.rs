@@ -11,9 +11,8 @@ use crate::dns::zone::record::rtype;
 /// Maximum length of a TXT string, in bytes.
 const TXT_STRING_MAX: usize = 255;
 
-/// Answers a `_why.<service>` diagnostic query with the `explanation` of the steering decision, as one TXT
-/// record per line. Omits trailing lines that do not fit, and sets TC in that case. The TTL is 0 because the
-/// explanation is only valid now.
+/// Writes one TXT record per line. Omits trailing lines that do not fit, and sets TC in that case. The TTL is
+/// 0 because the explanation is only valid now.
 #[cold]
 pub(super) fn answer_why(
     ctx: &QueryContext<'_>,

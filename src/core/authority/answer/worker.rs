@@ -19,7 +19,6 @@ use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::steering::service::ServiceId;
 use crate::topology::cluster::{AnswerCounterId, ClusterId};
 
-/// The transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Transport {
     /// UDP; the response size is limited by what the client accepts.
@@ -102,7 +101,6 @@ pub struct Worker {
     /// the address sets of clients without ECS. With one shared counter, a client that alternates between A
     /// and AAAA would see only every other rotation.
     pub rotations: [u32; 3],
-    /// The response rate limiter.
     pub limiter: ResponseRateLimiter,
     /// The explanation for the current `_why` query, once the slow path has produced it.
     pub explanation: Option<Box<WhyExplanation>>,
@@ -130,7 +128,6 @@ pub struct UpdateResponse {
 pub struct ParsedQuery {
     /// The parsed query, without its name.
     pub query: Query,
-    /// The query name.
     pub name: QueryName,
     /// The result of parsing the query ahead of time; `None` if it has not been parsed yet.
     preparsed: Option<Result<(), QueryRejection>>,
@@ -148,15 +145,14 @@ impl ParsedQuery {
         }
     }
 
-    /// Parses the query in the first `len` bytes of `buf` before it is answered, and stores the result so
-    /// that the next call to `parse` need not parse it again.
+    /// Parses the query ahead of time, so that the next call to `parse` need not.
     #[inline]
     pub(super) fn preparse(&mut self, buf: &[u8], len: usize) {
         self.preparsed = None;
         self.preparsed = Some(query::parse_query_into(buf, len, &mut self.name, &mut self.query));
     }
 
-    /// Discards the result that `preparse` stored, so that the next call to `parse` parses its buffer again.
+    /// Makes the next call to `parse` parse its buffer again.
     pub(super) fn discard_preparsed(&mut self) {
         self.preparsed = None;
     }
@@ -172,13 +168,12 @@ pub struct WhyExplanation {
 }
 
 impl Worker {
-    /// Creates the state for a worker thread that has a response rate limit of its own. `seed` must be random.
+    /// Creates a worker with a response rate limit of its own. `seed` must be random.
     pub fn new(seed: u64) -> Worker {
         Worker::with_shared_limit(&SharedRateCounts::new(1, seed))
     }
 
-    /// Creates the state for one of several worker threads that enforce the response rate limit together,
-    /// by sharing `counts`.
+    /// Creates one of several workers that enforce the response rate limit together.
     pub fn with_shared_limit(counts: &Arc<SharedRateCounts>) -> Worker {
         Worker { limiter: ResponseRateLimiter::new(counts), ..Worker::default() }
     }
@@ -241,13 +236,11 @@ pub struct EcsScope {
 /// The cluster chosen for a steered response, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SteeringDecision {
-    /// The service.
     pub service: ServiceId,
     /// The cluster whose records were returned.
     pub cluster: ClusterId,
     /// The counter for this service and cluster.
     pub counter_id: AnswerCounterId,
-    /// Why that cluster was chosen.
     pub reason: ChoiceReason,
     /// Whether the client got the default cluster order because neither it nor its resolver has a known
     /// location.
@@ -255,8 +248,6 @@ pub struct SteeringDecision {
 }
 
 impl SteeringDecision {
-    /// Describes a steered answer for metrics and logs: the service, the chosen cluster, the reason, and
-    /// whether the client's location was unknown.
     #[inline(always)]
     pub(super) fn new(
         plan: &Plan,

@@ -51,13 +51,12 @@ pub(super) struct NodeRanker<'s> {
     pub(super) node_slot: u16,
     /// The player's slot, and when it leaves a drained node.
     pub(super) schedule: SwitchSchedule,
-    /// The time of the request.
     pub(super) now: Instant,
 }
 
 impl NodeRanker<'_> {
-    /// Returns whether a video player (Content Steering) can stay on a node: the node is in rotation, or it
-    /// is drained but healthy, and the player is not yet due to leave.
+    /// Returns whether the node is in rotation, or is drained but healthy and the player is not yet due to
+    /// leave.
     pub(super) fn keeps_player(&self, cluster: ClusterId, node: usize) -> bool {
         let pools = &self.pools[usize::from(cluster.0)];
         let pool = &pools.pools[usize::from(self.route.kind)];
@@ -69,9 +68,8 @@ impl NodeRanker<'_> {
         pool.slots[node] > 0 || (is_drained_but_up() && !self.schedule.is_drain_due(own_override, self.now))
     }
 
-    /// Replaces each cluster in a video player's Content Steering `ranking` with the cluster's nodes. A
-    /// cluster whose nodes have no hostnames, such as a CDN, remains one entry. `current` is the cluster or
-    /// node that the player uses now.
+    /// Replaces each cluster in `ranking` with its nodes. A cluster whose nodes have no hostnames, such as a
+    /// CDN, remains one entry.
     pub(super) fn expand_clusters(&self, ranking: &mut PathwayRanking, current: Option<Pathway>) {
         let (mut available, mut unavailable) = (Vec::new(), Vec::new());
         for (index, (pathway, host)) in ranking.available.iter().enumerate() {
@@ -105,9 +103,8 @@ impl NodeRanker<'_> {
         (ranking.available, ranking.unavailable) = (available, unavailable);
     }
 
-    /// Ranks the nodes of a cluster for a video player (Content Steering), and returns the best with their
-    /// own hostnames. `cluster_host` is the cluster's hostname, and `current_node` the node that the player
-    /// uses. Ties are ordered by the player's node slot, which divides players among nodes by weight.
+    /// Returns the cluster's best nodes with their hostnames. Ties are ordered by the player's node slot,
+    /// which divides players among nodes by weight.
     fn rank_nodes(
         &self,
         cluster: ClusterId,
@@ -164,13 +161,11 @@ impl NodeRanker<'_> {
         nodes
     }
 
-    /// Returns the address family in which the nodes are ranked for the video player.
     fn family(&self) -> IpFamily {
         self.snapshot.plan.pool_kind(self.route).family
     }
 
-    /// Returns, for each of a cluster's addresses in the address family being ranked, the index of the node
-    /// that has the address.
+    /// Returns the node index of each of the cluster's addresses in this family.
     fn member_nodes(&self, cluster: ClusterId) -> Vec<usize> {
         let (nodes, family) = (&self.snapshot.plan.inventory.cluster(cluster).nodes, self.family());
         let addresses = nodes
@@ -181,8 +176,8 @@ impl NodeRanker<'_> {
         members.map(|(index, _)| index).take(FAMILY_ADDRESSES_MAX).collect()
     }
 
-    /// Returns the seconds, at least 1, until health checks declare a suspect node up or down. Returns `None`
-    /// if `pathway`, the cluster or node that a video player loads from, is not a suspect node.
+    /// Returns the seconds, at least 1, until a suspect node is declared up or down, or `None` if `pathway`
+    /// is not a suspect node.
     fn secs_until_verdict(&self, pathway: Pathway) -> Option<u32> {
         // Regional pools have no targets.
         let targets = self.snapshot.pools[usize::from(pathway.cluster.0)].targets.iter();

@@ -19,8 +19,8 @@ pub(crate) struct NodeSetChangeLog {
 }
 
 impl NodeSetChangeLog {
-    /// Records that DNS UPDATE has moved a name from one set of nodes (addresses or load balancers) to
-    /// another. `sets` holds both, or only one if the name was added or deleted.
+    /// `sets` holds the set that a name left and the one it joined, or only one if the name was added or
+    /// deleted.
     pub(super) fn record_change(&mut self, sets: Arc<[Arc<NodeSet>]>) {
         let number = self.change_count() + 1;
         self.changes.insert_mut(number, sets);
@@ -29,14 +29,13 @@ impl NodeSetChangeLog {
         }
     }
 
-    /// Returns how many times a name's nodes have changed, including the changes that the log has discarded.
+    /// Includes the changes that the log has discarded.
     fn change_count(&self) -> u64 {
         self.changes.last().map_or(0, |(number, _)| *number)
     }
 
-    /// Returns the sets of nodes whose names may differ between two versions of a dynamic zone, given the
-    /// change logs of both, in either order. Returns `None` if the versions are too far apart, or if neither
-    /// was derived from the other.
+    /// Returns the sets whose names may differ between two versions, in either order. Returns `None` if the
+    /// versions are too far apart, or if neither was derived from the other.
     pub(crate) fn find_differing_sets(&self, other: &NodeSetChangeLog) -> Option<Vec<Arc<NodeSet>>> {
         let (older, newer) =
             if self.change_count() <= other.change_count() { (self, other) } else { (other, self) };

@@ -30,31 +30,24 @@ pub(crate) struct NameIndex {
 }
 
 impl NameIndex {
-    /// Returns the log of the sets of addresses or load balancers that have recently gained or lost a name by
-    /// DNS UPDATE.
     pub(crate) fn change_log(&self) -> &NodeSetChangeLog {
         &self.change_log
     }
 
-    /// Returns the names that clusters registered by DNS UPDATE with exactly the addresses or load balancers
-    /// in `nodes`, in ascending order, and their count.
+    /// Returns the names with exactly these `nodes`, in ascending order, and their count.
     pub(crate) fn names_with_nodes(&self, nodes: &NodeSet) -> (impl Iterator<Item = &Name> + use<'_>, usize) {
         let names = self.names.get(nodes);
         (names.into_iter().flat_map(|names| names.iter()), names.map_or(0, |names| names.size()))
     }
 
-    /// Iterates over groups of the names added by DNS UPDATE that have the same footprint: the same steering
-    /// settings, clusters and address families, whatever their addresses. Yields each footprint, the distinct
-    /// sets of addresses or load balancers behind its names, and the number of those names.
+    /// Yields each footprint, its distinct node sets, and the number of their names.
     pub(crate) fn footprints(
         &self,
     ) -> impl Iterator<Item = (&ClusterFootprint, impl Iterator<Item = &Arc<NodeSet>>, usize)> {
         self.by_footprint.iter().map(|(footprint, (sets, count))| (footprint, sets.iter(), *count))
     }
 
-    /// Returns each address or load balancer that `cluster` registered by DNS UPDATE for names that use the
-    /// zone's steering settings with index `service`. Each comes with the distinct `NodeSet`s that include
-    /// it; a `NodeSet` is all the addresses or load balancers behind one name.
+    /// Returns each endpoint that `cluster` wrote for `service`, with the distinct sets that include it.
     pub(crate) fn service_endpoints<'i>(
         &'i self,
         service: usize,
@@ -67,8 +60,7 @@ impl NameIndex {
         matching.map(|((_, _, endpoint), sets)| (endpoint, sets.iter()))
     }
 
-    /// Returns the distinct endpoints (addresses or load balancers) registered by UPDATE that form the nodes
-    /// of cluster `id`, across all services of the zone.
+    /// Returns the distinct endpoints of cluster `id`, across all services of the zone.
     pub(crate) fn cluster_endpoints<'i>(
         &'i self,
         config: &'i DynamicZoneConfig,
@@ -83,9 +75,8 @@ impl NameIndex {
         endpoints
     }
 
-    /// Returns the size of the largest set of nodes in `family` that `cluster` has registered by DNS UPDATE,
-    /// for comparison with the limit on nodes per cluster. Name patterns with their own health check have
-    /// separate sets.
+    /// Returns the size of the largest pool of `cluster` in `family`, for comparison with the limit on nodes
+    /// per cluster. Name patterns with their own check have separate pools.
     pub(crate) fn largest_pool_size(
         &self,
         config: &DynamicZoneConfig,
@@ -99,9 +90,8 @@ impl NameIndex {
         ids.map(|(id, _)| size(id)).max().unwrap_or(0)
     }
 
-    /// Reindexes `name` when DNS UPDATE changes the addresses or load balancers behind it from `before` to
-    /// `after`; `None` means that it has none. Returns the copy of the new set that all names with the same
-    /// nodes share, and whether any address or load balancer was added to or removed from the index.
+    /// Reindexes `name` from `before` to `after`; `None` means no nodes. Returns the shared copy of the new
+    /// set, and whether any endpoint was added to or removed from the index.
     pub(super) fn replace_nodes(
         &mut self,
         name: &Name,
@@ -122,8 +112,7 @@ impl NameIndex {
         (after, peak_count != initial_count || peak_count != self.by_endpoint.size())
     }
 
-    /// Indexes `name`, which was added by DNS UPDATE, under `nodes`, the addresses or load balancers that it
-    /// resolves to. Returns the copy of that set that all names with the same nodes share.
+    /// Returns the copy of `nodes` that all names with the same nodes share.
     fn add_name(&mut self, name: &Name, nodes: NodeSet) -> Arc<NodeSet> {
         let existing =
             self.names.get_key_value(&nodes).map(|(nodes, names)| (Arc::clone(nodes), names.clone()));
@@ -142,8 +131,7 @@ impl NameIndex {
         nodes
     }
 
-    /// Removes `name`, which was added by DNS UPDATE, from the names indexed under `nodes`, the addresses or
-    /// load balancers that it resolved to. Drops that set from the index if no name is left.
+    /// Drops the set from the index if no name is left.
     fn remove_name(&mut self, name: &Name, nodes: &Arc<NodeSet>) {
         let footprint = nodes.footprint();
         let (Some(names), Some((sets, count))) =
@@ -170,8 +158,7 @@ impl NameIndex {
     }
 }
 
-/// Returns the `by_endpoint` index key for each of the `nodes` registered for a name by DNS UPDATE: the
-/// service index, the cluster name, and the node's address or load balancer.
+/// Returns the `by_endpoint` key of each node.
 fn endpoint_keys(nodes: &NodeSet) -> impl Iterator<Item = (usize, Arc<str>, NodeEndpoint)> {
     nodes.endpoints.iter().map(|(cluster, endpoint)| (nodes.service, Arc::clone(cluster), endpoint.clone()))
 }

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use super::zone::DynamicZone;
 use crate::dns::wire::name::Name;
 
-/// Finds the host names in a dynamic zone that a wildcard no longer answers, because records below them make
-/// them empty non-terminals (RFC 4592). Maps each such name to that wildcard. The cost is proportional to the
-/// number of names that have records below them.
+/// Maps each masked name to the wildcard that would cover it. The cost is proportional to the number of names
+/// that have records below them.
 pub(crate) fn find_masked_names(zone: &DynamicZone) -> BTreeMap<&Name, Name> {
     let mut cache = HashMap::new();
     // Names such as `_tcp` are not host names (RFC 8552).

@@ -46,8 +46,6 @@ pub struct DynamicZones {
 }
 
 impl DynamicZones {
-    /// Builds the dynamic zones from `journal`, the stored DNS UPDATE writes, with the zone settings of the
-    /// compiled configuration `plan`.
     pub fn from_journal(journal: &RecordJournal, plan: &Plan) -> DynamicZones {
         let mut zones = DynamicZones::default();
         zones.apply_plan(plan);
@@ -56,25 +54,21 @@ impl DynamicZones {
         zones
     }
 
-    /// Returns the zone with this apex.
     #[inline]
     pub fn zone(&self, origin: &Name) -> Option<&DynamicZone> {
         self.zones.get(origin)
     }
 
-    /// Returns the dynamic (DNS UPDATE) zone whose apex is `origin` for modification, if there is one.
     pub(crate) fn zone_mut(&mut self, origin: &Name) -> Option<&mut DynamicZone> {
         self.zones.get_mut(origin)
     }
 
-    /// Iterates over all zones.
     pub fn iter(&self) -> impl Iterator<Item = &DynamicZone> {
         self.zones.values()
     }
 
-    /// Applies the dynamic zone settings of the compiled configuration `plan`, and creates zones that are
-    /// new. Rebuilds a zone only if the new settings hide or reveal stored records, change the health-checked
-    /// servers that are derived from them, or change the NSEC/NSEC3 method.
+    /// Creates zones that are new. Rebuilds a zone only if the new settings hide or reveal stored records,
+    /// change their nodes, or change the NSEC/NSEC3 method.
     pub(crate) fn apply_plan(&mut self, plan: &Plan) {
         for served in plan.served_zones.iter().filter(|served| served.dynamic.is_some()) {
             self.zones
@@ -86,9 +80,8 @@ impl DynamicZones {
         }
     }
 
-    /// Stores an RRset from an accepted DNS UPDATE in its zone, ignoring ACME challenges. `journal_head` is a
-    /// position in the journal of updates that includes this write. Returns whether the addresses registered
-    /// for any cluster changed.
+    /// Ignores ACME challenges. `journal_head` is a journal position that includes `write`. Returns whether
+    /// any cluster's addresses changed.
     pub fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let origin = &write.key.zone;
         if let RrsetWriter::AcmeChallenge(_) = write.key.writer {
@@ -100,9 +93,8 @@ impl DynamicZones {
             .apply_write(write, journal_head)
     }
 
-    /// Describes the records from DNS UPDATE that are served under the configuration `before` but not under
-    /// `after`. Returns one message per zone, cause and sender of the updates (a cluster or the zone's
-    /// `keys`).
+    /// Describes the records that are served under `before` but not `after`, with one message per zone, cause
+    /// and writer.
     pub fn describe_lost_records(&self, before: &Plan, after: &Plan) -> Vec<String> {
         let mut counts: BTreeMap<(&Name, &RrsetWriter, UnservedReason), usize> = BTreeMap::new();
         for (origin, zone) in &self.zones {
@@ -136,8 +128,7 @@ impl DynamicZones {
         counts.into_iter().map(format_warning).collect()
     }
 
-    /// Returns the compiled configuration `plan` with the addresses that each cluster registered by DNS
-    /// UPDATE as that cluster's nodes.
+    /// Returns `plan` with the addresses that each cluster wrote as its nodes.
     pub fn plan_with_dynamic_nodes(&self, plan: &Arc<Plan>) -> Arc<Plan> {
         let mut changes = Vec::new();
         for served in &plan.served_zones {
@@ -164,9 +155,8 @@ impl DynamicZones {
         plan.with_nodes(changes).map_or_else(|| Arc::clone(plan), Arc::new)
     }
 
-    /// Returns a warning for each cluster whose records from DNS UPDATE would exceed the limit on
-    /// health-checked nodes per address family under the new configuration `plan`. Checks only zones in which
-    /// `plan` changes which records are served or how they are probed.
+    /// Warns about each cluster that would exceed the limit on nodes per family under `plan`. Checks only
+    /// zones in which `plan` changes which records are served or how they are probed.
     pub fn describe_pool_overflows(&self, plan: &Plan) -> Vec<String> {
         let mut warnings = Vec::new();
         for served in &plan.served_zones {

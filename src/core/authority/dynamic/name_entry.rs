@@ -56,9 +56,8 @@ pub enum UnservedReason {
 }
 
 impl UnservedReason {
-    /// Returns why the zone's configuration prevents serving an RRset written by DNS UPDATE, such as an
-    /// unknown sending cluster or a disallowed address, or `None` if it does not. `config` is `None` if the
-    /// zone is no longer dynamic.
+    /// Returns why the configuration prevents serving an RRset, if it does. `config` is `None` if the zone is
+    /// no longer dynamic.
     pub(crate) fn from_config(
         write: &RrsetWrite,
         config: Option<&DynamicZoneConfig>,
@@ -71,8 +70,7 @@ impl UnservedReason {
         write.rdatas.iter().find_map(|rdata| screen_record(&write.key, rdata, config))
     }
 
-    /// Returns why a record stored by DNS UPDATE is not served, as a clause for messages, such as "a record
-    /// is malformed".
+    /// Returns a clause for messages, such as "a record is malformed".
     pub fn description(self) -> &'static str {
         match self {
             UnservedReason::UnknownZone => "the zone is not configured as a dynamic zone",
@@ -86,12 +84,10 @@ impl UnservedReason {
 }
 
 impl NameEntry {
-    /// Builds a dynamic zone's entry for `name` from `writes`, its RRsets stored by DNS UPDATE, selecting
-    /// those that `config` allows to be served. The caller sets `nodes`.
+    /// Selects the `writes` that `config` allows to be served. The caller sets `nodes`.
     ///
     /// In a conflict, other records take precedence over a CNAME, and a later CNAME over an earlier one.
-    /// Steered records (chosen per client) take precedence over ordinary ones because they are
-    /// health-checked.
+    /// Steered records take precedence over ordinary ones because they are health-checked.
     pub(super) fn new(
         name: &Name,
         writes: Vec<Arc<RrsetWrite>>,
@@ -129,7 +125,7 @@ impl NameEntry {
         NameEntry { writes, unsteered, steered, nodes: None, has_hidden_ipv6, child_count }
     }
 
-    /// Returns whether the name has any served records. An AAAA RRset that `ipv6 = "off"` hides also counts.
+    /// An AAAA RRset that `ipv6 = "off"` hides also counts.
     pub(crate) fn has_records(&self) -> bool {
         !self.unsteered.is_empty() || !self.steered.is_empty() || self.has_hidden_ipv6
     }
@@ -139,26 +135,20 @@ impl NameEntry {
         self.has_records() || self.child_count > 0
     }
 
-    /// Returns this name's ordinary RRset of type `rtype`, which is the same for all clients. Returns `None`
-    /// if there is none, or if that type is chosen per client by location and health.
+    /// Returns `None` if there is no such RRset, or if that type is steered.
     pub(crate) fn unsteered_rrset(&self, rtype: u16) -> Option<&RrsetWrite> {
         self.unsteered.iter().find(|write| write.key.rtype == rtype).map(|write| &**write)
     }
 
-    /// Returns whether this name's records of type `rtype` are steered, that is, chosen per client by
-    /// location and health instead of being the same for all clients.
     pub(crate) fn is_steered(&self, rtype: u16) -> bool {
         self.steered.iter().any(|write| write.key.rtype == rtype)
     }
 
-    /// Returns the RRsets stored at this name by the DNS UPDATE client `writer`: a cluster, or the TSIG keys
-    /// in the zone's `keys` setting.
     pub(crate) fn writes_by<'h>(&'h self, writer: &RrsetWriter) -> impl Iterator<Item = &'h Arc<RrsetWrite>> {
         self.writes.iter().filter(move |write| write.key.writer == *writer)
     }
 
-    /// Returns why `write`, an RRset stored at this name by UPDATE, is not fully served (such as a conflict
-    /// with other records), or `None` if it is.
+    /// Returns why `write` is not fully served, or `None` if it is.
     pub fn unserved_reason(
         &self,
         write: &RrsetWrite,
@@ -179,8 +169,7 @@ impl NameEntry {
     }
 }
 
-/// Returns an RRset written by DNS UPDATE without the records that are not served, because they are malformed
-/// or their address is outside the zone's allowed `networks`. Returns `None` if none remain.
+/// Drops records that are malformed or outside `networks`. Returns `None` if none remain.
 fn filter_served_records(write: &RrsetWrite, config: &DynamicZoneConfig) -> Option<Arc<RrsetWrite>> {
     let mut filtered = write.clone();
     filtered.rdatas.retain(|rdata| screen_record(&write.key, rdata, config).is_none());

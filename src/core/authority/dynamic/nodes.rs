@@ -24,21 +24,18 @@ pub struct NodeEndpoint {
 }
 
 impl NodeEndpoint {
-    /// Returns the address family of this dynamically registered node. A load balancer is known only by host
-    /// name, so the family of its dummy IP address is returned.
+    /// For a load balancer, returns the family of its placeholder address.
     pub fn family(&self) -> IpFamily {
         IpFamily::from_address(self.ip)
     }
 
-    /// Returns the address or load balancer of a node that was registered by UPDATE, or `None` if the node
-    /// has no address.
+    /// Returns `None` if the node has no address.
     pub(crate) fn from_node(node: &Node) -> Option<NodeEndpoint> {
         let NodeAddress { ip, target, host, .. } = node.addresses.first()?;
         Some(NodeEndpoint { ip: *ip, target: target.clone(), host: host.clone() })
     }
 
-    /// Returns the position of this address or load balancer, registered by DNS UPDATE, among the addresses
-    /// of `cluster` in the same family, or `None` if it is not a node of the cluster. The cluster's nodes
+    /// Returns this endpoint's position among the cluster's addresses in the same family. The cluster's nodes
     /// must be sorted by endpoint.
     pub(crate) fn member_index(&self, cluster: &Cluster) -> Option<usize> {
         let compare = |node: &Node| {
@@ -52,9 +49,8 @@ impl NodeEndpoint {
         index.checked_sub(cluster.nodes.partition_point(is_earlier))
     }
 
-    /// Builds the cluster node (a server to health-check and serve) for this address or load balancer
-    /// registered by DNS UPDATE. The node's name is like `203-0-113-10`, or `203-0-113-10_app` if it is
-    /// probed for the name `app` in the zone `origin`.
+    /// The node's key is like `203-0-113-10`, or `203-0-113-10_app` if it is probed for the name `app` in
+    /// `origin`.
     pub(super) fn to_node(&self, origin: &Name) -> Node {
         let mut key = match &self.target {
             // Cloud providers start the host name with the load balancer's name.
@@ -87,8 +83,8 @@ impl NodeEndpoint {
     }
 }
 
-/// Joins DNS labels with `_` for use in a dynamic node's identifier. Replaces bytes other than letters and
-/// digits with `-`, and truncates to `len_max` characters.
+/// Joins labels with `_`, replaces bytes other than letters and digits with `-`, and truncates to `len_max`
+/// characters.
 fn format_key_part<'l>(labels: impl Iterator<Item = &'l [u8]>, len_max: usize) -> String {
     let sanitize = |byte: &u8| if byte.is_ascii_alphanumeric() { char::from(*byte) } else { '-' };
     let labels: Vec<String> = labels.map(|label| label.iter().map(sanitize).collect()).collect();
@@ -105,8 +101,7 @@ pub struct NodeSet {
 }
 
 impl NodeSet {
-    /// Collects the nodes (addresses or load balancers) of a dynamic name from `steered`, the address and
-    /// CNAME RRsets that clusters registered for it by UPDATE. Returns `None` if there are none.
+    /// Collects the nodes of the `steered` RRsets. Returns `None` if there are none.
     pub(super) fn new(
         name: &Name,
         steered: &[Arc<RrsetWrite>],
@@ -125,35 +120,26 @@ impl NodeSet {
         (!endpoints.is_empty()).then(|| NodeSet::from_unsorted(service, endpoints))
     }
 
-    /// Returns a copy of this set of nodes behind a DNS name with `extra` added, given as pairs of cluster
-    /// name and address or load balancer.
     pub(super) fn with_endpoints(&self, extra: &[(Arc<str>, NodeEndpoint)]) -> NodeSet {
         NodeSet::from_unsorted(self.service, [&self.endpoints[..], extra].concat())
     }
 
-    /// Creates the set of nodes behind a name registered by DNS UPDATE. Sorts and deduplicates `endpoints`,
-    /// which are pairs of cluster name and address or load balancer. `service` is an index into the zone's
-    /// services.
+    /// Sorts and deduplicates `endpoints`.
     fn from_unsorted(service: usize, mut endpoints: Vec<(Arc<str>, NodeEndpoint)>) -> NodeSet {
         endpoints.sort_unstable();
         endpoints.dedup();
         NodeSet { service, endpoints: endpoints.into() }
     }
 
-    /// Returns whether these nodes of a dynamic name are load balancers that it points to by CNAME, rather
-    /// than IP addresses.
+    /// Returns whether the nodes are load balancers behind a CNAME, rather than addresses.
     pub(crate) fn is_alias(&self) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.target.is_some())
     }
 
-    /// Returns whether any node in this set (the servers registered for a name by DNS UPDATE) is in the
-    /// address `family`.
     pub(crate) fn has_family(&self, family: IpFamily) -> bool {
         self.endpoints.iter().any(|(_, endpoint)| endpoint.family() == family)
     }
 
-    /// Returns those addresses or load balancers in this set (all that were registered for one name by DNS
-    /// UPDATE) that `cluster` registered and that are in `family`.
     pub(crate) fn pool_endpoints<'s>(
         &'s self,
         cluster: &'s Cluster,
@@ -166,17 +152,13 @@ impl NodeSet {
         matching.map(|(_, endpoint)| endpoint)
     }
 
-    /// Returns which of the cluster's addresses in `family` belong to this set (the nodes registered for a
-    /// name by DNS UPDATE), as a mask in which bit n is the nth address.
+    /// Returns a mask in which bit n is set if the cluster's nth address in `family` is in this set.
     pub(crate) fn member_mask(&self, cluster: &Cluster, family: IpFamily) -> u128 {
         let members =
             self.pool_endpoints(cluster, family).filter_map(|endpoint| endpoint.member_index(cluster));
         members.fold(0, |mask, member| mask | 1 << member)
     }
 
-    /// Returns which steering settings, clusters and address families serve a name added by DNS UPDATE,
-    /// without the addresses. Names are grouped by this key because, while their nodes are healthy, they send
-    /// each client to the same cluster.
     pub(crate) fn footprint(&self) -> ClusterFootprint {
         let pools = self.endpoints.iter().map(|(key, endpoint)| (Arc::clone(key), endpoint.family()));
         let mut pools: Vec<_> = pools.collect();

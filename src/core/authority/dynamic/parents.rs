@@ -14,14 +14,11 @@ use crate::dns::wire::name::Name;
 pub struct ParentNames(BTreeMap<RrsetWriter, HashTrieMapSync<Name, u32>>);
 
 impl ParentNames {
-    /// Returns the number of intermediate names between the zone apex and the records that the DNS UPDATE
-    /// client `writer` has stored. They count against that client's quota.
     pub fn count(&self, writer: &RrsetWriter) -> usize {
         self.0.get(writer).map_or(0, HashTrieMapSync::size)
     }
 
-    /// Registers the intermediate names between the zone apex and the owner of the new RRset `subject`. They
-    /// count against the quota of the DNS UPDATE client that wrote the RRset.
+    /// Registers the names between the apex and the owner of the new RRset `subject`.
     pub(super) fn add_rrset(&mut self, subject: &RrsetKey) {
         let names = self.0.entry(subject.writer.clone()).or_insert_with(HashTrieMapSync::new_sync);
         for name in ancestors_below_apex(subject) {
@@ -33,9 +30,8 @@ impl ParentNames {
         }
     }
 
-    /// Unregisters the intermediate names between the zone apex and the owner of the deleted RRset `subject`,
-    /// so that they no longer count against the quota of the DNS UPDATE client that wrote it. Keeps those
-    /// that still have other records of that client below them.
+    /// Unregisters the names above the deleted RRset `subject`, except those that still have other records of
+    /// its writer below them.
     pub(super) fn remove_rrset(&mut self, subject: &RrsetKey) {
         let Some(names) = self.0.get_mut(&subject.writer) else { return };
         for name in ancestors_below_apex(subject) {
@@ -47,8 +43,7 @@ impl ParentNames {
         }
     }
 
-    /// Iterates over the intermediate names between the zone apex and the records stored by DNS UPDATE. A
-    /// name is repeated for each UPDATE client that has records below it.
+    /// A name is repeated for each writer that has records below it.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Name> {
         self.0.values().flat_map(|names| names.keys())
     }

@@ -7,8 +7,7 @@ use crate::dns::dynamic::rrset_write::{RrsetKey, parse_address};
 use crate::dns::wire::rdata_rules::follows_type_rules;
 use crate::dns::wire::rdata_rules::svcb::{address_hints, is_service_binding};
 
-/// Returns why a record that was added to the RRset `subject` by UPDATE is not served: it is malformed, or a
-/// cluster wrote an address outside the allowed `networks`. Returns `None` if neither applies.
+/// Returns why a record is not served: it is malformed, or a cluster wrote an address outside `networks`.
 pub(super) fn screen_record(
     subject: &RrsetKey,
     rdata: &[u8],

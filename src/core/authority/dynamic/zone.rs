@@ -64,8 +64,7 @@ pub(crate) struct DynamicMatch<'z> {
 }
 
 impl DynamicZone {
-    /// Creates an empty dynamic (DNS UPDATE) zone with the apex `origin`. It has no configuration yet, so it
-    /// is not served.
+    /// The zone has no configuration yet, so it is not served.
     pub(super) fn new(origin: Name) -> DynamicZone {
         let mut names = HashTrieMapSync::new_sync();
         // The SOA and NS records of the master file make the apex exist.
@@ -85,25 +84,23 @@ impl DynamicZone {
         }
     }
 
-    /// Returns the zone's apex.
     pub fn origin(&self) -> &Name {
         &self.origin
     }
 
-    /// Returns the position that the journal of DNS UPDATE writes had reached at the zone's last change, or
-    /// at startup. It increases with each change and never decreases.
+    /// Returns the journal's position at the zone's last change, or at startup. It increases with each
+    /// change.
     pub(crate) fn journal_head(&self) -> u64 {
         self.journal_head
     }
 
-    /// Sets the position that the journal of DNS UPDATE writes had reached at the zone's last change. The
-    /// zone's SOA serial is based on it.
+    /// The zone's SOA serial is based on this position.
     pub(super) fn set_journal_head(&mut self, journal_head: u64) {
         self.journal_head = journal_head;
     }
 
-    /// Returns what DNS UPDATE has stored at exactly this name (in wire format; wildcards do not match),
-    /// whether or not its records are served.
+    /// Returns the entry at exactly `name` (wire format; wildcards do not match), whether or not its records
+    /// are served.
     #[inline]
     pub fn entry(&self, name: &[u8]) -> Option<&NameEntry> {
         self.names.get(name).map(|entry| &**entry)
@@ -119,21 +116,14 @@ impl DynamicZone {
         self.names.size()
     }
 
-    /// Returns the intermediate names between the zone apex and the records that each DNS UPDATE client has
-    /// stored, such as `b.<zone>` for `a.b.<zone>`. A client is a cluster, or the TSIG keys in the zone's
-    /// `keys` setting.
     pub fn parents(&self) -> &ParentNames {
         &self.parents
     }
 
-    /// Returns the number of records and RDATA bytes that each DNS UPDATE client stores in the zone. A client
-    /// is a cluster, or the TSIG keys in the zone's `keys` setting.
     pub fn usage(&self) -> &BTreeMap<RrsetWriter, WriterUsage> {
         &self.usage
     }
 
-    /// Returns the index that groups the zone's names by the nodes (addresses or load balancers) that
-    /// clusters registered for them by DNS UPDATE. It covers only names whose answers are chosen per client.
     pub(crate) fn index(&self) -> &NameIndex {
         &self.index
     }
@@ -195,8 +185,8 @@ impl DynamicZone {
         self.version
     }
 
-    /// Returns the names whose records or NSEC/NSEC3 records changed since the zone's change counter was at
-    /// `version`, or `None` if the bounded change history no longer reaches back that far.
+    /// Returns the names whose records or NSEC/NSEC3 records changed since `version`, or `None` if the
+    /// history no longer reaches back that far.
     pub(crate) fn names_changed_since(&self, version: u64) -> Option<BTreeSet<&Name>> {
         let is_known = version == self.version || self.changed_names.contains_key(&(version + 1));
         is_known.then(|| self.changed_names.range(version + 1..).map(|(_, name)| name).collect())
@@ -234,9 +224,8 @@ impl DynamicZone {
         };
     }
 
-    /// Stores an RRset from an accepted DNS UPDATE, or deletes the RRset if `write` has no records.
-    /// `journal_head` is a position in the journal of updates that includes this write. Returns whether the
-    /// addresses registered for any cluster changed.
+    /// Deletes the RRset if `write` has no records. `journal_head` is a journal position that includes
+    /// `write`. Returns whether any cluster's addresses changed.
     pub(crate) fn apply_write(&mut self, write: &Arc<RrsetWrite>, journal_head: u64) -> bool {
         let RrsetWrite { key: subject, rdatas, .. } = &**write;
         let mut writes =
@@ -286,8 +275,7 @@ impl DynamicZone {
         }
     }
 
-    /// Stores `entry`, the records at `name`, or deletes the name if the entry is empty. Adds the name to the
-    /// NSEC/NSEC3 chain or removes it, as needed.
+    /// Deletes the name if `entry` is empty, and updates the NSEC/NSEC3 chain.
     fn store_entry(&mut self, name: &Name, entry: NameEntry) {
         let had_nsec = self.has_nsec(name);
         if entry.exists() || !entry.writes.is_empty() {
@@ -310,8 +298,7 @@ impl DynamicZone {
         }
     }
 
-    /// Keeps serving `replaced`, the old addresses or load balancers of `name` that a DNS UPDATE has just
-    /// replaced, together with the new ones. They stay until the name's next write or
+    /// Keeps serving the `replaced` nodes with the new ones, until the name's next write or
     /// [`DynamicZone::remove_replaced_nodes`].
     pub(crate) fn retain_replaced_nodes(&mut self, name: &Name, replaced: &[(Arc<str>, NodeEndpoint)]) {
         let Some(mut entry) = self.entry(name.as_wire()).cloned() else { return };
@@ -320,9 +307,8 @@ impl DynamicZone {
         self.store_entry(name, entry);
     }
 
-    /// Stops serving the old addresses or load balancers that `name` kept after a DNS UPDATE replaced them
-    /// with `successors`. Does nothing if a later update has also replaced `successors`. Returns whether any
-    /// cluster's addresses changed.
+    /// Stops serving the nodes that `successors` replaced, unless a later update has also replaced those.
+    /// Returns whether any cluster's addresses changed.
     pub(crate) fn remove_replaced_nodes(&mut self, name: &Name, successors: &NodeSet) -> bool {
         let (Some(entry), Some(config)) = (self.entry(name.as_wire()), &self.config) else {
             return false;
@@ -335,8 +321,7 @@ impl DynamicZone {
         self.set_rrsets(name, writes)
     }
 
-    /// Increments the zone's change counter and adds `name` to the bounded history of changed names, dropping
-    /// the oldest entry if it is full.
+    /// Increments the version and records `name`, dropping the oldest entry if the history is full.
     fn mark_changed(&mut self, name: Name) {
         self.version += 1;
         self.changed_names.insert_mut(self.version, name);

@@ -20,8 +20,7 @@ pub(super) struct ExportSigner<'s> {
 }
 
 impl<'s> ExportSigner<'s> {
-    /// Creates the DNSSEC signer for the records that a zone transfer sends from the zone with index `zone`,
-    /// as of `unix_secs`. Returns `None` if the zone is unsigned or its keys are unusable.
+    /// Returns `None` if the zone is unsigned or its keys are unusable.
     pub(super) fn new(snapshot: &'s Snapshot, zone: u32, unix_secs: u64) -> Option<ExportSigner<'s>> {
         let (signer, denial) = (snapshot.signing.signer(zone)?, snapshot.plan.zones.denial_chain(zone)?);
         Some(ExportSigner { snapshot, signer, denial, unix_secs })
@@ -46,7 +45,6 @@ impl<'s> ExportSigner<'s> {
         self.sign_records(records, |record| self.needs_signature(record))
     }
 
-    /// Returns the TTL of the zone's NSEC or NSEC3 records.
     pub(super) fn nsec_ttl_secs(&self) -> u32 {
         self.denial.ttl_secs
     }

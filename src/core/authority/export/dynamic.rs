@@ -80,8 +80,7 @@ impl DynamicZoneExporter<'_> {
     }
 }
 
-/// Returns the RDATA that `service` gives a client of unknown location, for use in a zone transfer: its
-/// addresses of type `rtype`, or its CNAME target. Fails if the client gets no cluster.
+/// Returns the RDATA that a client of unknown location gets: addresses of type `rtype`, or the CNAME target.
 fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>, NoClusterReason> {
     let ServiceView { snapshot, route, .. } = service;
     let client = snapshot.plan.identify_client(route, None, UNKNOWN_CLIENT);
@@ -96,9 +95,8 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
     Ok(addresses.as_bytes().chunks_exact(if rtype == rtype::AAAA { 16 } else { 4 }).map(Box::from).collect())
 }
 
-/// Builds the next version that secondaries can transfer of a DNS UPDATE zone whose configuration and keys
-/// are unchanged since `previous`. Rebuilds and signs only the names written since then, from `all_up`, a
-/// snapshot with all nodes healthy. Returns `None` if nothing was written or the zone's keys are unusable.
+/// Rebuilds and signs only the names written since `previous`, whose configuration and keys must be
+/// unchanged. Returns `None` if nothing was written or the keys are unusable.
 pub fn build_incremental_version(
     all_up: &Snapshot,
     zone_index: u32,

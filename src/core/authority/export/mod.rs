@@ -106,9 +106,8 @@ fn newer_serial(a: u32, b: u32) -> u32 {
     if is_newer_serial(b, a) { b } else { a }
 }
 
-/// Returns the first SOA serial after startup for a zone whose serials the server generates. It is the newest
-/// of the Unix time, the zone file's serial, and the successor of the serial that the previous run saved in
-/// `checkpoint`.
+/// For a zone with generated serials, returns the newest of the Unix time, the zone file's serial, and the
+/// successor of the serial in `checkpoint`.
 pub fn initial_serial(file_serial: u32, checkpoint: Option<ZoneCheckpoint>, unix_secs: u64) -> u32 {
     checkpoint
         .map(|checkpoint| checkpoint.serial_after_restart(unix_secs))
@@ -116,10 +115,9 @@ pub fn initial_serial(file_serial: u32, checkpoint: Option<ZoneCheckpoint>, unix
         .fold(newer_serial(unix_secs as u32, file_serial), newer_serial)
 }
 
-/// Builds the first version (records and serial) since startup that secondaries can transfer, for a zone
-/// whose serials the server generates. `checkpoint` is what the previous run saved about the zone. `all_up`,
-/// a snapshot with all nodes healthy, supplies the answers for services that are down in `snapshot`. Returns
-/// `None` if the zone is not transferable or its DNSSEC keys are unusable.
+/// Builds the first version since startup of a zone with generated serials. `all_up` supplies the answers for
+/// services that are down in `snapshot`. Returns `None` if the zone is not transferable or its keys are
+/// unusable.
 pub fn build_first_version(
     snapshot: &Snapshot,
     all_up: &Snapshot,
@@ -140,10 +138,8 @@ pub fn build_first_version(
     )
 }
 
-/// Builds the next version that secondaries can transfer, for a zone whose serials the server generates, if
-/// its content changed or `force` is set. The serial is `unix_secs`, but always newer than that of
-/// `previous`. `all_up`, a snapshot with all nodes healthy, supplies the answers for services that are down
-/// in `snapshot`.
+/// Builds the next version of a zone with generated serials, if its content changed or `force` is set. The
+/// serial is `unix_secs`, but always newer than that of `previous`.
 pub fn build_next_version(
     snapshot: &Snapshot,
     all_up: &Snapshot,
@@ -195,10 +191,8 @@ fn build_content(
     Some((soa, content))
 }
 
-/// Collects the contents of a zone transfer: the zone's SOA, its other configured records (static, and each
-/// service's answer for a client of unknown location), and its signer. `all_up` supplies the answers for
-/// services that are down in `snapshot`. Returns `None`, like [`build_content`], if the zone is not
-/// transferable or its DNSSEC keys are unusable.
+/// Returns the zone's SOA, its other configured records and its signer. See [`build_content`] for `all_up`
+/// and `None`.
 fn collect_configured_records<'s>(
     snapshot: &'s Snapshot,
     all_up: &Snapshot,
@@ -245,9 +239,8 @@ pub(crate) fn resolve_rdatas(
     query_rdatas(snapshot, &mut vec![0; MESSAGE_MAX], owner, rtype, now)
 }
 
-/// Answers an in-process query for `owner` and `qtype` from `snapshot`, as if a client of unknown location
-/// had sent it. Returns the RDATA of the records at `owner`, or `None` unless the response is NOERROR. `buf`
-/// is scratch space for the message.
+/// Queries `snapshot` as a client of unknown location. Returns the RDATA at `owner`, or `None` unless the
+/// response is NOERROR. `buf` is scratch space.
 fn query_rdatas(
     snapshot: &Snapshot,
     buf: &mut [u8],

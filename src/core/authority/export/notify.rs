@@ -54,8 +54,7 @@ impl SecondaryRequest {
         SecondaryRequest::from_message(bytes, key, unix_secs)
     }
 
-    /// Creates a request to a secondary nameserver from the encoded DNS message `bytes`, and signs it with
-    /// TSIG if there is a `key`.
+    /// Signs the message with TSIG if there is a `key`.
     fn from_message(mut bytes: Vec<u8>, key: Option<Arc<TsigKey>>, unix_secs: u64) -> SecondaryRequest {
         let id = [bytes[0], bytes[1]];
         let mut signer = key.map(|key| TsigSigner::for_query(key, id));
@@ -68,7 +67,6 @@ impl SecondaryRequest {
         SecondaryRequest { message: bytes, signer }
     }
 
-    /// Returns the message in wire format.
     pub fn as_bytes(&self) -> &[u8] {
         &self.message
     }
@@ -106,8 +104,6 @@ pub enum SoaQueryResult {
 }
 
 impl SoaQueryResult {
-    /// Interprets a secondary's response to a SOA query, given its RCODE: the secondary reports a serial,
-    /// does not serve the zone, or does not reveal its serial.
     pub fn from_response(message: &[u8], rcode: u16) -> SoaQueryResult {
         let is_truncated = message.get(2).is_some_and(|flags| flags & 2 != 0);
         match rcode {

@@ -101,8 +101,7 @@ pub struct LaggingSecondary {
 }
 
 impl SecondaryMonitor {
-    /// Records the current zone versions in `snapshot`, and tracks exactly the secondaries that its
-    /// configuration lists as NOTIFY targets.
+    /// Records the current zone versions, and tracks exactly the secondaries that are NOTIFY targets.
     pub fn sync_with_snapshot(&mut self, snapshot: &Snapshot, now: Instant) {
         let plan = &snapshot.plan;
         let zones = (0..).zip(&plan.served_zones).filter(|(_, zone)| !zone.secondaries.notify.is_empty());
@@ -236,8 +235,7 @@ impl SecondaryMonitor {
 }
 
 impl SerialHistory {
-    /// Records that the zone `version` is now offered to secondaries, and discards the serials that were
-    /// replaced more than `TRANSFER_DEADLINE` ago.
+    /// Also discards the serials that were replaced more than `TRANSFER_DEADLINE` ago.
     fn record_version(&mut self, version: &Arc<ZoneVersion>, now: Instant) {
         if self.published.is_empty() || !Arc::ptr_eq(&self.current_version, version) {
             let serial = version.serial();
@@ -251,9 +249,8 @@ impl SerialHistory {
         self.published.drain(..old);
     }
 
-    /// Returns whether a secondary with this SOA serial counts as up to date, because the serial is current
-    /// or was replaced only recently. `fetched` is the last serial that it transferred from this server, and
-    /// when; it matters if a serial was reused.
+    /// Returns whether `serial` is current or was replaced only recently. `fetched` is the secondary's last
+    /// transfer from this server, which matters if a serial was reused.
     fn is_acceptable_serial(&self, serial: u32, fetched: Option<(u32, Instant)>) -> bool {
         let is_current = |published: &PublishedSerial| {
             let has_fetched = || {
@@ -274,8 +271,6 @@ impl SerialHistory {
 }
 
 impl SecondaryState {
-    /// Creates the state that tracks whether one secondary nameserver keeps up with a zone's serial, starting
-    /// at `now` with no known serial or problem.
     fn new(now: Instant) -> SecondaryState {
         SecondaryState {
             tracked_since: now,
@@ -287,9 +282,8 @@ impl SecondaryState {
         }
     }
 
-    /// Returns why the secondary at `address` is out of sync with a zone, such as an old serial or no
-    /// response. Returns `None` if it is in sync or it is too early to tell. `has_other_primaries` means that
-    /// other primaries may serve the zone with their own serials.
+    /// Returns `None` if the secondary is in sync or it is too early to tell. `has_other_primaries` means
+    /// that other primaries may serve the zone with their own serials.
     fn diagnose(
         &self,
         zone: &SerialHistory,

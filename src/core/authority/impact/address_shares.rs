@@ -22,8 +22,6 @@ pub(crate) struct AddressSpaceShares {
 }
 
 impl AddressSpaceShares {
-    /// Computes, for each cluster, the share of all geolocated IP addresses whose first choice it is, and the
-    /// share that it actually serves with the node health in `snapshot`.
     pub(crate) fn new(snapshot: &Snapshot) -> AddressSpaceShares {
         let plan = &*snapshot.plan;
         let groups = [ClientGroup::collect_static(plan), ClientGroup::collect_dynamic(&[snapshot])].concat();

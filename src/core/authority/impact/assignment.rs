@@ -28,8 +28,6 @@ pub(super) enum ClientAssignment<C = ClusterId> {
 }
 
 impl<C> ClientAssignment<C> {
-    /// Returns the same outcome for these clients (healthy, fail open or no address), with the cluster's
-    /// identifier, if any, converted by `convert`.
     pub(super) fn map_cluster<D>(self, convert: impl FnOnce(C) -> D) -> ClientAssignment<D> {
         match self {
             ClientAssignment::Healthy(cluster) => ClientAssignment::Healthy(convert(cluster)),
@@ -39,8 +37,6 @@ impl<C> ClientAssignment<C> {
         }
     }
 
-    /// Returns the cluster that the clients get, whether healthy or served although down (fail open). Returns
-    /// `None` if they get NODATA or SERVFAIL.
     pub(super) fn cluster(self) -> Option<C> {
         match self {
             ClientAssignment::Healthy(cluster) | ClientAssignment::FailOpen(cluster) => Some(cluster),
@@ -48,8 +44,6 @@ impl<C> ClientAssignment<C> {
         }
     }
 
-    /// Returns the label that reports use for what these clients get: a healthy cluster (`answered`), down
-    /// nodes (fail open), only the other address family, or SERVFAIL.
     pub(super) fn outcome_label(&self) -> &'static str {
         match self {
             ClientAssignment::Healthy(_) => "answered",
@@ -60,8 +54,8 @@ impl<C> ClientAssignment<C> {
     }
 }
 
-/// Chooses the cluster for one `slot` (one of 64 equal shares) of the clients whose cluster preference order
-/// is `list`. All simulations go through this function, which uses the same code as the query path.
+/// Chooses the cluster for one `slot` of `list`. All simulations go through this function, which uses the
+/// same code as the query path.
 pub(super) fn assign_slot(
     service: ServiceView<'_>,
     (list, list_index): (&RankedList, u32),
@@ -87,15 +81,10 @@ pub(super) struct SlotAssigner<'s> {
 }
 
 impl<'s> SlotAssigner<'s> {
-    /// Creates an assigner that simulates which cluster each client of `route` gets, given the node health in
-    /// `snapshot`.
     pub(super) fn new(snapshot: &'s Snapshot, route: &'s ServiceRoute) -> SlotAssigner<'s> {
         SlotAssigner::from_service(snapshot.service_view(route))
     }
 
-    /// Creates an assigner that simulates which cluster each client of `service` gets. Also checks whether
-    /// each cluster accepts either all clients or none, as opposed to a fraction of them, in which case one
-    /// choice can be reused for many clients.
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
         let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
@@ -105,8 +94,7 @@ impl<'s> SlotAssigner<'s> {
         SlotAssigner { service, is_uniform: open.all(|open| matches!(open, 0 | u64::MAX)) }
     }
 
-    /// Calls `visit` with the cluster assignment of each slot (one of 64 equal shares) of the clients whose
-    /// preference order is `list`. Visits only the slots set in the `slots` mask (bit n is slot n).
+    /// Visits only the slots that are set in `slots` (bit n is slot n).
     pub(super) fn for_each_slot(
         &self,
         (list, list_index): (&RankedList, u32),
@@ -144,9 +132,7 @@ pub(super) struct RouteAssignments {
 }
 
 impl RouteAssignments {
-    /// Simulates which cluster serves each client of `route` (a service in one address family), given the
-    /// node health in `snapshot`. Clients are grouped by their cluster preference order and hashed into 64
-    /// slots; only the slots that have clients according to `weights` are evaluated.
+    /// Evaluates only the slots that have clients according to `weights`.
     pub(super) fn new(
         snapshot: &Snapshot,
         route: &ServiceRoute,
@@ -181,15 +167,12 @@ impl RouteAssignments {
         RouteAssignments { clusters, served }
     }
 
-    /// Returns the clients that a cluster serves, including those that get its down nodes (fail open). Each
-    /// entry has a cluster preference list and a mask of the hash slots (64 per list) whose clients get this
-    /// cluster.
+    /// Includes the slots that get the cluster's down nodes.
     pub(super) fn assigned_slots(&self, cluster: ClusterId) -> &[AssignedSlots] {
         &self.served[usize::from(cluster.0)]
     }
 
-    /// Returns the fraction of the service's IPv4 and IPv6 clients that are sent to healthy nodes of
-    /// `cluster`.
+    /// Returns the share of clients that get healthy nodes of `cluster`.
     pub(super) fn cluster_share(&self, cluster: ClusterId) -> ClientShare {
         let mut total = ClientShare::default();
         if let Some((_, slots)) = &self.clusters[usize::from(cluster.0)] {
@@ -198,8 +181,8 @@ impl RouteAssignments {
         total
     }
 
-    /// Calls `visit` for each distinct DNS answer of `cluster`, with its addresses as concatenated bytes and
-    /// its share of all clients. `has_clients` says whether IPv4 and IPv6 have known clients; a family without any is ignored.
+    /// Calls `visit` for each distinct answer of `cluster`, with its addresses as concatenated bytes and its
+    /// share of all clients. A family without `has_clients` is ignored.
     pub(super) fn for_each_answer(
         &self,
         snapshot: &Snapshot,
@@ -219,9 +202,8 @@ impl RouteAssignments {
     }
 }
 
-/// Returns the fraction of a service's clients that each node of cluster `id` receives, by node index. The
-/// nodes in a DNS answer get equal parts because their order rotates. `has_clients` says whether IPv4 and
-/// IPv6 have known clients.
+/// Returns each node's share of the service's clients, by node index. The nodes in an answer get equal parts
+/// because their order rotates.
 pub(super) fn compute_node_shares(
     assignments: &RouteAssignments,
     snapshot: &Snapshot,

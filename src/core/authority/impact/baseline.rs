@@ -68,9 +68,7 @@ struct BaselineGroup<'s> {
 }
 
 impl<'s> ImpactBaseline<'s> {
-    /// Creates the starting point for failure simulations by computing which cluster serves each client in
-    /// the snapshot `before`. `demand` says how to estimate traffic, and `peak_utilization` is the load to
-    /// assume for the busiest cluster, as a fraction of its capacity.
+    /// `peak_utilization` is the load to assume for the busiest cluster, as a fraction of its capacity.
     pub fn new(
         before: &'s Snapshot,
         locations: &LocationTable,
@@ -80,10 +78,8 @@ impl<'s> ImpactBaseline<'s> {
         ImpactBaseline::with_cached_weights(before, locations, demand, peak_utilization, |_, _| None)
     }
 
-    /// Builds the starting point for failure simulations of another configuration, by computing which cluster
-    /// serves each client in its snapshot `other`. Converts client traffic to load with the same factor as
-    /// `self`, so that the loads of both are comparable. `ImpactBaseline::new` would instead scale the load
-    /// to that configuration's own busiest cluster.
+    /// Builds the baseline of another configuration with the same load per demand as `self`, so that their
+    /// loads are comparable. `new` would scale the load to that configuration's own busiest cluster.
     pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
         let find_weights = |map: &RoutingMap, ecs| {
             let is_same = |group: &&BaselineGroup<'_>| {
@@ -106,13 +102,8 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Creates the starting point for failure simulations by computing which cluster serves each client in
-    /// `before`, like [`ImpactBaseline::new`]. `demand` says how to estimate traffic, and `peak_utilization`
-    /// is the load to assume for the busiest cluster, as a fraction of its capacity.
-    ///
-    /// To save time, reuses the distribution of clients over a client-to-cluster map ([`ClientWeights`]) if
-    /// `find_weights` returns one from another baseline. The callback's second argument is whether the map is
-    /// for queries with ECS.
+    /// Like [`ImpactBaseline::new`], but reuses the [`ClientWeights`] that `find_weights` returns from
+    /// another baseline. The callback's second argument is whether the map is for queries with ECS.
     fn with_cached_weights(
         before: &'s Snapshot,
         locations: &LocationTable,
@@ -178,9 +169,8 @@ impl<'s> ImpactBaseline<'s> {
         baseline
     }
 
-    /// Estimates each cluster's traffic before any failure: its share of the clients times their query rate
-    /// relative to the average client, weighted as `demand` specifies. Scales traffic to load so that the
-    /// busiest cluster is at `peak_utilization` of its capacity.
+    /// A cluster's demand is its share of the clients times their relative query rate. Scales demand to load
+    /// so that the busiest cluster is at `peak_utilization`.
     fn compute_demand(&mut self, demand: &DemandModel, peak_utilization: f64) {
         let plan = &*self.before.plan;
         let space = |id: ClusterId| -> f64 {
@@ -226,17 +216,15 @@ impl<'s> ImpactBaseline<'s> {
         };
     }
 
-    /// Returns the estimated load of each cluster, in the unit of its `capacity` setting, given the node
-    /// health in `snapshot`, which must have the baseline's configuration. Empty if no cluster with a
-    /// capacity has any traffic.
+    /// Returns each cluster's load in the unit of `capacity`. `snapshot` must have the baseline's
+    /// configuration. Empty if no cluster with a capacity has demand.
     pub fn cluster_loads(&self, snapshot: &Snapshot) -> Vec<f64> {
         let Some(load_per_demand) = self.load_per_demand else { return Vec::new() };
         self.compute_cluster_demand(snapshot).iter().map(|demand| demand * load_per_demand).collect()
     }
 
-    /// Redistributes `counts`, the numbers of answers by cluster name that this model of client traffic was
-    /// built from, to the clusters that serve the same clients in `current`, another serving state of the
-    /// same configuration.
+    /// Redistributes `counts`, which this baseline was built from, to the clusters that serve the same
+    /// clients in `current`.
     ///
     /// The counts cover a past period, so a cluster that is down now may still have the count of clients that
     /// have failed over. A cluster without clients in the model, such as a standby, keeps its count.
@@ -258,8 +246,7 @@ impl<'s> ImpactBaseline<'s> {
         reassigned.collect()
     }
 
-    /// Returns the estimated client traffic that each cluster receives, by cluster ID, if clusters are chosen
-    /// according to the health in `snapshot`.
+    /// Returns the demand by cluster ID, with the health in `snapshot`.
     fn compute_cluster_demand(&self, snapshot: &Snapshot) -> Vec<f64> {
         let plan = &*self.before.plan;
         let mut demand = vec![0.0; plan.inventory.clusters.len()];
@@ -281,8 +268,8 @@ impl<'s> ImpactBaseline<'s> {
         demand
     }
 
-    /// Estimates the traffic of a group of services for each cluster preference list (by index) and each of
-    /// the 64 hash slots of that list's clients. Counts only clients that get an answer before the failure.
+    /// Returns the group's demand by list index and slot. Counts only clients that get an answer before the
+    /// failure.
     fn compute_slot_demand(&self, group: &BaselineGroup<'_>) -> Vec<(u32, [f64; SLOTS as usize])> {
         let lists = self.before.plan.maps[usize::from(group.route.map)].policy_map.lists.iter().zip(0..);
         let assigner = SlotAssigner::new(self.before, group.route);
@@ -300,15 +287,13 @@ impl<'s> ImpactBaseline<'s> {
         all.filter(|(_, slot_demand)| slot_demand.iter().any(|demand| *demand > 0.0)).collect()
     }
 
-    /// Returns how many DNS queries a client of `cluster` sends relative to the average client, which has a
-    /// rate of 1.
+    /// Returns the query rate of the cluster's clients relative to the average client.
     fn query_rate(&self, cluster: ClusterId) -> f64 {
         self.query_rates[usize::from(cluster.0)]
     }
 
-    /// Reports which clients move, lose their answer or overload a cluster in a simulated failure. `after` is
-    /// a snapshot of the baseline's configuration with more nodes down. `rebalanced` is that snapshot after
-    /// load balancing, or `None` if load balancing is disabled.
+    /// `after` has the baseline's configuration with more nodes down. `rebalanced` is that snapshot after
+    /// load balancing, or `None` if that is disabled.
     pub fn compute_impact(&self, after: &Snapshot, rebalanced: Option<&Snapshot>) -> ImpactReport {
         let plan = &*self.before.plan;
         let changed = self.changed_clusters(after);
@@ -363,9 +348,8 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Computes only the severity figures (such as unanswered clients and overload) of
-    /// [`compute_impact`](ImpactBaseline::compute_impact) for `after`, the snapshot immediately after a
-    /// failure. Fast enough to evaluate thousands of failures.
+    /// Computes only the severity figures of [`compute_impact`](ImpactBaseline::compute_impact), before
+    /// rebalancing. Fast enough to evaluate thousands of failures.
     pub fn compute_score(&self, after: &Snapshot) -> ImpactScore {
         let changed = self.changed_clusters(after);
         let (mut score, mut immediate) = (ImpactScore::default(), Vec::new());
@@ -398,23 +382,19 @@ impl<'s> ImpactBaseline<'s> {
         score
     }
 
-    /// Returns the number of distinct cluster preference orders that clients have, summed over all groups of
-    /// identically steered services. The time to simulate load rebalancing after a failure grows with this
-    /// number.
+    /// Returns the number of ranked lists over all groups. The time to simulate rebalancing grows with it.
     pub fn list_count(&self) -> usize {
         self.groups.iter().map(|group| group.weights.lists.len()).sum()
     }
 
-    /// Returns the clusters whose health state was rebuilt for `after`, the snapshot after a simulated
-    /// failure, and so may differ from the baseline.
+    /// Returns the clusters whose pools were rebuilt for `after`, and so may differ from the baseline.
     fn changed_clusters(&self, after: &Snapshot) -> Vec<ClusterId> {
         let pools = |snapshot: &'_ Snapshot, id: &ClusterId| Arc::as_ptr(&snapshot.pools[usize::from(id.0)]);
         self.before.plan.inventory.ids().filter(|id| pools(self.before, id) != pools(after, id)).collect()
     }
 
-    /// Adds the effect of `flows`, the clients of a group of services that a failure moves between clusters,
-    /// to the failure's severity `score`. Also moves their traffic in `immediate`, which holds each cluster's
-    /// demand right after the failure.
+    /// Adds `flows` to `score`, and moves their demand in `immediate`, each cluster's demand right after the
+    /// failure.
     fn accumulate_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -455,19 +435,14 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Returns the factor by which a group of services' estimated traffic differs from its configured
-    /// `demand`, because clients of different clusters query at different rates. This is the mean of the
-    /// clusters' relative query rates, weighted by their share of the group's clients.
+    /// Returns the mean of the clusters' relative query rates, weighted by their share of the group's
+    /// clients.
     fn relative_group_demand(&self, group: &BaselineGroup<'_>) -> f64 {
         group.cluster_shares.iter().zip(&self.query_rates).map(|(share, rate)| share * rate).sum()
     }
 
-    /// Computes which clients of `group`, a set of services that choose clusters identically, move to which
-    /// cluster in `after`, the snapshot after a simulated failure. `changed` lists the clusters whose health
-    /// differs in `after`.
-    ///
-    /// Normally only the clients of those clusters are reevaluated. All clients are reevaluated if one of
-    /// those clusters now accepts more clients, because it has put nodes in hold-down back in rotation.
+    /// Normally reevaluates only the clients of the `changed` clusters. Reevaluates all if one of them now
+    /// accepts more clients, because it has put nodes in hold-down back in rotation.
     fn compute_flows(
         &self,
         group: &BaselineGroup<'_>,
@@ -515,8 +490,6 @@ impl<'s> ImpactBaseline<'s> {
         flows.into_values().collect()
     }
 
-    /// Builds the report of how a simulated failure affects a service group's clients and nodes. `flows` are
-    /// the clients that move, and `changed` the clusters whose state differs in `after`.
     fn build_service_impact(
         &self,
         group: &BaselineGroup<'_>,
@@ -582,9 +555,8 @@ impl<'s> ImpactBaseline<'s> {
         }
     }
 
-    /// Returns those of the `changed` clusters that still serve clients in `after`, the snapshot after a
-    /// simulated failure, each with its nodes' client shares before and after. Counts the clients of `group`,
-    /// a set of services that choose clusters identically.
+    /// Returns the `changed` clusters that still serve clients of `group`, each with its nodes' shares before
+    /// and after.
     fn find_degraded_clusters(
         &self,
         group: &BaselineGroup<'_>,
@@ -620,8 +592,8 @@ impl<'s> ImpactBaseline<'s> {
         touched.into_iter().filter_map(describe).collect()
     }
 
-    /// Returns the addresses of cluster `id` that the service behind `route` serves before a simulated
-    /// failure but not `after` it, as concatenated bytes.
+    /// Returns the addresses of cluster `id` that are no longer served `after` the failure, as concatenated
+    /// bytes.
     fn removed_addresses(&self, route: &ServiceRoute, id: ClusterId, after: &Snapshot) -> Vec<u8> {
         let [old, new] = [self.before, after].map(|snapshot| &snapshot.pool(id, route).sets);
         let members = self.before.plan.inventory.cluster(id).members(route.family);
@@ -634,9 +606,8 @@ impl<'s> ImpactBaseline<'s> {
             .collect()
     }
 
-    /// Returns the share of DNS answers from cluster `id` that contained one of the `removed` addresses
-    /// (concatenated bytes) before a simulated failure. Counts the answers for `group`, a set of services
-    /// that choose clusters identically.
+    /// Returns the share of the answers from cluster `id` that contained one of the `removed` addresses
+    /// (concatenated bytes).
     fn failed_answer_share(&self, group: &BaselineGroup<'_>, id: ClusterId, removed: &[u8]) -> f64 {
         let (mut lost, mut total) = (0.0, 0.0);
         let address_len = if group.route.family == IpFamily::V4 { 4 } else { 16 };
@@ -656,8 +627,7 @@ impl<'s> ImpactBaseline<'s> {
     }
 }
 
-/// Zeroes each estimated traffic value in `demand` that is so small relative to `total` that it can only be a
-/// floating-point rounding error.
+/// Zeroes each value that is so small relative to `total` that it can only be a rounding error.
 fn clear_rounding_errors(demand: &mut [f64], total: f64) {
     demand.iter_mut().filter(|demand| **demand < ROUNDING_TOLERANCE * total).for_each(|demand| *demand = 0.0);
 }

@@ -30,8 +30,6 @@ pub struct ClientArea {
 }
 
 impl ClientArea {
-    /// Returns the map area that contains a client `location`: its country and its cell in a
-    /// latitude-longitude grid, either of which may be unknown.
     fn from_location(location: &GeoLocation) -> ClientArea {
         ClientArea { country: location.country, cell: location.point.and_then(WorldGridCell::from_point) }
     }
@@ -59,7 +57,6 @@ pub struct AreaPopulation {
 }
 
 impl ClientLocations {
-    /// Builds the lookup from every geolocated address to its map area (a grid cell within one country).
     pub fn new(locations: &LocationTable) -> ClientLocations {
         let (mut areas, mut ids) = (Vec::new(), HashMap::new());
         let mut area_id = |location: &GeoLocation| -> u32 {
@@ -104,13 +101,11 @@ impl ClientLocations {
         reader.0.is_empty().then_some(ClientLocations { areas, area_maps })
     }
 
-    /// Returns all distinct map areas (pairs of country and grid cell) of the geolocated addresses.
     pub fn areas(&self) -> &[ClientArea] {
         &self.areas
     }
 
-    /// Returns the map area (country and grid cell) of `address` as an index into
-    /// [`areas`](ClientLocations::areas), or `None` if it is not a client address.
+    /// Returns an index into [`areas`](ClientLocations::areas), or `None` if `address` is not a client.
     pub(crate) fn find_area(&self, address: IpAddr) -> Option<u32> {
         let (area_id, _) = match address {
             IpAddr::V4(v4) => self.area_maps[0].get_v4(v4.into()),
@@ -119,8 +114,6 @@ impl ClientLocations {
         area_id.checked_sub(1)
     }
 
-    /// Computes the share of all clients for each combination of map area (a grid cell within one country)
-    /// and cluster preference order in `policy_map`.
     pub fn compute_populations(&self, policy_map: &PolicyMap) -> Vec<AreaPopulation> {
         let mut counts: HashMap<[u32; 2], ClientShare> = HashMap::new();
         let mut totals = ClientShare::default();
@@ -150,9 +143,9 @@ impl ClientLocations {
     }
 }
 
-/// Builds a prefix map from address to map area (country and grid cell), given `(start key, area ID)` runs; a
-/// key is the leading 64 bits of an address. Addresses outside `ranges` get the value 0. Starts are rounded
-/// down to `prefix_len`, and if two fall in the same prefix, the later one wins.
+/// Builds the map from `(start key, area ID)` runs; a key is the leading 64 bits of an address. Addresses
+/// outside `ranges` get 0. Starts are rounded down to `prefix_len`, and if two fall in the same prefix, the
+/// later one wins.
 fn build_area_map(
     area_ids: impl Iterator<Item = (u64, u32)>,
     ranges: &[(u64, u64)],

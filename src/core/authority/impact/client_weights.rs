@@ -25,8 +25,7 @@ pub(crate) struct ClientShare {
 }
 
 impl ClientShare {
-    /// Combines the IPv4 and IPv6 shares into one share of all clients, in which each family counts for half.
-    /// `has_clients` says which families have known clients; the others are ignored.
+    /// Each family counts for half. A family without `has_clients` is ignored.
     pub(crate) fn combined_share(self, has_clients: [bool; 2]) -> f64 {
         match has_clients {
             [true, true] => (self.v4 + self.v6) / 2.0,
@@ -35,7 +34,6 @@ impl ClientShare {
         }
     }
 
-    /// Adds the IPv4 and IPv6 client fractions of `other` to these.
     pub(crate) fn add(&mut self, other: ClientShare) {
         self.v4 += other.v4;
         self.v6 += other.v6;
@@ -63,9 +61,6 @@ pub enum SlotSource {
 }
 
 impl ClientWeights {
-    /// Computes the share of all geolocated clients in each cluster preference list of `policy_map`, and in
-    /// each of the 64 slots that a list's clients hash to. `slot_source` says whether the client subnet or
-    /// the resolver address is hashed.
     pub(crate) fn new(
         policy_map: &PolicyMap,
         slot_source: SlotSource,
@@ -87,8 +82,7 @@ impl ClientWeights {
         weights
     }
 
-    /// Counts the clients in the address `ranges` toward their cluster preference lists in `policy_map` and
-    /// the slots (64 hash buckets per list) that they fall in. Returns the number of clients added.
+    /// Returns the number of clients added.
     fn add_ranges(
         &mut self,
         policy_map: &PolicyMap,
@@ -117,7 +111,6 @@ impl ClientWeights {
 }
 
 impl ClientShare {
-    /// Returns a mutable reference to the fraction of IPv4 or IPv6 clients, as selected by `family`.
     pub(super) fn family_mut(&mut self, family: IpFamily) -> &mut f64 {
         match family {
             IpFamily::V4 => &mut self.v4,
@@ -126,8 +119,8 @@ impl ClientShare {
     }
 }
 
-/// Adds `fraction` of the clients in the address range `first..=last` to `slots`, the client counts of the 64
-/// hash buckets. Each network of `prefix_len` bits hashes to one slot. Returns the number of clients added.
+/// Adds `fraction` of the clients in `first..=last` to `slots`. Each network of `prefix_len` bits hashes to
+/// one slot. Returns the number of clients added.
 fn distribute_over_slots(
     slots: &mut [ClientShare; SLOTS as usize],
     family: IpFamily,

@@ -27,17 +27,15 @@ const NETWORKS_MAX: u64 = 64;
 /// A query whose answer is monitored.
 #[derive(Clone, Debug)]
 pub struct MonitoredQuery<'s> {
-    /// The query's route.
     pub route: &'s ServiceRoute,
     /// The client subnet as address and prefix length, or `None` for a query without ECS.
     pub client: Option<(IpAddr, u8)>,
 }
 
-/// Selects queries to monitor during a failover drill, across several services, whose answers currently
-/// contain one of the `failed` addresses when `resolver` sends them.
+/// Selects queries whose answers to `resolver` currently contain one of the `failed` addresses.
 ///
-/// The per-cluster and per-node names that `expose` creates are used only if no service has the addresses.
-/// Such a name has no other cluster, so it keeps returning the addresses of a failed one.
+/// Exposed names are used only if no service has the addresses. Such a name has no other cluster, so it keeps
+/// returning the addresses of a failed one.
 pub fn select_monitored_queries<'s>(
     snapshot: &'s Snapshot,
     failed: &[IpAddr],
@@ -49,9 +47,7 @@ pub fn select_monitored_queries<'s>(
     if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }
 
-/// Selects queries to monitor during a failover drill, whose answers currently contain one of the `failed`
-/// addresses when `resolver` sends them. Like [`select_monitored_queries`], but only considers the services
-/// of `routes`.
+/// Like [`select_monitored_queries`], but only for `routes`.
 fn select_queries_for_routes<'s>(
     snapshot: &Snapshot,
     routes: Vec<&'s ServiceRoute>,
@@ -71,9 +67,8 @@ fn select_queries_for_routes<'s>(
     queries
 }
 
-/// Finds sample clients of `route` (a service in one address family) whose DNS answer currently contains one
-/// of the `failed` addresses, each with a different cluster preference order. Each result is the client
-/// subnet (address and prefix length) for `resolver` to send, or `None` for a query without ECS.
+/// Finds clients with different ranked lists whose answer contains a `failed` address. Each is a client
+/// subnet, or `None` for a query without ECS.
 fn find_affected_clients(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -113,8 +108,7 @@ fn find_affected_clients(
     IpFamily::ALL.into_iter().flat_map(find_subnets).map(Some).collect()
 }
 
-/// Finds sample client subnets (address and prefix length) of one family that satisfy `is_affected`, each
-/// with a different cluster preference order in `policy_map`.
+/// Finds subnets (address and prefix length) that satisfy `is_affected`, each with a different ranked list.
 fn find_client_subnets(
     policy_map: &PolicyMap,
     family: IpFamily,
@@ -162,8 +156,6 @@ fn find_client_subnets(
     found
 }
 
-/// Returns the routes (one per service and address family) on which some clients get an answer in `before`
-/// but not in `after`.
 pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s ServiceRoute> {
     let mut cache: HashMap<_, bool> = HashMap::new();
     let mut routes = Vec::new();
@@ -184,8 +176,8 @@ pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) ->
     routes
 }
 
-/// Describes the names added by DNS UPDATE for which some clients get an answer in the serving state `before`
-/// but not in `after`. Returns one string per record type, with the first name and the number of others.
+/// Describes the dynamic names that lose answers, with one string per record type: the first name and the
+/// number of others.
 pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let mut groups = collect_name_groups(&[before, after]);
     groups.retain(|group| {

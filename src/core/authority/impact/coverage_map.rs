@@ -23,7 +23,6 @@ const UNUSED_THRESHOLD: f64 = 0.001;
 /// Which clusters serve which clients, for one service in one family. All shares are 0..=1.
 #[derive(Clone, Debug, Serialize)]
 pub struct CoverageMap {
-    /// The service.
     pub service: String,
     /// `A` or `AAAA`.
     #[serde(rename = "type")]
@@ -82,7 +81,6 @@ pub enum UnusedReason {
 }
 
 impl UnusedReason {
-    /// Returns why a cluster has almost no clients, as a phrase for operators.
     pub fn description(self) -> &'static str {
         match self {
             UnusedReason::FailbackPending => "the cluster is awaiting manual failback; run `steerdns clear`",
@@ -104,7 +102,6 @@ impl UnusedReason {
 }
 
 impl Serialize for UnusedReason {
-    /// Serializes the reason why a cluster has almost no clients as its description for operators.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.description())
     }
@@ -154,14 +151,12 @@ struct AreaTotals {
 }
 
 impl AreaTotals {
-    /// Adds the per-cluster client shares and the query count of `other`, another part of the world map.
     fn merge_totals(&mut self, other: &AreaTotals) {
         self.add_clients(other, 1.0);
         self.queries += other.queries;
     }
 
-    /// Adds the per-cluster, unanswered and fail-open client shares of `other`, scaled by `fraction`, to
-    /// these totals for a part of the world map.
+    /// Adds the client shares of `other`, scaled by `fraction`.
     fn add_clients(&mut self, other: &AreaTotals, fraction: f64) {
         other
             .by_cluster
@@ -171,23 +166,20 @@ impl AreaTotals {
         self.fail_open += fraction * other.fail_open;
     }
 
-    /// Returns the share of all clients that are in this part of the world map, summed over the clusters that
-    /// serve them.
     fn client_share(&self) -> f64 {
         self.by_cluster.values().sum()
     }
 
-    /// Returns the cluster that serves the most clients in this part of the world map. Returns `None` if it
-    /// has no clients, and `Some(None)` if the largest group of them gets no healthy node.
+    /// Returns `None` if the area has no clients, and `Some(None)` if the largest group of them gets no
+    /// healthy node.
     fn dominant_cluster(&self) -> Option<Option<ClusterId>> {
         self.by_cluster.iter().max_by(|a, b| a.1.total_cmp(b.1)).map(|(cluster, _)| *cluster)
     }
 }
 
 impl CoverageMap {
-    /// Adds a hint to this map of which cluster serves where: clients are geolocated only by country. The
-    /// hint goes into the explanation of each cluster that gets no clients because others are always
-    /// preferred, since that may be the cause.
+    /// Notes for each outranked cluster that clients are located only by country, since that may be the
+    /// cause.
     pub fn with_country_only_hint(mut self) -> CoverageMap {
         let unused = self.clusters.iter_mut().filter_map(|served| served.unused.as_mut());
         unused.filter(|reason| **reason == UnusedReason::Outranked).for_each(|reason| {
@@ -196,9 +188,7 @@ impl CoverageMap {
         self
     }
 
-    /// Computes which cluster currently serves each country and world grid cell for one service and address
-    /// family (`route`), and where queries come from. `recent_clients` are the addresses of recent queries
-    /// for any service.
+    /// `recent_clients` are the addresses of recent queries for any service.
     pub fn new(
         snapshot: &Snapshot,
         route: &ServiceRoute,
@@ -297,9 +287,7 @@ impl CoverageMap {
     }
 }
 
-/// Returns why a cluster serves almost no clients, for example that it is down, drained or always less
-/// preferred than others. `pool` is its health status, and `is_best` whether it is the first choice of some
-/// clients.
+/// `is_best` is whether the cluster is the first choice of some clients.
 fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
     match pool.pool.status {
         PoolStatus::Up if pool.failback_pending.is_some() => UnusedReason::FailbackPending,
@@ -313,8 +301,7 @@ fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
     }
 }
 
-/// Computes how the clients whose cluster preference order is `list` are currently divided among clusters, as
-/// fractions that add up to 1.
+/// Divides the clients of `list` among clusters, as fractions that add up to 1.
 fn compute_list_totals(
     snapshot: &Snapshot,
     route: &ServiceRoute,

@@ -77,8 +77,8 @@ pub struct ClientGroup {
 }
 
 impl ClientGroup {
-    /// Groups the configured services that always choose the same cluster for the same client, so that a
-    /// simulation evaluates each group once. Excludes dynamic zones.
+    /// Groups the configured services, so that a simulation evaluates each group once. Excludes dynamic
+    /// zones.
     pub(crate) fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
         let (mut groups, mut indexes) = (Vec::new(), HashMap::new());
         for route in plan
@@ -108,8 +108,7 @@ impl ClientGroup {
         groups
     }
 
-    /// Groups the names registered by DNS UPDATE that send their clients to the same clusters in all
-    /// `snapshots`, so that a simulation evaluates each group once. The grouping depends on node health (see
+    /// Groups the dynamic names that choose the same clusters in all `snapshots` (see
     /// [`collect_name_groups`]). The number of groups is capped; those with unhealthy nodes come first, then
     /// the largest.
     pub fn collect_dynamic(snapshots: &[&Snapshot]) -> Vec<ClientGroup> {
@@ -127,14 +126,12 @@ impl ClientGroup {
         groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
     }
 
-    /// Returns a handle for choosing the clusters and addresses that this group of similarly steered services
-    /// or names gives its clients, with the node health in `snapshot`.
     pub(crate) fn view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }
 
-    /// Returns, for each cluster, the share of the client address space that has it as the first choice for
-    /// this group of services. Clusters without nodes for these services do not count as a choice.
+    /// Returns each cluster's share of the address space that has it as the first choice. Clusters without
+    /// nodes for these services do not count.
     pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
         let service = self.view(snapshot);
         let policy_map = &snapshot.plan.maps[usize::from(self.route.map)].policy_map;
@@ -147,8 +144,7 @@ impl ClientGroup {
         shares
     }
 
-    /// Returns the clusters whose down nodes are served to some clients of this group of identically steered
-    /// services, because no cluster available to them is up (fail open).
+    /// Returns the clusters whose down nodes are served to some of these clients.
     pub(crate) fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
         let lists = snapshot.plan.maps[usize::from(self.route.map)].policy_map.lists.iter().zip(0..);
         let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
@@ -247,8 +243,7 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
     displacements.into_values().map(|(displacement, _)| displacement).collect()
 }
 
-/// Returns the share of the client address space that gets the cluster preference list with `list_index` in
-/// `policy_map`. IPv4 and IPv6 each count for half.
+/// IPv4 and IPv6 each count for half.
 fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
     let family_share = |family: IpFamily| {
         policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
@@ -269,9 +264,6 @@ struct ClusterNodeFlags {
 }
 
 impl ClusterNodeFlags {
-    /// Summarizes a cluster's health state (`pools`), to explain why clients are sent elsewhere: whether an
-    /// operator has overridden any node, which addresses are up, and which are marked as failed by a failover
-    /// drill.
     fn from_pools(cluster: &Cluster, pools: &ClusterPools) -> ClusterNodeFlags {
         let is_absent = |state: &TargetState| {
             state.is_starting || cluster.nodes[usize::from(state.target.node)].origin.is_delisted()
@@ -298,9 +290,6 @@ struct ListClients<'s> {
 }
 
 impl<'s> ListClients<'s> {
-    /// Groups the clients of `service` whose cluster preference order is `list`, to determine why they do not
-    /// get their first choice. Selects the view of cluster health that applies to their region. `clusters`
-    /// says, for each cluster, which nodes are up, overridden or in a failover drill.
     fn new(
         service: ServiceView<'s>,
         (list, list_index): (&'s RankedList, u32),
@@ -316,8 +305,8 @@ impl<'s> ListClients<'s> {
         }
     }
 
-    /// Returns where the clients go that their preferred cluster `home` does not serve. Each assignment comes
-    /// with a mask of the slots (64 equal shares of the clients) that get it, in which bit n is slot n.
+    /// Returns the assignments of the clients that `home` does not serve, each with a mask in which bit n is
+    /// slot n.
     fn displaced_slots(&self, chooser: &SlotAssigner<'_>, home: ClusterId) -> Vec<(ClientAssignment, u64)> {
         let ServiceView { snapshot, route, .. } = self.service;
         let pool = self.service.cluster_state(self.pools, home).pool;
@@ -349,8 +338,7 @@ impl<'s> ListClients<'s> {
         assignments
     }
 
-    /// Returns whether the clients in `slot` (one of 64 equal shares) get a node that is down when cluster
-    /// `id` is served regardless of its health (fail open).
+    /// Returns whether `slot` gets a down node when cluster `id` fails open.
     fn has_down_node_in_answer(&self, id: ClusterId, slot: u8) -> bool {
         let ServiceView { snapshot, route, .. } = self.service;
         if self.service.cluster_state(self.pools, id).pool.status == PoolStatus::Down {
@@ -379,14 +367,12 @@ impl<'s> ListClients<'s> {
             && snapshot.recovering.get(usize::from(route.group)) == Some(&true)
     }
 
-    /// Returns whether the service uses any of the addresses of cluster `id` that are set in `members`.
     /// `members` has one mask per family, in which bit n is the cluster's nth address.
     fn uses_any_member(&self, id: ClusterId, members: [u128; 2]) -> bool {
         members[self.service.route.family as usize] & self.service.member_mask(id) != 0
     }
 
-    /// Determines why the clients in `slot` (one of 64 equal shares) get `assignment` instead of healthy
-    /// nodes of cluster `id`, for example an outage, an override or load.
+    /// Determines why `slot` gets `assignment` instead of healthy nodes of cluster `id`.
     fn displacement_reason(
         &self,
         id: ClusterId,
@@ -429,9 +415,8 @@ impl<'s> ListClients<'s> {
         }
     }
 
-    /// Finds the best cluster that the clients in `slot` (one of 64 equal shares) prefer to their
-    /// `assignment` but do not get, although it has working nodes, and returns it with the reason. Ignores
-    /// clusters avoided because of load or path quality.
+    /// Finds the best cluster with working nodes that `slot` prefers to `assignment`, and why it is idle.
+    /// Ignores clusters avoided because of load or path quality.
     fn find_idle_cluster(
         &self,
         slot: u8,

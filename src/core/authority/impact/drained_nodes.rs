@@ -32,8 +32,6 @@ pub struct RotationState {
 }
 
 impl RotationState {
-    /// Collects the operator overrides and the clusters without a node in rotation from `snapshot`, the state
-    /// that a running server answers from.
     pub fn from_snapshot(snapshot: &Snapshot) -> RotationState {
         let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
         let unavailable = clusters
@@ -44,8 +42,7 @@ impl RotationState {
         }
     }
 
-    /// Creates the state of a server that is starting and has not probed any node yet. `overrides` are the
-    /// active operator overrides, newest last.
+    /// Creates the state of a server that has not probed any node yet. `overrides` are newest last.
     pub fn from_overrides(overrides: Vec<Arc<RuntimeOverride>>) -> RotationState {
         RotationState { overrides, unavailable_clusters: Vec::new() }
     }
@@ -76,8 +73,6 @@ impl RotationState {
     }
 }
 
-/// Returns the address counts of the configured nodes of `cluster`, and which of them the configuration takes
-/// out of rotation.
 pub(super) fn summarize_nodes(cluster: &Cluster) -> BaselineNodes {
     let summarize = |node: &Node| {
         let count = |family: IpFamily| {
@@ -90,7 +85,6 @@ pub(super) fn summarize_nodes(cluster: &Cluster) -> BaselineNodes {
     cluster.configured_nodes().map(summarize).collect()
 }
 
-/// Returns how many addresses in `family` the `nodes` of a cluster have in total.
 pub(super) fn count_addresses(nodes: &BaselineNodes, family: IpFamily) -> usize {
     nodes.values().map(|node| node.addresses[family as usize]).sum()
 }

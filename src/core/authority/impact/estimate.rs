@@ -53,7 +53,6 @@ type TotalsByClusters = BTreeMap<(Option<ClusterId>, Option<ClusterId>), MoveTot
 /// A cluster that serves the clients of failing nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterEstimate {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The cluster's share of the clients that change cluster, 0..=1.
     pub share: f64,
@@ -62,8 +61,7 @@ pub struct ClusterEstimate {
     pub utilization: Option<f64>,
 }
 
-/// Estimates which clusters clients move to when the serving state `before` becomes `after`. Both must have
-/// the same configuration.
+/// Both snapshots must have the same configuration.
 pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimate {
     let plan = &*before.plan;
     let client_groups =
@@ -149,14 +147,13 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
     FailoverEstimate { degraded: degraded.collect(), takeovers, moves: collect_moves(&totals, before, after) }
 }
 
-/// Returns the cluster whose healthy nodes clients get, or `None` if they get no address or only down nodes.
+/// Returns `None` for no address or only down nodes.
 fn healthy_cluster(assignment: ClientAssignment) -> Option<ClusterId> {
     assignment.cluster().filter(|_| matches!(assignment, ClientAssignment::Healthy(_)))
 }
 
-/// Converts `totals`, the client traffic for each pair of old and new cluster, into the shares of clients
-/// that move between the serving states `before` and `after`. Clients that keep their cluster count as moving
-/// between its nodes, in proportion to the node weight that the cluster loses or gains.
+/// Clients that keep their cluster count as moving between its nodes, in proportion to the node weight that
+/// it loses or gains.
 fn collect_moves(totals: &TotalsByClusters, before: &Snapshot, after: &Snapshot) -> Vec<EstimatedMove> {
     let mut demand_by_source: BTreeMap<Option<ClusterId>, f64> = BTreeMap::new();
     for ((from, _), entry) in totals {
@@ -182,8 +179,7 @@ fn collect_moves(totals: &TotalsByClusters, before: &Snapshot, after: &Snapshot)
     moves.collect()
 }
 
-/// Returns the sum of the configured weights of a cluster's nodes that currently appear in DNS answers,
-/// according to its health state `pools`.
+/// Sums the configured weights of the nodes in rotation.
 fn weight_in_rotation(cluster: &Cluster, pools: &ClusterPools) -> u32 {
     let nodes = cluster.nodes.iter().enumerate();
     let is_in_rotation =

@@ -17,8 +17,6 @@ pub(super) struct ClientFlow {
 }
 
 impl ClientFlow {
-    /// Creates an empty tally of the clients whose cluster assignment changes from `from` to `to` in a
-    /// simulated failure.
     pub(super) fn new(from: ClientAssignment, to: ClientAssignment) -> ClientFlow {
         ClientFlow { from, to, share: ClientShare::default(), deltas: Vec::new() }
     }
@@ -34,9 +32,7 @@ impl ClientFlow {
         matches!(self.from, ClientAssignment::Healthy(_)) && !matches!(self.to, ClientAssignment::Healthy(_))
     }
 
-    /// Converts this total of the clients that a simulated failure moves from one cluster to another into a
-    /// report entry. `share` is their fraction of all clients. If `policy` has no measured RTTs, the entry also
-    /// reports the added km.
+    /// If `policy` has no measured RTTs, the entry also reports the added km.
     pub(super) fn into_move(mut self, plan: &Plan, share: ShareBreakdown, policy: &Policy) -> FailoverMove {
         let key = |assignment: ClientAssignment| {
             assignment.cluster().map(|id| plan.inventory.cluster(id).key.to_string())

@@ -8,9 +8,8 @@ use crate::authority::snapshot::view::ServiceView;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::ClusterId;
 
-/// Returns the clusters that an operator has drained, but whose nodes some clients still get in DNS answers
-/// as a last resort, from a configured service or a name added by DNS UPDATE. A cluster's own host name (the
-/// `expose` setting) does not count, because it never has another cluster.
+/// Returns the drained clusters whose nodes some clients still get, from a service or a dynamic name. A
+/// cluster's exposed name does not count, because it never has another cluster.
 pub fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
     let plan = &*snapshot.plan;
     let (mut clusters, mut seen) = (BTreeSet::new(), HashSet::new());
@@ -26,8 +25,7 @@ pub fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
     clusters
 }
 
-/// Adds to `clusters` each cluster that an operator has drained but that `service` still chooses for some
-/// clients, as a last resort.
+/// Adds each drained cluster that `service` still chooses for some clients.
 fn add_drained_choices(service: ServiceView<'_>, clusters: &mut BTreeSet<ClusterId>) {
     let ServiceView { snapshot, route, .. } = service;
     let map = &snapshot.plan.maps[usize::from(route.map)];

@@ -5,11 +5,8 @@ use serde::Serialize;
 /// Summary statistics of weighted values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct WeightedPercentiles {
-    /// The weighted median.
     pub median: f64,
-    /// The weighted 95th percentile.
     pub p95: f64,
-    /// The maximum.
     pub max: f64,
 }
 
@@ -31,7 +28,6 @@ impl WeightedPercentiles {
         Some(WeightedPercentiles { median: percentile(0.5), p95: percentile(0.95), max: last })
     }
 
-    /// Applies `transform` to the median, the 95th percentile and the maximum.
     pub(crate) fn map_values(self, transform: impl Fn(f64) -> f64) -> WeightedPercentiles {
         WeightedPercentiles {
             median: transform(self.median),

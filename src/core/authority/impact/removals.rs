@@ -71,8 +71,6 @@ struct ServedRecords<'z> {
 }
 
 impl DynamicFilter {
-    /// Returns the names and cluster addresses, among those stored in `zone` by DNS UPDATE, that would be
-    /// served with this filter's allowed clusters and `networks`.
     fn select_served_records<'z>(&self, zone: &'z DynamicZone) -> ServedRecords<'z> {
         let networks: Vec<Prefix> =
             self.networks.iter().filter_map(|network| Prefix::parse(network)).collect();
@@ -96,9 +94,6 @@ impl DynamicFilter {
 }
 
 impl RemovalBaseline {
-    /// Summarizes a compiled configuration so that a later reload can be checked for destructive removals:
-    /// its services, its clusters' address counts, and the settings that decide which dynamic records are
-    /// served.
     pub fn from_plan(plan: &Plan) -> RemovalBaseline {
         let mut baseline = RemovalBaseline::default();
         let (mut used, mut zones) =
@@ -144,10 +139,8 @@ impl RemovalBaseline {
         baseline
     }
 
-    /// Returns this summary of what the old configuration serves, which a reload is checked against for
-    /// destructive removals, without the addresses that are safe to remove because operators have drained
-    /// them or forced them down according to `rotation`. That applies to each cluster that keeps at least
-    /// half of its other addresses in the new configuration `plan`.
+    /// Leaves out the addresses that are drained or forced down in `rotation`, for each cluster that keeps at
+    /// least half of its other addresses in the new `plan`.
     pub fn without_drained_nodes(&self, plan: &Plan, rotation: &RotationState) -> RemovalBaseline {
         let mut baseline = self.clone();
         for cluster in &plan.inventory.clusters {
@@ -168,17 +161,14 @@ impl RemovalBaseline {
         baseline
     }
 
-    /// Returns whether a reload changes the settings that decide which records stored by DNS UPDATE a zone
-    /// serves. `self` summarizes the old configuration, and `next` the new one. If so, the zone may serve
-    /// fewer records, so [`RemovalBaseline::add_dynamic_removals`] needs to read them.
+    /// If so, a zone may serve fewer records under `next`, so [`RemovalBaseline::add_dynamic_removals`] needs
+    /// to read them.
     pub fn has_changed_dynamic_filters(&self, next: &RemovalBaseline) -> bool {
         self.dynamic.iter().any(|(zone, filter)| next.dynamic.get(zone) != Some(filter))
     }
 
-    /// Adds a message to `removals` if the reloaded configuration `plan` stops serving a large share of a
-    /// zone's names or of a cluster's addresses that were stored by DNS UPDATE (`records`). Uses the same
-    /// thresholds as for configured services and clusters. `self` summarizes the old configuration, and
-    /// `next` the new one.
+    /// Adds a message if `next` stops serving a large share of a zone's dynamic names or of a cluster's
+    /// dynamic addresses. Uses the same thresholds as for configured ones.
     pub fn add_dynamic_removals(
         &self,
         next: &RemovalBaseline,
@@ -230,9 +220,7 @@ impl RemovalBaseline {
         }
     }
 
-    /// Returns the services that the new configuration (`plan`) no longer answers, and which removals of
-    /// services, clusters or addresses are large enough to count as destructive. `self` summarizes the old
-    /// configuration, and `next` the new one.
+    /// `self` summarizes the old configuration, and `next` the new one, `plan`.
     pub fn find_removals(&self, next: &RemovalBaseline, plan: &Plan) -> RemovalReport {
         let (mut services, mut is_destructive) = (Vec::new(), false);
         for (zone, names) in &self.services {
@@ -266,9 +254,8 @@ impl RemovalBaseline {
         RemovalReport { services, destructive }
     }
 
-    /// Returns a message for each cluster that stays in use but would lose nodes that it discovered from an
-    /// external inventory, because the new configuration removes its `inventory` key or narrows the
-    /// `networks` that such nodes may be in. `self` summarizes the old configuration, and `next` the new one.
+    /// Returns a message for each cluster that stays in use but would lose discovered nodes, because `next`
+    /// removes its `inventory` or narrows its `networks`.
     fn describe_inventory_removals(&self, next: &RemovalBaseline) -> Vec<String> {
         let parse = |networks: &BTreeSet<String>| -> Vec<Prefix> {
             networks.iter().filter_map(|network| Prefix::parse(network)).collect()
@@ -303,8 +290,7 @@ fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> 
     Some(format!("cluster {cluster} has {new} of {old} {} addresses left", family.name()))
 }
 
-/// Returns whether an A or AAAA query for `name` still gets addresses or a CNAME under the compiled
-/// configuration `plan`, directly or through a wildcard.
+/// Returns whether `name` still gets addresses or a CNAME, directly or through a wildcard.
 fn is_answered(plan: &Plan, name: &str) -> bool {
     let Ok(name) = Name::parse(name, None) else { return false };
     let found =
@@ -328,8 +314,7 @@ pub struct RemovalReport {
 }
 
 impl RemovalReport {
-    /// Describes in one message the services, clusters and addresses whose removal makes a reload
-    /// destructive, or returns `None` if there are none.
+    /// Returns one message about the destructive removals, if there are any.
     pub fn destructive_summary(&self) -> Option<String> {
         let more = self.destructive.len().saturating_sub(LISTED_NAMES_MAX);
         let mut message =

@@ -54,11 +54,9 @@ pub struct QueryImpact {
 /// The effect of a failure on a group of services that have the same answers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServiceImpact {
-    /// The services' names.
     pub services: Vec<String>,
     /// `A` or `AAAA`.
     pub family: &'static str,
-    /// The services' policy.
     pub policy: String,
     /// Clients that move to another cluster.
     pub moved: ShareBreakdown,
@@ -114,7 +112,6 @@ pub struct FailoverMove {
 /// A cluster that stays in rotation with fewer nodes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct DegradedCluster {
-    /// The cluster.
     pub cluster: String,
     /// The share of the cluster's answers that contained a failed node.
     pub lost: f64,
@@ -125,18 +122,14 @@ pub struct DegradedCluster {
 /// The share of all clients that a node gets.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NodeShare {
-    /// The node's key.
     pub node: String,
-    /// The node's share before the failure.
     pub before: f64,
-    /// The node's share after the failure.
     pub after: f64,
 }
 
 /// The load of a cluster before and after a failure.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterLoadImpact {
-    /// The cluster's key.
     pub cluster: String,
     /// The cluster's share of all demand before the failure.
     pub share_before: f64,
@@ -151,15 +144,13 @@ pub struct ClusterLoadImpact {
 }
 
 impl ClusterLoadImpact {
-    /// Returns whether the simulated failure raises this cluster's utilization and leaves it above 100% of
-    /// its capacity.
+    /// Returns whether the failure raises this cluster's utilization to above its capacity.
     pub fn is_overloaded(&self) -> bool {
         causes_overload(self.full_before, self.full_after)
     }
 }
 
-/// Returns whether a failure overloads a cluster: its utilization (load divided by capacity) rises from
-/// `before` to `after` and ends up above 1. `None` means that the utilization is unknown.
+/// Returns whether utilization rises and ends up above 1. `None` means that it is unknown.
 pub(super) fn causes_overload(before: Option<f64>, after: Option<f64>) -> bool {
     after.is_some_and(|utilization| utilization > FULL_UTILIZATION) && after > before
 }
@@ -206,8 +197,7 @@ impl ImpactScore {
 }
 
 impl ServiceImpact {
-    /// Returns whether a failure affects the services in `other` exactly like these: the same policy, client
-    /// moves, unanswered clients and degraded clusters. Ignores service names and address family.
+    /// Ignores service names and address family.
     pub(crate) fn has_same_effects(&self, other: &ServiceImpact) -> bool {
         let without_names =
             |impact: &ServiceImpact| ServiceImpact { services: Vec::new(), family: "", ..impact.clone() };
@@ -219,8 +209,7 @@ impl ServiceImpact {
 const FULL_UTILIZATION: f64 = 1.0 + 1e-9;
 
 impl DegradedCluster {
-    /// Returns the remaining node whose share of the clients grows the most when other nodes of the cluster
-    /// fail, and the growth factor.
+    /// Returns the remaining node whose share grows the most, and the growth factor.
     pub fn largest_node_increase(&self) -> Option<(&NodeShare, f64)> {
         let grown = self.nodes.iter().filter(|node| node.after > 0.0 && node.before > 0.0);
         grown.map(|node| (node, node.after / node.before)).max_by(|a, b| a.1.total_cmp(&b.1))
@@ -228,19 +217,14 @@ impl DegradedCluster {
 }
 
 impl ImpactReport {
-    /// Returns whether the simulated failure changes no service's answers.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()
     }
 
-    /// Iterates over the clusters whose utilization the simulated failure raises to above 100% of their
-    /// capacity.
     pub fn overloaded_clusters(&self) -> impl Iterator<Item = &ClusterLoadImpact> {
         self.clusters.iter().filter(|cluster| cluster.is_overloaded())
     }
 
-    /// Returns the figures that rank this failure by severity, such as unanswered clients, overload and added
-    /// latency.
     pub(crate) fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {
@@ -253,8 +237,7 @@ impl ImpactReport {
         }
     }
 
-    /// Compares two simulated failures by severity: unanswered clients first, then overload, added latency,
-    /// moved clients and answers that lost a node. Returns `Greater` if `self` is worse than `other`.
+    /// See `ImpactScore::cmp_severity`.
     pub fn cmp_severity(&self, other: &ImpactReport) -> Ordering {
         self.score().cmp_severity(&other.score())
     }

@@ -18,8 +18,7 @@ pub(super) const VISIBLE_SHARE_MIN: f64 = 0.0005;
 pub(super) const NO_CLUSTER: &str = "(none)";
 
 impl ImpactReport {
-    /// Returns one line that says what is down in the simulated failure, how many clients move to another
-    /// cluster or get no answer, and which cluster is most overloaded, if any.
+    /// Returns a one-line summary.
     pub fn summary(&self) -> String {
         let nodes = if self.nodes == 1 { "node" } else { "nodes" };
         let mut text = format!("{} down ({} {nodes})", self.killed.join(", "), self.nodes);
@@ -60,8 +59,6 @@ impl ImpactReport {
         text
     }
 
-    /// Formats this report on the effects of a simulated failure as plain text for a terminal: the summary,
-    /// the effects on each service, and a table of cluster loads.
     pub fn format_text(&self) -> String {
         let mut out = format!("{}\n", self.summary());
         for group in group_by_effects(&self.services) {
@@ -96,7 +93,6 @@ impl ImpactReport {
         out
     }
 
-    /// Formats this report on the effects of a simulated failure as Markdown for a ticket.
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if self.services.iter().any(|affected| !affected.moves.is_empty()) {
@@ -160,8 +156,7 @@ impl ImpactReport {
         out
     }
 
-    /// Iterates over the clusters whose load the simulated failure changes enough to show in a report, or
-    /// that it overloads.
+    /// Includes the clusters whose load changes enough to show, or that the failure overloads.
     fn clusters_with_load_change(&self) -> impl Iterator<Item = &ClusterLoadImpact> {
         let has_changed = |cluster: &&ClusterLoadImpact| {
             let immediate = (cluster.full_before.unwrap_or(0.0) - cluster.full_at_once.unwrap_or(0.0)).abs();
@@ -172,8 +167,7 @@ impl ImpactReport {
     }
 }
 
-/// Groups the services that a failure affects identically (same client moves, unanswered clients and degraded
-/// clusters), so that a report describes them once.
+/// Groups the services that the failure affects identically, so that the report describes them once.
 fn group_by_effects(services: &[ServiceImpact]) -> Vec<Vec<&ServiceImpact>> {
     let mut groups: Vec<Vec<&ServiceImpact>> = Vec::new();
     for affected in services {
@@ -185,9 +179,6 @@ fn group_by_effects(services: &[ServiceImpact]) -> Vec<Vec<&ServiceImpact>> {
     groups
 }
 
-/// Appends to `out` the report lines for how a simulated failure affects a group of services: clients that
-/// move or get no answer, clusters that fall below their minimum of healthy nodes (`min_nodes`), and clusters
-/// that lose nodes.
 fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     let (moves, others): (Vec<&FailoverMove>, Vec<&FailoverMove>) =
         affected.moves.iter().partition(|movement| movement.outcome == "answered");
@@ -217,14 +208,10 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
     }
 }
 
-/// Formats the report heading for a group of services that a simulated failure affects: their first few
-/// names, record type and steering policy.
 fn format_impact_heading(affected: &ServiceImpact) -> String {
     format_heading(&affected.services, affected.family, &affected.policy)
 }
 
-/// Formats the report heading for a group of services: the first few names in `services`, the record type
-/// (`family`) and the name of their steering `policy`.
 pub(super) fn format_heading(services: &[String], family: &str, policy: &str) -> String {
     let names: Vec<&str> = services.iter().take(LISTED_SERVICES_MAX).map(String::as_str).collect();
     let more = services.len() - names.len();
@@ -232,8 +219,6 @@ pub(super) fn format_heading(services: &[String], family: &str, policy: &str) ->
     format!("{}{more} {family} (policy `{policy}`)", names.join(" "))
 }
 
-/// Formats a failover of clients from one cluster to another as one line, with the added distance if it is
-/// known.
 fn format_failover_move(movement: &FailoverMove) -> String {
     let mut text =
         format_move([&movement.from, &movement.to], movement.outcome, &movement.part, movement.added_ms);
@@ -243,9 +228,8 @@ fn format_failover_move(movement: &FailoverMove) -> String {
     text
 }
 
-/// Formats a report line for clients that move from the first cluster named in `keys` to the second, with
-/// their share and added latency: `sin -> jkt  2.1% (IPv4 2.0%, IPv6 2.2%), added RTT: p50 12 ms,
-/// …`. `outcome` labels what they get afterward; unless it is `answered`, it is shown instead of the latency.
+/// Formats a line such as `sin -> jkt  2.1% (IPv4 2.0%, IPv6 2.2%), added RTT: p50 12 ms, …`. An `outcome`
+/// other than `answered` is shown instead of the latency.
 pub(super) fn format_move(
     keys: [&Option<String>; 2],
     outcome: &str,
@@ -262,9 +246,8 @@ pub(super) fn format_move(
     text
 }
 
-/// Returns the text that a failover report shows for an outcome `label`, which says what clients get, such as
-/// `answered`. Only the label for serving down nodes is reworded, to "fail open"; the labels themselves are
-/// released JSON values and cannot change.
+/// Rewords only the label for serving down nodes, to "fail open". The labels themselves are released JSON
+/// values and cannot change.
 pub(super) fn describe_outcome(label: &str) -> &str {
     if label == FAIL_OPEN_LABEL { "fail open" } else { label }
 }
@@ -284,8 +267,6 @@ pub(super) fn format_percentiles(percentiles: WeightedPercentiles, unit: &str) -
     )
 }
 
-/// Formats a report line for a cluster in which some nodes fail: the share of its answers that included a
-/// failed node, and the largest traffic increase on a remaining node.
 fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     let busiest = match degraded.largest_node_increase() {
         Some((node, factor)) => {
@@ -297,8 +278,7 @@ fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
     format!("{share} of the answers for cluster {cluster} included a failed node{busiest}")
 }
 
-/// Formats a fraction of all clients as percentages, overall, by address family and, if known, of the
-/// queries: `2.1% (IPv4 2.0%, IPv6 2.2%; 3.0% of queries)`.
+/// Formats text such as `2.1% (IPv4 2.0%, IPv6 2.2%; 3.0% of queries)`.
 pub(super) fn format_share(share: &ShareBreakdown) -> String {
     let queries = share.queries.map(|queries| format!("; {} of queries", format_percent(queries)));
     let (ipv4, ipv6) = (format_percent(share.ipv4), format_percent(share.ipv6));

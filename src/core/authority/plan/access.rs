@@ -16,11 +16,9 @@ pub enum AdminRole {
 }
 
 impl AdminRole {
-    /// All roles, with their names in the configuration.
     pub const NAMES: [(&str, AdminRole); 3] =
         [("read", AdminRole::Read), ("operate", AdminRole::Operate), ("push", AdminRole::Push)];
 
-    /// Returns the role's name in the configuration.
     pub fn as_str(self) -> &'static str {
         AdminRole::NAMES.into_iter().find(|(_, role)| *role == self).map_or("", |(name, _)| name)
     }
@@ -34,7 +32,6 @@ impl AdminRole {
 /// The access control settings of the admin listener.
 #[derive(Clone, Debug, Default)]
 pub struct AdminAccess {
-    /// The tokens and their roles.
     pub tokens: Vec<AdminToken>,
     /// Whether reading also requires a token; default false.
     pub requires_read_token: bool,
@@ -45,9 +42,7 @@ pub struct AdminAccess {
 pub struct AdminToken {
     /// The holder's name, for the audit log.
     pub name: Arc<str>,
-    /// What the token's holder may do.
     pub role: AdminRole,
-    /// The token.
     pub token: HashedToken,
 }
 
@@ -61,8 +56,7 @@ impl AdminAccess {
         self.tokens.iter().fold(None, keep_match)
     }
 
-    /// Returns whether an admin API token with the `push` role exists, which suggests that nodes push load
-    /// reports. Tokens with the `operate` role do not count.
+    /// A `push` token suggests that nodes push load reports. Tokens with the `operate` role do not count.
     pub(crate) fn has_push_token(&self) -> bool {
         self.tokens.iter().any(|admin_token| admin_token.role == AdminRole::Push)
     }
@@ -74,7 +68,6 @@ impl AdminAccess {
 }
 
 impl AdminToken {
-    /// Returns whether `presented`, the token that a client sent, is this token.
     fn matches(&self, presented: &str) -> bool {
         self.token.matches(presented)
     }

@@ -13,9 +13,8 @@ const BROWSER_CACHE_TIME: Duration = Duration::from_secs(60);
 const RTMP_PORT: u16 = 1935;
 
 impl ServiceRoute {
-    /// Returns how long DNS caches can still return one of this service's nodes after it has left rotation.
-    /// This is normally the TTL. It is twice the TTL if the service steers by CNAME (because it may select a
-    /// CDN), since the CNAME and the addresses at its target can be cached one after the other.
+    /// Returns how long caches can return a node after it has left rotation: the TTL, or twice that if the
+    /// service steers by CNAME, since the CNAME and its target's addresses can be cached one after the other.
     pub(crate) fn cache_time(&self) -> Duration {
         let ttl = Duration::from_secs(self.ttl_secs.into());
         if self.role == RouteRole::Alias { 2 * ttl } else { ttl }
@@ -23,10 +22,8 @@ impl ServiceRoute {
 }
 
 impl Plan {
-    /// Returns how long caches can return a node of the cluster after it has left rotation: the longest TTL
-    /// of the services that may choose the cluster, including dynamic names and those that `expose` creates,
-    /// or zero if there are none. The TTL of a service that may select a CDN counts twice, because its CNAME
-    /// is cached too.
+    /// Returns the longest cache time of the services that may choose the cluster, including dynamic and
+    /// exposed names, or zero if there are none. The TTL of a service that may select a CDN counts twice.
     pub fn max_ttl_for_cluster(&self, id: ClusterId) -> Duration {
         let routes = self.distinct_routes().filter(self.route_filter_for_cluster(id));
         routes.map(ServiceRoute::cache_time).max().unwrap_or_default()
@@ -72,8 +69,7 @@ impl Plan {
             .any(|name| self.zones.has_exact_name(&QueryName::from_wire(name.as_wire())))
     }
 
-    /// Returns a predicate for the routes (one per service and address family) that may choose the cluster, by
-    /// policy or as their fallback.
+    /// Matches the routes that may choose the cluster, by policy or as their fallback.
     pub(super) fn route_filter_for_cluster(&self, id: ClusterId) -> impl Fn(&&ServiceRoute) -> bool + use<> {
         let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
         move |route| may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)

@@ -29,9 +29,8 @@ pub struct ClientMapping<'p> {
 }
 
 impl Plan {
-    /// Determines which address identifies the client of a query: the ECS `subnet` if it is usable, or else
-    /// the resolver `peer`. The subnet is ignored if ECS is off in `route` (the service's steering settings)
-    /// or the resolver is distrusted.
+    /// Uses the ECS `subnet` if it is usable, or else the resolver `peer`. The subnet is ignored if ECS is
+    /// off in `route` or the resolver is distrusted.
     #[inline(always)]
     pub fn identify_client(
         &self,
@@ -57,17 +56,12 @@ impl Plan {
         self.settings.ecs_distrust.iter().any(|network| network.contains(resolver))
     }
 
-    /// Looks up a client's address in the client-to-cluster map of `route` (a service in one address family).
-    /// Returns its clusters in order of preference, its hash slot (one of 64 equal groups of clients), and
-    /// the ECS scope of the answer.
     #[inline]
     pub fn map_client(&self, route: &ServiceRoute, client: &SteeringClient) -> ClientMapping<'_> {
         self.map_client_with_peer(route, client, &client.peer)
     }
 
-    /// Looks up a client's clusters in order of preference, and the answer's ECS scope, for `route` (a
-    /// service in one address family). Equivalent to [`Plan::map_client`], but borrows the query's source
-    /// address `peer`, which saves a copy on the fast path.
+    /// Like [`Plan::map_client`], but borrows `peer`, which saves a copy on the fast path.
     #[inline(always)]
     pub(crate) fn map_client_with_peer(
         &self,
@@ -119,8 +113,7 @@ impl Plan {
         }
     }
 
-    /// Returns the resolver as the client to geolocate if `client` is an ECS subnet of unknown location and
-    /// the resolver's location is known. Returns `None` otherwise.
+    /// Returns the resolver if `client` is a subnet of unknown location and the resolver's location is known.
     pub(crate) fn resolver_fallback_client(
         &self,
         route: &ServiceRoute,
@@ -150,9 +143,8 @@ impl Plan {
         self.resolver_fallback_client(route, &client).unwrap_or(client).address
     }
 
-    /// Returns where a client falls in a percentage split of traffic between clusters: its hash bucket
-    /// (0..1000), and the group of clusters that this bucket gets first. Returns `None` if no split applies
-    /// to the client.
+    /// Returns the client's bucket (0..1000) in a traffic share, and the group of clusters that it gets
+    /// first. Returns `None` if no share applies.
     pub(crate) fn find_share_group(
         &self,
         route: &ServiceRoute,
@@ -179,10 +171,8 @@ impl Plan {
     }
 }
 
-/// Returns the index of the cluster preference list to use for a query with ECS. This is `subnet_list`, the
-/// list of the client subnet, unless only the resolver `peer` has a known location, in which case it is the
-/// resolver's list. Node selection, traffic split and ECS scope still follow the subnet, so that the clients
-/// of a large resolver stay spread over the nodes.
+/// Returns `subnet_list`, unless only the resolver `peer` has a known location. Node selection, traffic share
+/// and ECS scope still follow the subnet, so that the clients of a large resolver stay spread over the nodes.
 #[cold]
 #[inline(never)]
 fn select_located_list(policy_map: &PolicyMap, subnet_list: u32, peer: &IpAddr) -> u32 {

@@ -8,9 +8,7 @@ use super::Plan;
 use crate::health::check::leaf_checks;
 
 impl Plan {
-    /// Returns, for each health check by name, how quickly a node that fails it must be removed from DNS
-    /// responses. That is the `detect_within` setting of the service that uses the check, or else its TTL;
-    /// the shortest applies if there are several services.
+    /// Returns, by check name, the shortest `detect_within`, or else TTL, of the services that use the check.
     pub fn detection_deadlines(&self) -> HashMap<Arc<str>, Duration> {
         let mut by_service_kind = BTreeMap::new();
         // Skip clusters' own names (`expose`): the deadline applies only to services.

@@ -7,14 +7,12 @@ use super::{Plan, ServiceRoute};
 use crate::dns::zone::tree::RouteId;
 
 impl Plan {
-    /// Iterates over the routes (one per service and address family), omitting each that has the same role,
-    /// TTL and [choice of cluster](Plan::choice_key) as an earlier one. Includes all routes of dynamic zones.
+    /// Omits each route that has the same role, TTL and [choice of cluster](Plan::choice_key) as an earlier
+    /// one. Includes all routes of dynamic zones.
     pub(crate) fn distinct_routes(&self) -> impl Iterator<Item = &ServiceRoute> {
         self.distinct_route_ids.iter().map(|id| self.route(*id))
     }
 
-    /// Examines all routes (one per service and address family), and returns the IDs of those that
-    /// [`Plan::distinct_routes`] yields.
     pub(super) fn find_distinct_routes(&self) -> Vec<RouteId> {
         let mut seen = HashSet::new();
         // The role of a dynamic zone's route changes with the addresses that clusters register.

@@ -58,15 +58,12 @@ pub struct DynamicService {
 }
 
 impl DynamicService {
-    /// Returns the ID of the cluster that holds the addresses that `writer` registers for this service by DNS
-    /// UPDATE. `writer` is the configured name of the sending cluster. Returns `None` if the service does not
-    /// use it.
+    /// Returns the cluster that holds the addresses of the cluster named `writer`, or `None` if this service
+    /// does not use it.
     pub(crate) fn cluster_for_writer(&self, writer: &str) -> Option<ClusterId> {
         self.clusters.iter().find(|(key, _)| **key == *writer).map(|(_, id)| *id)
     }
 
-    /// Returns whether `name` matches this service's name pattern, which is an exact name or a wildcard such
-    /// as `*.example.com` that covers all names below it.
     fn matches_name(&self, name: &Name) -> bool {
         let Some(suffix) = self.pattern.as_wire().strip_prefix(b"\x01*") else {
             return *name == self.pattern;
@@ -89,9 +86,8 @@ pub struct WritingCluster {
 }
 
 impl DynamicZoneConfig {
-    /// Returns the owner of the records that DNS UPDATEs signed with the TSIG `key` can see and change. Each
-    /// cluster owns the records written with its own keys, and the zone's general `keys` share one set of
-    /// records. Returns `None` if the key cannot write to this zone.
+    /// Each cluster owns the records written with its own keys, and the zone's general `keys` share one set.
+    /// Returns `None` if `key` cannot write to this zone.
     pub fn writer_for_key(&self, key: &Name) -> Option<RrsetWriter> {
         let cluster = self.clusters.iter().find(|cluster| cluster.keys.contains(key));
         let cluster = cluster.map(|cluster| RrsetWriter::Cluster(Arc::clone(&cluster.key)));
@@ -115,9 +111,8 @@ impl DynamicZoneConfig {
             .collect()
     }
 
-    /// Returns which service (set of steering settings) of this dynamic zone applies to `name`, as an index
-    /// into [`DynamicZoneConfig::services`]: an exact match, else the longest matching wildcard, else the
-    /// default.
+    /// Returns an index into [`DynamicZoneConfig::services`]: an exact match, else the longest matching
+    /// wildcard, else the default.
     pub(crate) fn find_service_index(&self, name: &Name) -> usize {
         let matching =
             self.services.iter().enumerate().skip(1).filter(|(_, service)| service.matches_name(name));
@@ -126,30 +121,26 @@ impl DynamicZoneConfig {
         best.map_or(0, |(index, _)| index)
     }
 
-    /// Returns the IDs of the internal clusters that hold the addresses registered in this zone by DNS
-    /// UPDATE, each with the configured name of the cluster that sends those updates. A sending cluster can
-    /// have several IDs, because different services may keep its addresses apart.
+    /// Returns the clusters that hold this zone's addresses, each with its writer's key. A writer can have
+    /// several, because services may keep its addresses apart.
     pub(crate) fn inventory_clusters(&self) -> BTreeMap<ClusterId, &Arc<str>> {
         self.services.iter().flat_map(|service| &service.clusters).map(|(key, id)| (*id, key)).collect()
     }
 
-    /// Returns whether `write` is a CNAME that a cluster added by UPDATE and whose target is within one of
-    /// the zone's `load_balancers` domains.
+    /// Returns whether `write` is a cluster's CNAME to a name within one of `load_balancers`.
     pub fn is_load_balancer(&self, write: &RrsetWrite) -> bool {
         let is_listed = |target: Name| self.load_balancers.iter().any(|suffix| target.is_within(suffix));
         write.key.writer.cluster().is_some() && cname_target(write).is_some_and(is_listed)
     }
 
-    /// Returns whether records already stored by DNS UPDATE may turn into more health-checked nodes under
-    /// this configuration than when they were accepted, and so exceed the limit. That is possible if it
-    /// allows CNAMEs to load balancers, or has a name pattern that probes an address separately for each
-    /// name.
+    /// Returns whether stored records may turn into more nodes than when they were accepted, and so exceed
+    /// the limit. That is possible with load balancers, or with a pattern that probes each name separately.
     pub fn may_multiply_nodes(&self) -> bool {
         !self.load_balancers.is_empty() || self.services.iter().any(|service| service.has_probes_per_name)
     }
 
-    /// Returns whether both configurations serve the same subset of the records stored by DNS UPDATE, with
-    /// the same nodes for each name, so that a reload need not rebuild the zone.
+    /// Returns whether both serve the same stored records with the same nodes, so that a reload need not
+    /// rebuild the zone.
     pub(crate) fn serves_same_records(&self, other: &DynamicZoneConfig) -> bool {
         let inputs = |config: &DynamicZoneConfig| {
             let writers: Vec<_> = config.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
@@ -162,8 +153,7 @@ impl DynamicZoneConfig {
         inputs(self) == inputs(other)
     }
 
-    /// Returns whether a cluster may register `address` by DNS UPDATE: it is in the zone's `networks` and is
-    /// a valid host address.
+    /// Returns whether `address` is in `networks` and is a valid host address.
     pub(crate) fn is_address_allowed(&self, address: IpAddr) -> bool {
         is_host_address(address) && self.networks.iter().any(|network| network.contains(address))
     }
@@ -182,20 +172,17 @@ impl Plan {
         self.served_zones.get(zone as usize)?.dynamic.as_deref()
     }
 
-    /// Returns whether any configured zone is dynamic, that is, accepts DNS UPDATE (RFC 2136).
     pub fn has_dynamic_zone(&self) -> bool {
         self.served_zones.iter().any(|zone| zone.dynamic.is_some())
     }
 
-    /// Returns whether both compiled configurations come from the same load of the configuration files, so
-    /// that they differ at most in the nodes that come from DNS UPDATE or from inventories.
+    /// Returns whether both plans come from the same load, so that they differ at most in their runtime
+    /// nodes.
     pub fn is_from_same_load(&self, other: &Plan) -> bool {
         Arc::ptr_eq(&self.zones, &other.zones)
     }
 
-    /// Returns the route (the steering settings for one address family) in `family` of a dynamic zone's
-    /// service. `zone` is the zone's index, and `service` an index into its
-    /// [services](DynamicZoneConfig::services).
+    /// `service` is an index into the zone's [services](DynamicZoneConfig::services).
     pub(crate) fn dynamic_route(&self, zone: u32, service: usize, family: IpFamily) -> Option<&ServiceRoute> {
         Some(self.route(self.dynamic_config(zone)?.services.get(service)?.routes[family as usize]?))
     }

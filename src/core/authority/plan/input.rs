@@ -30,13 +30,9 @@ pub const VERSION: &str = concat!("steerdns ", env!("CARGO_PKG_VERSION"));
 /// The validated and linked configuration from which a Plan is compiled.
 #[derive(Clone, Debug, Default)]
 pub struct PlanInput {
-    /// The zones.
     pub zones: Vec<ZoneInput>,
-    /// The clusters.
     pub inventory: Inventory,
-    /// The checks.
     pub checks: Vec<Arc<HealthCheck>>,
-    /// The policies.
     pub policies: Vec<Policy>,
     /// Identity, limits and access settings of the server.
     pub settings: AuthoritySettings,
@@ -60,13 +56,10 @@ impl PlanInput {
 /// The validated configuration of one zone.
 #[derive(Clone, Debug)]
 pub struct ZoneInput {
-    /// The zone's apex.
     pub origin: Name,
     /// The zone's records, including SOA and NS.
     pub records: Vec<Record>,
-    /// The zone's steered services.
     pub services: Vec<ServiceInput>,
-    /// The zone's ACME challenge names.
     pub challenges: Vec<ChallengeName>,
     /// Who may transfer the zone, and who gets a NOTIFY.
     pub secondaries: SecondariesConfig,
@@ -79,7 +72,6 @@ pub struct ZoneInput {
 /// A service and its HTTPS, SVCB and SRV bindings.
 #[derive(Clone, Debug)]
 pub struct ServiceInput {
-    /// The service.
     pub service: Service,
     /// For each binding: owner, record type, form, and the number of additional clusters to list.
     pub bindings: Vec<(Name, u16, BindingRecords, u8)>,
@@ -133,7 +125,6 @@ pub struct GitCommit {
 }
 
 impl std::fmt::Display for GitCommit {
-    /// Writes the commit ID, followed by ` modified` if the configuration has uncommitted changes.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let modified = if self.is_modified { " modified" } else { "" };
         write!(f, "{}{modified}", self.id)
@@ -164,9 +155,7 @@ pub struct RrlConfig {
 }
 
 impl RrlConfig {
-    /// Creates rate limit settings that allow each client network `per_secs` responses of one kind per
-    /// second, and send every `slip`th excess response without records. Networks are grouped by prefix
-    /// length: `ipv4_bits` in 1..=32 and `ipv6_bits` in 1..=64.
+    /// `per_secs` is responses per second. `ipv4_bits` is in 1..=32 and `ipv6_bits` in 1..=64.
     pub fn new(per_secs: u32, slip: u32, ipv4_bits: u8, ipv6_bits: u8, exempt: Vec<Prefix>) -> RrlConfig {
         let shift = |width: u32, bits: u8| width - u32::from(bits).clamp(1, width);
         RrlConfig {

@@ -17,8 +17,6 @@ use crate::topology::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride
 use crate::topology::discovery::NodeDiscovery;
 
 impl Plan {
-    /// Returns this compiled configuration as JSON: its zones, services, steering policies, health checks,
-    /// clusters and client-to-cluster maps, and the git `commit` that it was loaded from.
     pub fn to_json(&self, commit: Option<&GitCommit>) -> Value {
         let list = |values: Vec<Value>| Value::Array(values);
         let mut json = json!({
@@ -39,17 +37,14 @@ impl Plan {
         json
     }
 
-    /// Returns the configured names of `clusters`, in the same order.
     fn cluster_keys(&self, clusters: &[ClusterId]) -> Vec<&str> {
         clusters.iter().map(|id| &*self.inventory.cluster(*id).key).collect()
     }
 
-    /// Returns the configured name of the health check with the ID `check`, or `None` if `check` is `None`.
     fn check_name(&self, check: Option<CheckId>) -> Option<&str> {
         check.map(|id| &*self.checks[usize::from(id.0)].key)
     }
 
-    /// Describes a service's settings, with its policy, check and fallback cluster given by name.
     fn service_to_json(&self, service: &Service) -> Value {
         let mut json = json!({
             "service": service.owner.to_string(),
@@ -75,8 +70,7 @@ impl Plan {
         json
     }
 
-    /// Serializes a steering policy (the rules that map clients to clusters) as JSON. Its table of measured
-    /// RTTs appears only as a row count.
+    /// The table of measured RTTs appears only as a row count.
     fn policy_to_json(&self, policy: &Policy) -> Value {
         let mut json = json!({
             "policy": &*policy.key,
@@ -95,8 +89,7 @@ impl Plan {
         json
     }
 
-    /// Serializes a steering policy rule: which clients it matches, and their clusters in order of
-    /// preference. Clusters that are ordered among themselves by distance become a nested array.
+    /// Clusters that are ordered among themselves by distance become a nested array.
     fn rule_to_json(&self, rule: &PolicyRule) -> Value {
         let (order_key, clusters) = match &rule.order {
             RuleOrder::Prefer(clusters) => ("prefer", clusters),
@@ -110,7 +103,6 @@ impl Plan {
         json!({ "from": client_match_to_json(&rule.clients), order_key: ranked })
     }
 
-    /// Describes a health check's kind, timing and thresholds, and the components of a composite check.
     fn check_to_json(&self, check: &HealthCheck) -> Value {
         let sub_checks = match &check.kind {
             CheckKind::Composite(several) => Some(json!({
@@ -131,8 +123,6 @@ impl Plan {
         })
     }
 
-    /// Serializes a cluster's settings, such as its location, capacity and health check, and its nodes as
-    /// JSON.
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
         let mut description = json!({
             "cluster": &*cluster.key,
@@ -156,8 +146,6 @@ impl Plan {
         description
     }
 
-    /// Summarizes a client-to-cluster map: its policy, candidate clusters, number of cluster preference lists
-    /// and size in bytes.
     fn map_to_json(&self, map: &RoutingMap) -> Value {
         json!({
             "policy": &*map.policy,
@@ -168,7 +156,6 @@ impl Plan {
     }
 }
 
-/// Summarizes a zone: origin, serial, record count, NOTIFY targets and, if dynamic, update permissions.
 fn zone_to_json(zone: &ServedZone) -> Value {
     let secondaries: Vec<String> =
         zone.secondaries.notify.iter().map(|target| target.address.to_string()).collect();
@@ -184,9 +171,8 @@ fn zone_to_json(zone: &ServedZone) -> Value {
     json
 }
 
-/// Serializes as JSON which clients a steering policy rule applies to: by continent, country, subdivision,
-/// ASN or network. Includes only the keys that are set, so a rule for all clients is empty. Counts networks
-/// instead of listing them, because there may be thousands.
+/// Includes only the keys that are set. Counts networks instead of listing them, because there may be
+/// thousands.
 fn client_match_to_json(from: &ClientMatch) -> Value {
     let mut keys = Object::new();
     let mut insert_list = |key: &str, values: Vec<Value>| {
@@ -207,8 +193,7 @@ fn client_match_to_json(from: &ClientMatch) -> Value {
     keys.into()
 }
 
-/// Serializes the settings with which a cluster fetches its node list from an external inventory. Omits the
-/// URL or path, which may contain a secret or differ between the nameservers of a fleet.
+/// Omits the URL or path, which may contain a secret or differ between the nameservers of a fleet.
 fn discovery_to_json(discovery: &NodeDiscovery) -> Value {
     json!({
         "source": discovery.source.keyword(),
@@ -220,8 +205,7 @@ fn discovery_to_json(discovery: &NodeDiscovery) -> Value {
     })
 }
 
-/// Serializes a node's name, addresses, weight and configured override. `has_addresses` is false for the
-/// single node that represents an external target such as a CDN, which has no addresses of its own.
+/// `has_addresses` is false for the single node that represents an external target.
 fn node_to_json(node: &Node, has_addresses: bool) -> Value {
     let addresses = node.addresses.iter().filter(|_| has_addresses).map(|address| json!(address.ip));
     json!({
@@ -232,8 +216,6 @@ fn node_to_json(node: &Node, has_addresses: bool) -> Value {
     })
 }
 
-/// Serializes as JSON an override in the configuration, which forces the state of a node or cluster
-/// regardless of health probes: that state and the reason.
 fn override_to_json(pinned: &StaticOverride) -> Value {
     json!({ "verdict": pinned.kind.keyword(), "why": pinned.reason })
 }

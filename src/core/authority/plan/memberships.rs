@@ -11,22 +11,19 @@ use super::runtime_nodes::RuntimeNodes;
 use crate::topology::membership::{ClusterMembership, Memberships};
 
 impl Plan {
-    /// Returns this compiled configuration with the nodes in `memberships`: the node lists that a server
-    /// fetched from external inventories and stored, by cluster name. A cluster without an entry keeps the
-    /// made-up nodes that stand in for its list, so the result is for analysis and must not be served.
+    /// A cluster without an entry in `memberships` keeps its placeholder nodes, so the result is for analysis
+    /// and must not be served.
     pub fn with_memberships(self: &Arc<Self>, memberships: &Memberships) -> Arc<Plan> {
         self.replace_inventory_nodes(memberships, None)
     }
 
-    /// Returns this compiled configuration as a server serves it. Each cluster with an external inventory has
-    /// its configured nodes and those in `memberships` (the fetched node lists by cluster name), and none of
-    /// the made-up nodes that stand in for a list during validation.
+    /// Returns the plan as a server serves it: with the configured nodes and those in `memberships`, and no
+    /// placeholders.
     pub fn with_served_memberships(self: &Arc<Self>, memberships: &Memberships) -> Arc<Plan> {
         self.replace_inventory_nodes(memberships, Some(&ClusterMembership::default()))
     }
 
-    /// Returns whether a service (a name whose answer depends on the client) of the zone with index `zone`
-    /// can send clients to a cluster that gets its nodes from an external inventory.
+    /// Returns whether a service of `zone` can choose a cluster that has an inventory.
     pub(crate) fn has_inventory_services(&self, zone: u32) -> bool {
         self.routes.iter().filter(|route| route.zone == zone).any(|route| {
             let candidates = self.maps[usize::from(route.map)].candidates.iter().copied();
@@ -35,9 +32,8 @@ impl Plan {
         })
     }
 
-    /// Returns this compiled configuration with new nodes for each cluster that gets them from an external
-    /// inventory: those of its entry in `memberships` (the fetched node lists by cluster name), or else those
-    /// of `default`, if any. Returns the same `Arc` if nothing changes.
+    /// Gives each cluster with an inventory its nodes from `memberships`, or else `default`, if any. Returns
+    /// the same `Arc` if nothing changes.
     fn replace_inventory_nodes(
         self: &Arc<Self>,
         memberships: &Memberships,

@@ -74,7 +74,6 @@ pub struct Plan {
     pub services: Vec<Service>,
     /// The policies, indexed by `PolicyId`.
     pub policies: Vec<Policy>,
-    /// The clusters.
     pub inventory: Inventory,
     /// The checks, indexed by [`CheckId`].
     pub checks: Vec<Arc<HealthCheck>>,
@@ -138,7 +137,6 @@ pub struct ServiceGroup {
     pub kind: u16,
     /// The clusters that may answer.
     pub candidates: Vec<ClusterId>,
-    /// The services.
     pub services: Vec<ServiceId>,
     /// The total demand of the services, in the unit of [`Service::demand`].
     pub demand: f64,
@@ -150,7 +148,6 @@ pub struct ServiceGroup {
 /// How one service is answered in one family.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceRoute {
-    /// The service.
     pub service: ServiceId,
     /// The service's zone, as an index into [`Plan::served_zones`].
     pub zone: u32,
@@ -166,7 +163,6 @@ pub struct ServiceRoute {
     pub kind: u16,
     /// The route's group, as an index into [`Plan::groups`], or [`NO_GROUP`].
     pub group: u16,
-    /// The service's TTL.
     pub ttl_secs: u32,
     /// Whether ECS is used.
     pub ecs: bool,
@@ -205,14 +201,11 @@ pub enum RouteRole {
 }
 
 impl ServiceRoute {
-    /// Returns whether queries for this service and address family choose among clusters. They do not if the
-    /// name belongs to a single cluster, or if a CNAME has already chosen the cluster.
+    /// Returns whether the route chooses among clusters; see [`RouteRole::Passive`].
     pub fn is_steering(&self) -> bool {
         self.role != RouteRole::Passive
     }
 
-    /// Returns the record type that this service answers with: `CNAME` if it steers clients by CNAME,
-    /// otherwise `A` or `AAAA`, by address family.
     pub fn rtype_name(&self) -> &'static str {
         if self.role == RouteRole::Alias { "CNAME" } else { self.family.rtype() }
     }
@@ -234,8 +227,7 @@ pub struct PoolKind {
 }
 
 impl PoolKind {
-    /// Returns the health check that decides which nodes of `cluster` are up for the services with these
-    /// settings: their own check, or else the cluster's.
+    /// Returns this kind's check, or else the cluster's.
     pub(crate) fn effective_check(&self, cluster: &Cluster) -> Option<CheckId> {
         self.check.or(cluster.check)
     }
@@ -269,8 +261,7 @@ pub struct AddressAssignment {
 }
 
 impl AddressAssignment {
-    /// Computes which of a cluster's addresses in `family` each node slot
-    /// prefers. Reuses the order from `previous_orders` if it has one.
+    /// Reuses the order from `previous_orders` if it has one.
     pub(crate) fn new(
         cluster: &Cluster,
         family: IpFamily,
@@ -291,27 +282,21 @@ impl AddressAssignment {
 }
 
 impl Plan {
-    /// Returns the route (the steering settings of one service and address family) with this ID.
     #[inline]
     pub(crate) fn route(&self, id: RouteId) -> &ServiceRoute {
         &self.routes[id.0 as usize]
     }
 
-    /// Returns a cache key made of everything that determines which cluster a service chooses in one address
-    /// family (`route`). Services with equal keys choose the same cluster for the same client.
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
         ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down }
     }
 
-    /// Returns the definition of an answer that is computed per query instead of precompiled, such as HTTPS
-    /// or SRV records, a service's CNAME, or an ACME challenge.
     pub(crate) fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
         &self.computed_answers[id.0 as usize]
     }
 
-    /// Iterates over all ACME challenge names.
     pub fn challenges(&self) -> impl Iterator<Item = &ChallengeName> {
         self.computed_answers.iter().filter_map(|computed| match computed {
             ComputedAnswer::Challenge(challenge, _) => Some(challenge),
@@ -330,7 +315,6 @@ impl Plan {
             .any(|computed| matches!(computed, ComputedAnswer::Challenge(..) | ComputedAnswer::Dynamic(_)))
     }
 
-    /// Returns the ACME challenge name that equals `owner`, if any.
     pub(crate) fn find_challenge(&self, owner: &Name) -> Option<&ChallengeName> {
         self.challenges().find(|challenge| challenge.owner == *owner)
     }
@@ -352,17 +336,12 @@ impl Plan {
         if belongs_to_parent { parent_zone().or_else(|| closest(name.clone())) } else { closest(name) }
     }
 
-    /// Returns the settings that select the nodes within each cluster for `route` (a service in one address
-    /// family): health check, address family, addresses per answer, and whether clients return automatically
-    /// after a failure.
     pub(crate) fn pool_kind(&self, route: &ServiceRoute) -> &PoolKind {
         &self.pool_kinds[usize::from(route.kind)]
     }
 }
 
 impl Plan {
-    /// Compiles the configuration `input`, including its client-to-cluster maps, using the geolocation data
-    /// in `locations`.
     pub fn new(input: PlanInput, locations: &LocationTable) -> Result<Plan, RrsetTooLargeError> {
         let map_specs = collect_map_specs(&input);
         let maps =
@@ -533,8 +512,8 @@ impl UnmappedPlan {
     }
 }
 
-/// Completes the probe targets of external clusters, such as CDNs. Sets the name that probes resolve, and the
-/// host that they request as clients would: the name of the first service that may choose the cluster.
+/// Sets the name that probes of an external target resolve, and the host that they request as clients would:
+/// the name of the first service that may choose the cluster.
 fn configure_external_targets(
     targets: &mut [ProbeTarget],
     inventory: &Inventory,
@@ -558,10 +537,8 @@ fn configure_external_targets(
     }
 }
 
-/// Groups the services that are always down together, because in one address family they have the same
-/// client-to-cluster map and node selection settings (`PoolKind`). `routes` has one entry per service and
-/// family; each that chooses a cluster gets its group's index stored in it. If `is_balanced` (load balancing
-/// is enabled), each group also records the share of clients that has each cluster preference order.
+/// Also stores the group's index in each route that chooses a cluster. If `is_balanced`, each group records
+/// its `list_shares`.
 fn build_service_groups(
     services: &[Service],
     routes: &mut [ServiceRoute],
@@ -602,9 +579,7 @@ fn build_service_groups(
     groups.into_values().collect()
 }
 
-/// Precomputes the answers that are served when all nodes are down (fail open): the addresses for each
-/// node slot. The result is indexed by cluster and then by entry of
-/// `kinds`, the node selection settings (such as address family and addresses per answer) in use.
+/// Precomputes `Plan::serve_all`.
 fn build_serve_all_sets(
     assignments: &[[AddressAssignment; 2]],
     kinds: &[PoolKind],

@@ -18,23 +18,19 @@ use crate::topology::geo::prefix_map::PrefixMap;
 /// Identifies a map that a Plan needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapSpec {
-    /// The policy.
     pub policy: PolicyId,
     /// The policy's clusters that have addresses in the family, in policy order.
     pub candidates: Vec<ClusterId>,
 }
 
 impl MapSpec {
-    /// Returns the policy, candidate clusters and inventory from which this client-to-cluster map is
-    /// compiled.
     pub(crate) fn map_input<'a>(&'a self, input: &'a PlanInput) -> PolicyMapInput<'a> {
         let policy = &input.policies[usize::from(self.policy.0)];
         PolicyMapInput { policy, candidates: &self.candidates, inventory: &input.inventory }
     }
 }
 
-/// Returns the policy and candidate clusters of the client-to-cluster map that a service needs in `family`,
-/// or `None` if it has no answer in that family.
+/// Returns `None` if the service has no answer in `family`.
 fn map_spec_for_service(
     service: &Service,
     family: IpFamily,
@@ -50,8 +46,6 @@ fn map_spec_for_service(
     (!candidates.is_empty()).then_some(MapSpec { policy: service.policy, candidates })
 }
 
-/// Returns the policy and candidate clusters of each distinct client-to-cluster map that the services in the
-/// configuration `input` need.
 pub fn collect_map_specs(input: &PlanInput) -> Vec<MapSpec> {
     let services = input.zones.iter().flat_map(|zone| &zone.services);
     let all_specs = services.flat_map(|service_input| {
@@ -121,14 +115,12 @@ pub fn build_maps(
 pub(super) struct RouteBuilder<'p> {
     pub(super) inventory: &'p Inventory,
     pub(super) policies: &'p [Policy],
-    /// All maps.
     pub(super) map_specs: Vec<MapSpec>,
     pub(super) pool_kinds: Vec<PoolKind>,
 }
 
 impl RouteBuilder<'_> {
-    /// Builds a service's route in `family`: its client-to-cluster map, health check, TTL and other steering
-    /// settings. Returns `None` if the service has no answer in that family.
+    /// Returns `None` if the service has no answer in `family`.
     pub(super) fn build_route(
         &mut self,
         id: ServiceId,

@@ -15,7 +15,6 @@ use crate::topology::geo::location::Prefix;
 /// The current nodes of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct RuntimeNodes {
-    /// The cluster.
     pub cluster: ClusterId,
     /// All of its nodes.
     pub nodes: Vec<Node>,
@@ -24,8 +23,7 @@ pub(crate) struct RuntimeNodes {
 }
 
 impl Plan {
-    /// Returns a copy of this compiled configuration with the nodes of the clusters in `changes` replaced, or
-    /// `None` if nothing would change.
+    /// Returns `None` if nothing would change.
     pub(crate) fn with_nodes(&self, mut changes: Vec<RuntimeNodes>) -> Option<Plan> {
         changes.retain(|change| change.nodes != self.inventory.cluster(change.cluster).nodes);
         if changes.is_empty() {
@@ -53,8 +51,7 @@ impl Plan {
         Some(plan)
     }
 
-    /// Replaces the nodes of a cluster, and rebuilds the assignment of clients to those nodes and their probe
-    /// targets.
+    /// Also rebuilds the cluster's slot assignment and probe targets.
     fn replace_nodes(&mut self, RuntimeNodes { cluster: id, nodes, networks }: RuntimeNodes) {
         let index = usize::from(id.0);
         self.inventory.clusters[index].nodes = nodes;
@@ -74,9 +71,8 @@ impl Plan {
         self.targets.extend(cluster_targets);
     }
 
-    /// Sets the host names with which a health check probes `target`, a node registered by DNS UPDATE, if it
-    /// has any: the load balancer name to resolve, and the host to request. `networks` are the private
-    /// networks that the name may resolve to.
+    /// Sets the load balancer name to resolve and the host to request, if `target` has any. `networks` are
+    /// the private networks that the name may resolve to.
     fn set_probe_hostnames(&self, target: &mut ProbeTarget, networks: &Arc<[Prefix]>) {
         let node = &self.inventory.cluster(target.cluster).nodes[usize::from(target.node)];
         let Some(address) = node.addresses.iter().find(|address| address.ip == target.spec.key.address)

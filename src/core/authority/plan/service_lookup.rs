@@ -13,9 +13,8 @@ use crate::steering::service::{Ipv6Mode, ServiceId};
 use crate::topology::cluster::IpFamily;
 
 impl Plan {
-    /// Returns the route (the steering settings of one service and address family) that a name lookup leads
-    /// to, directly or through CNAMEs. Returns `None` for names that are not steered, and for the CNAME
-    /// targets generated for individual clusters.
+    /// Follows CNAMEs. Returns `None` for names that are not steered, and for the CNAME targets generated for
+    /// individual clusters.
     pub(crate) fn route_for_lookup(&self, lookup: LookupResult) -> Option<RouteId> {
         let route_for = |kind| match kind {
             SteeredKind::Addresses(route) => Some(route),
@@ -42,8 +41,6 @@ impl Plan {
         }
     }
 
-    /// Returns the index of the dynamic (DNS UPDATE) zone that answers a query, given the result of looking
-    /// up its name. Returns `None` if the answer does not come from a dynamic zone.
     pub(crate) fn dynamic_zone_for_lookup(&self, lookup: LookupResult) -> Option<u32> {
         match lookup {
             LookupResult::Binding(binding) => {
@@ -57,8 +54,7 @@ impl Plan {
         }
     }
 
-    /// Returns the per-cluster CNAME targets of a service that steers by CNAME, or `None` if the service
-    /// answers with addresses.
+    /// Returns `None` if the service answers with addresses.
     pub(crate) fn find_service_alias(&self, service: ServiceId) -> Option<&ServiceAlias> {
         self.computed_answers.iter().find_map(|computed| match computed {
             ComputedAnswer::Alias(alias) if self.route(alias.route).service == service => Some(alias),
@@ -66,12 +62,8 @@ impl Plan {
         })
     }
 
-    /// Returns the steering settings (route) of the service that answers `name` in `family`. For a service
-    /// that may select a CDN, these are the settings of its CNAME; in a dynamic zone, those of the matching
-    /// name pattern.
-    ///
-    /// # Errors
-    /// A message that explains why the name is not steered.
+    /// For a service that may select a CDN, returns the route of its CNAME; in a dynamic zone, that of the
+    /// matching pattern. The error explains why `name` is not steered.
     pub fn find_route(&self, name: &Name, family: IpFamily) -> Result<&ServiceRoute, String> {
         let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
         let lookup =
@@ -116,9 +108,7 @@ impl Plan {
         }
     }
 
-    /// Returns an error message that explains why `name` has no steered (chosen per client) answer in
-    /// `family`: it does not exist, is delegated, lacks the record type, or has static records. `template` is
-    /// its precompiled response.
+    /// Explains why `name` is not steered in `family`, given its precompiled response `template`.
     fn describe_unsteered(&self, name: &Name, family: IpFamily, template: TemplateId) -> String {
         let (header, rtype) = (self.zones.template(template).header(), family.rtype());
         if header.rcode() == rcode::NXDOMAIN {

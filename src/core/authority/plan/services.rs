@@ -46,8 +46,7 @@ pub struct ServiceAlias {
 }
 
 impl ServiceAlias {
-    /// Returns the name that the service's CNAME points to for clients that are sent to `cluster`, or `None`
-    /// if the service cannot choose that cluster.
+    /// Returns `None` if the service cannot choose `cluster`.
     pub(crate) fn cname_target(&self, cluster: ClusterId) -> Option<&Name> {
         let index = self.targets.binary_search_by_key(&cluster, |(id, _)| *id).ok()?;
         Some(&self.targets[index].1)
@@ -57,7 +56,6 @@ impl ServiceAlias {
 /// An answer with addresses from several clusters, or with those of a name generated for one cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct MultiClusterAnswer {
-    /// The route.
     pub route: RouteId,
     /// The cluster that the owner name was generated for; `None` if the owner is the service's name.
     pub home_cluster: Option<ClusterId>,
@@ -72,9 +70,7 @@ pub(super) struct ServiceCompiler<'p> {
 }
 
 impl ServiceCompiler<'_> {
-    /// Compiles a service (a name whose answers depend on client location and node health) of the zone with
-    /// index `zone` and apex `origin`, and stores its steering settings for each address family. Returns the
-    /// names to add to the zone for it.
+    /// Returns the names to add to the zone for the service.
     pub(super) fn add_service(&mut self, input: ServiceInput, zone: u32, origin: &Name) -> Vec<SteeredName> {
         let ServiceInput { service, bindings } = input;
         let id = ServiceId(self.services.len() as u32);
@@ -102,15 +98,11 @@ impl ServiceCompiler<'_> {
         names
     }
 
-    /// Stores the definition of an answer that is computed per query, such as HTTPS records or a service's
-    /// CNAME. Returns the reference to it that goes into the zone's name tree.
     fn add_computed_answer(&mut self, answer: ComputedAnswer) -> SteeredKind {
         self.computed_answers.push(answer);
         SteeredKind::Binding(BindingId(self.computed_answers.len() as u32 - 1))
     }
 
-    /// Builds the zone entries of a service that answers with addresses: A and AAAA at its own name, plus its
-    /// HTTPS, SVCB and SRV `bindings`.
     fn build_address_names(
         &mut self,
         service: &Service,
@@ -142,10 +134,8 @@ impl ServiceCompiler<'_> {
         std::iter::once(service_name).chain(binding_names).collect()
     }
 
-    /// Builds the zone entries of a service that may send clients to a CDN: a CNAME at its own name whose
-    /// target is chosen per client, and a generated name with addresses for each cluster that has its own
-    /// nodes. `routes` are the IDs of its IPv4 and IPv6 steering settings, `route` that of the CNAME, and
-    /// `bindings` its HTTPS, SVCB and SRV answers.
+    /// Builds the CNAME at the service's own name, and a generated name for each cluster that has its own
+    /// nodes. `routes` are for IPv4 and IPv6, and `route` for the CNAME.
     fn build_alias_names(
         &mut self,
         service: &Service,

@@ -24,7 +24,6 @@ impl ZoneCounterId {
 /// The metadata of a zone that a Plan serves.
 #[derive(Clone, Debug)]
 pub struct ServedZone {
-    /// The zone's apex.
     pub origin: Name,
     /// The serial in the zone's file.
     pub serial: u32,
@@ -81,8 +80,6 @@ pub struct TransferGrant {
 }
 
 impl TransferGrant {
-    /// Returns whether this zone transfer permission applies to a client with the address `peer` whose query
-    /// was signed by the TSIG key of `signer`, if any.
     pub(crate) fn allows_client(&self, peer: IpAddr, signer: Option<&TsigSigner>) -> bool {
         let key_matches =
             self.key.as_ref().is_none_or(|key| signer.is_some_and(|signer| signer.key_name() == key));
@@ -93,7 +90,6 @@ impl TransferGrant {
 /// A secondary that gets a NOTIFY when the zone's version changes (RFC 1996).
 #[derive(Clone, Debug)]
 pub struct NotifyTarget {
-    /// The secondary's address and port.
     pub address: SocketAddr,
     /// The TSIG key that signs the NOTIFY; `None` if it is unsigned.
     pub key: Option<Arc<TsigKey>>,

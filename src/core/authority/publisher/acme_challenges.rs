@@ -9,8 +9,7 @@ use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge;
 
 impl Publisher {
-    /// Applies changes to the TXT records of ACME DNS-01 challenge names. Ignores names that a reload has
-    /// removed.
+    /// Ignores names that a reload has removed.
     pub(super) fn apply_acme_changes(&mut self, steps: &[(Name, acme_challenge::TokenChange)], now: Instant) {
         for (owner, step) in steps {
             let Some(challenge) = self.plan.find_challenge(owner) else { continue };

@@ -20,8 +20,8 @@ use crate::topology::cluster::{ClusterId, IpFamily};
 const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Publisher {
-    /// Updates which groups of services have all of their clusters down and which have just recovered from
-    /// that, and records an event for each change. A group consists of services that always fail together.
+    /// Updates which service groups are all down or have just recovered, and records an event for each
+    /// change.
     pub(super) fn update_all_down(&mut self, now: Instant) {
         for index in 0..self.plan.groups.len() {
             let group = &self.plan.groups[index];
@@ -75,9 +75,8 @@ impl Publisher {
         Some(first? + longest.min(RECOVERY_WAIT_MAX))
     }
 
-    /// Carries over to a reloaded configuration (`plan`) which groups of services are entirely down or have
-    /// just recovered. A reload then neither reports an outage again nor ends the wait that keeps the first
-    /// recovered cluster from getting all clients.
+    /// Carries outages over to the reloaded `plan`, so that it neither reports one again nor ends the wait of
+    /// recovered clusters.
     pub(super) fn transfer_outages(&mut self, plan: &Plan) {
         let until = self.remap_group_values(plan, |group| self.recovery_deadlines.get(&group).copied());
         self.recovery_deadlines =
@@ -87,9 +86,8 @@ impl Publisher {
         self.all_down = down.iter().map(Option::is_some).collect();
     }
 
-    /// Carries a value that is stored per group of services, such as a recovery deadline, over to a reloaded
-    /// configuration (`plan`). For each new group, returns the minimum `value` over the old groups of its
-    /// services, or `None` if any of them had no value. `value` takes an old group index.
+    /// For each group of the reloaded `plan`, returns the minimum `value` over the old groups of its
+    /// services, or `None` if any had none. `value` takes an old group index.
     fn remap_group_values<T: Copy + Ord>(
         &self,
         plan: &Plan,
@@ -111,9 +109,8 @@ impl Publisher {
         plan.groups.iter().map(|group| if by_service.is_empty() { None } else { min_value(group) }).collect()
     }
 
-    /// Returns, for IPv4 and IPv6 in that order, whether this server has lost its own connectivity, so that
-    /// its health checks are not meaningful. A loss that is only suspected counts only if there are no peer
-    /// nameservers, because their health votes otherwise settle it.
+    /// Returns, for IPv4 and IPv6, whether this server has lost its own connectivity. A suspected loss counts
+    /// only without peers, because their votes otherwise settle it.
     pub(super) fn isolated_families(&self) -> [bool; 2] {
         let has_no_peers = self.fleet.quorum.peers.is_empty();
         self.isolation.map(|isolation| {
@@ -121,9 +118,8 @@ impl Publisher {
         })
     }
 
-    /// Returns, for each group of services, whether it has just recovered from a total outage but still
-    /// answers as if all its clusters were down, so that the first cluster to recover does not get all
-    /// clients. Empty if no group does.
+    /// Returns, for each group, whether it has recovered but still answers as if all down. Empty if no group
+    /// does.
     pub(super) fn recovering_groups(&self) -> Vec<bool> {
         match self.recovery_deadlines.is_empty() {
             true => Vec::new(),
@@ -134,10 +130,8 @@ impl Publisher {
     }
 }
 
-/// Returns whether every cluster that may serve the services in `group` is down or has no address that may be
-/// served. `pools` is the health state of all clusters, indexed by cluster ID.
-///
-/// Services with IPv4 addresses are not down for IPv6 just because their inventories list no IPv6 address.
+/// Returns whether every candidate cluster is down or has no address that may be served. Services with IPv4
+/// addresses are not down for IPv6 just because their inventories list no IPv6 address.
 pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
     let is_alive = |id: &ClusterId| {
         let pool = &pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;

@@ -52,7 +52,6 @@ pub struct StateChanges {
 /// ports changed, or if the first list is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipEvent {
-    /// The cluster's key.
     pub cluster: Arc<str>,
     /// The number of nodes that joined the list or returned to it.
     pub added: usize,
@@ -65,7 +64,6 @@ pub struct MembershipEvent {
 }
 
 impl MembershipEvent {
-    /// Creates the event for the final removal of `removed` nodes from the cluster named `cluster`.
     pub(super) fn for_removal(cluster: &str, removed: usize) -> MembershipEvent {
         MembershipEvent { cluster: cluster.into(), added: 0, draining: 0, retained: 0, removed }
     }
@@ -87,7 +85,6 @@ pub struct CertificateExpiryEvent {
 /// A cluster with manual failback that has recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailbackEvent {
-    /// The cluster's key.
     pub cluster: Arc<str>,
     /// Whether the cluster's clients wait for an operator. If not, they are returning.
     pub is_held_back: bool,
@@ -96,7 +93,6 @@ pub struct FailbackEvent {
 /// A change to a cluster's [client limit](crate::steering::admission).
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientLimitEvent {
-    /// The cluster's key.
     pub cluster: Arc<str>,
     /// The share of its clients that the cluster may get, 0 to 1. `None` if the limit was lifted.
     pub share: Option<f64>,

@@ -33,8 +33,6 @@ pub(super) struct PendingReplacement {
 }
 
 impl Publisher {
-    /// Sets whether this server may still be missing records that the other nameservers of its fleet have
-    /// received by DNS UPDATE.
     pub(super) fn set_catching_up(&mut self, is_catching_up: bool) {
         self.needs_publish |= self.dynamic.is_catching_up != is_catching_up;
         for zones in
@@ -44,9 +42,8 @@ impl Publisher {
         }
     }
 
-    /// Applies RRset writes from accepted DNS UPDATEs to the dynamic zones. `head` is the position in the
-    /// update journal that includes them. The clusters' nodes are rebuilt only if a write gives a cluster a
-    /// new address or removes the last name that uses an address.
+    /// `head` is the journal position that includes `writes`. Rebuilds the clusters' nodes only if a write
+    /// adds a new address or removes the last name that uses one.
     pub(super) fn apply_dynamic_writes(&mut self, writes: &[Arc<RrsetWrite>], head: u64, now: Instant) {
         let names = writes.iter().map(|write| (&write.key.zone, &write.key.owner));
         let before: BTreeMap<_, _> =
@@ -65,9 +62,8 @@ impl Publisher {
         }
     }
 
-    /// Removes the old addresses that names kept serving after a DNS UPDATE replaced them, once the new
-    /// addresses have health probe results or the wait has timed out. The clusters' health state must be up
-    /// to date.
+    /// Removes replaced addresses once the new ones have been probed or the wait has timed out. The pools
+    /// must be up to date.
     pub(super) fn finish_replacements(&mut self, now: Instant) {
         let (done, waiting): (PendingReplacements, PendingReplacements) =
             std::mem::take(&mut self.replacements).into_iter().partition(|((zone, nodes), replacement)| {
@@ -87,8 +83,8 @@ impl Publisher {
         }
     }
 
-    /// Applies `change` to the active dynamic zone records and to those of a pending reload. `change` returns
-    /// whether it changed any cluster's nodes, and this function returns that result for the active records.
+    /// Applies `change` to the active records and to those of a pending reload. Returns its result for the
+    /// active ones: whether any cluster's nodes changed.
     fn modify_dynamic_zones(&mut self, change: impl Fn(&mut DynamicZones) -> bool, now: Instant) -> bool {
         self.needs_publish = true;
         if let Some(pending) = &mut self.pending_reload
@@ -101,8 +97,7 @@ impl Publisher {
         change(Arc::make_mut(&mut self.dynamic))
     }
 
-    /// Updates the clusters' nodes in the active configuration to the addresses that are now registered by
-    /// DNS UPDATE. If they changed, also updates the set of addresses to probe.
+    /// Updates the active plan's dynamic nodes and, if they changed, the probe list.
     fn sync_dynamic_nodes(&mut self, now: Instant) {
         let plan = self.dynamic.plan_with_dynamic_nodes(&self.plan);
         if !Arc::ptr_eq(&plan, &self.plan) {
@@ -145,8 +140,7 @@ impl Publisher {
         true
     }
 
-    /// Returns whether health check results exist for the `nodes` registered for a name in `zone` by DNS
-    /// UPDATE: at least one node in each of their clusters and address families has a known status.
+    /// Returns whether at least one of `nodes` in each of their clusters and families has a known status.
     fn is_probed(&self, zone: &Name, nodes: &NodeSet) -> bool {
         let mut pools = self.find_node_set_pools(zone, nodes).into_iter();
         pools.all(|(cluster, family, health)| {
@@ -154,15 +148,11 @@ impl Publisher {
         })
     }
 
-    /// Returns the nodes (addresses or load balancers) that clusters have registered by UPDATE for `name` in
-    /// `zone`, if any.
     fn find_node_set(&self, zone: &Name, name: &Name) -> Option<Arc<NodeSet>> {
         self.dynamic.zone(zone)?.entry(name.as_wire())?.nodes.clone()
     }
 
-    /// Returns each cluster and address family in which `nodes` has a server, with the health of that
-    /// cluster's addresses. `nodes` holds the addresses or load balancers that were registered by DNS UPDATE
-    /// for one name in `zone`.
+    /// Returns each cluster and family that has one of `nodes`, with its pool's health.
     fn find_node_set_pools(&self, zone: &Name, nodes: &NodeSet) -> Vec<(&Cluster, IpFamily, &PoolHealth)> {
         let dynamic: Option<&DynamicZoneConfig> =
             self.plan.apexes.get(zone).and_then(|zone| self.plan.dynamic_config(*zone));

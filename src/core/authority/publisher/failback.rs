@@ -11,10 +11,7 @@ use crate::health::failback::{FailbackRecords, FailbackTracker, PoolName, PoolSu
 use crate::health::overrides::NodeSelector;
 use crate::topology::cluster::{Cluster, ClusterId, FailbackMode};
 
-/// Returns the key (cluster, health check and address family) for tracking that a failed `cluster` stays out
-/// of rotation until an operator releases it (manual failback). `kind` holds the services' health check,
-/// family and failback settings. Returns `None` if clients return automatically, or if there is no health
-/// check.
+/// Returns `None` if clients return automatically, or if there is no health check.
 pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKind) -> Option<PoolName> {
     let is_manual = [cluster.failback, kind.failback].contains(&FailbackMode::Manual);
     let check = kind.effective_check(cluster).filter(|_| is_manual)?;
@@ -23,23 +20,18 @@ pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKi
 }
 
 impl Publisher {
-    /// Restores what a previous run saved about failed clusters with manual failback, whose clients return
-    /// only when an operator releases them.
     pub fn restore_failbacks(&mut self, saved: Vec<StoredFailback>, now: Instant) {
         self.failbacks.restore(saved, now);
         self.prune_failbacks();
         self.dirty = self.plan.inventory.ids().collect();
     }
 
-    /// Returns the tracker of failed clusters that use manual failback, whose clients return only when an
-    /// operator releases them.
     pub fn failbacks(&self) -> &FailbackTracker {
         &self.failbacks
     }
 
-    /// Returns the clusters that `steerdns clear` on `target` would release: those that have failed and are
-    /// configured to stay out of rotation until an operator allows clients back (manual failback). Empty
-    /// unless `target` selects entire clusters.
+    /// Returns the clusters that `steerdns clear` on `target` would release. Empty unless `target` selects
+    /// entire clusters.
     pub fn releasable_clusters(&self, target: &NodeSelector) -> Vec<ClusterId> {
         let failed = self.failbacks.failed_clusters();
         let is_selected = |id: &ClusterId| {
@@ -51,14 +43,12 @@ impl Publisher {
         self.plan.inventory.ids().filter(is_selected).collect()
     }
 
-    /// Returns whether cluster `id` has recovered from a failure but gets no clients back until an operator
-    /// releases it (manual failback).
+    /// Returns whether the cluster has recovered but waits for an operator to release it.
     pub fn is_held_back(&self, id: ClusterId) -> bool {
         self.pools[usize::from(id.0)].failback_pending_since().is_some()
     }
 
-    /// Lets clients return to the clusters that `target` selects, if they have failed and were waiting for an
-    /// operator to release them (manual failback). Called when the operator does so.
+    /// Lets clients return to the held-back clusters that `target` selects.
     pub(super) fn release_failback(&mut self, target: &NodeSelector, now: Instant) {
         let selected: Vec<ClusterId> = self.releasable_clusters(target);
         let inventory = &self.plan.inventory;
@@ -68,8 +58,7 @@ impl Publisher {
         self.dirty.extend(selected);
     }
 
-    /// Synchronizes with the other nameservers of the fleet which clusters have failed and must wait for an
-    /// operator's release before clients return (manual failback). Adopts the majority's view.
+    /// Adopts the fleet majority's view of which clusters must wait for an operator.
     pub(super) fn reconcile_failbacks(&mut self, now: Instant) {
         let others: Vec<&FailbackRecords> =
             self.fleet.quorum.peers.iter().map(|peer| &*peer.failbacks).collect();
@@ -83,9 +72,8 @@ impl Publisher {
         self.changes.failbacks_changed |= !changed.is_empty();
     }
 
-    /// Updates whether cluster `id` has failed and must wait for an operator's release before its clients
-    /// return (manual failback), and records an event if the wait starts or ends. `strengths` says, for each
-    /// health check and address family, whether the cluster has enough working nodes.
+    /// Records an event if the wait starts or ends. `strengths` says whether each pool has enough working
+    /// nodes.
     pub(super) fn update_failback_state(
         &mut self,
         id: ClusterId,
@@ -107,8 +95,7 @@ impl Publisher {
         }
     }
 
-    /// Discards the stored failure state of each cluster, health check and address family that the active
-    /// configuration no longer keeps out of rotation until an operator releases it (manual failback).
+    /// Discards the state of pools that no longer have manual failback.
     pub(super) fn prune_failbacks(&mut self) {
         let (plan, mut pools) = (&self.plan, BTreeSet::new());
         for cluster in &plan.inventory.clusters {

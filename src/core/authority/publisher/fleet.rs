@@ -34,9 +34,7 @@ pub(super) struct PublisherFleet {
 }
 
 impl PublisherFleet {
-    /// Updates the fleet state after a configuration reload: recomputes the region of each nameserver that
-    /// votes on health, and which addresses this nameserver probes. Discards the per-region views of cluster
-    /// health.
+    /// Recomputes each voter's region and this nameserver's probe shares, and discards the regional pools.
     pub(super) fn apply_plan(&mut self, plan: &Plan) {
         self.voter_regions = self.quorum.region_indexes(&plan.settings.vantages);
         self.fingerprints.clear();
@@ -44,8 +42,6 @@ impl PublisherFleet {
         self.regional_pools.clear();
     }
 
-    /// Recomputes which of the addresses in `plan` this nameserver probes, as its share of the fleet's health
-    /// checks.
     fn update_probe_shares(&mut self, plan: &Plan) {
         if self.fingerprints.is_empty() && !self.quorum.peers.is_empty() {
             self.fingerprints = fingerprint_clusters(plan);
@@ -53,8 +49,7 @@ impl PublisherFleet {
         self.probe_shares = compute_probe_shares(&self.quorum, plan, &self.fingerprints);
     }
 
-    /// Returns which addresses this nameserver would probe, as its share of the fleet's health checks, under
-    /// a configuration (`plan`) that is not active yet.
+    /// Returns the probe shares under a `plan` that is not active yet.
     pub(super) fn preview_probe_shares(&self, plan: &Plan) -> ProbeAssignment {
         let fingerprints = if self.quorum.region_probers.len() > PROBERS_PER_REGION {
             fingerprint_clusters(plan)
@@ -72,8 +67,6 @@ fn fingerprint_clusters(plan: &Plan) -> Vec<u64> {
     target_ranges(plan).into_iter().map(|targets| fingerprint_targets(slice(targets).iter())).collect()
 }
 
-/// Computes which of the addresses in `plan` this nameserver probes, given the fleet members in `quorum` that
-/// share the work. `fingerprints` has a hash of each cluster's probe targets.
 fn compute_probe_shares(quorum: &Quorum, plan: &Plan, fingerprints: &[u64]) -> ProbeAssignment {
     let clusters = plan.inventory.clusters.iter().map(|cluster| &cluster.key);
     // Client counts are not gossiped, and an operator can wait for a drain on any nameserver.
@@ -84,8 +77,7 @@ fn compute_probe_shares(quorum: &Quorum, plan: &Plan, fingerprints: &[u64]) -> P
 }
 
 impl Publisher {
-    /// Applies the fleet's new membership and health votes, and marks the affected clusters for rebuilding in
-    /// the next snapshot. Also updates which addresses this nameserver probes.
+    /// Also marks the affected clusters dirty, and updates the probe shares.
     pub(super) fn apply_quorum(&mut self, quorum: Arc<Quorum>, now: Instant) {
         let previous = std::mem::replace(&mut self.fleet.quorum, quorum);
         let quorum = Arc::clone(&self.fleet.quorum);
@@ -118,8 +110,8 @@ impl Publisher {
         }
     }
 
-    /// Discards this nameserver's health verdicts on addresses that only other nameservers of the fleet
-    /// probe. No probe result refreshes them anymore, so they must not remain its vote.
+    /// Discards the verdicts on addresses that only peers probe. No probe result refreshes them anymore, so
+    /// they must not remain this nameserver's vote.
     pub(super) fn clear_delegated_verdicts(&mut self, now: Instant) {
         let Publisher { health, fleet, .. } = self;
         for id in health.target_ids() {
@@ -129,7 +121,6 @@ impl Publisher {
         }
     }
 
-    /// Counts all nameservers' health votes on each probed address of a cluster, and stores the results.
     /// Returns when to count again, or `None` if no timer is pending.
     pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
         let index = usize::from(cluster.0);
@@ -171,8 +162,8 @@ impl Publisher {
         next
     }
 
-    /// Rebuilds a cluster's health state and answers separately for each vantage region (a region from which
-    /// nameservers probe) that disagrees with the majority of regions about which nodes are up.
+    /// Rebuilds the cluster's pools for each vantage region that disagrees with the majority about which
+    /// nodes are up.
     pub(super) fn rebuild_regional_pools(&mut self, cluster: ClusterId, now: Instant) {
         let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
         let dissenting = targets
@@ -210,9 +201,7 @@ impl Publisher {
         }
     }
 
-    /// Returns the health state of all clusters as each vantage region (a region from which nameservers
-    /// probe) sees it, indexed by region. A region that agrees with the majority has an empty or missing
-    /// entry. See [`Snapshot::regional_pools`](crate::authority::snapshot::Snapshot::regional_pools).
+    /// Builds [`Snapshot::regional_pools`](crate::authority::snapshot::Snapshot::regional_pools).
     pub(super) fn collect_regional_pools(&self) -> Vec<Vec<Arc<ClusterPools>>> {
         let regional = &self.fleet.regional_pools;
         let Some(((last, _), _)) = regional.last_key_value() else { return Vec::new() };

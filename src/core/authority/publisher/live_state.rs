@@ -65,7 +65,6 @@ pub struct LiveOverride {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LiveFailback {
-    /// The cluster's key.
     pub cluster: Arc<str>,
     /// The health check's key.
     pub check: Arc<str>,
@@ -81,7 +80,6 @@ pub struct LiveFailback {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LiveAdmission {
-    /// The cluster's key.
     pub cluster: Arc<str>,
     /// The health check's key.
     pub check: Arc<str>,
@@ -114,8 +112,6 @@ pub struct OmittedState {
 }
 
 impl Publisher {
-    /// Returns the node health, operator overrides, manual failback state and dynamically discovered nodes
-    /// that answers are currently based on, so that another process can simulate changes from that state.
     pub fn export_live_state(&self, now: Instant) -> LiveState {
         let overrides = self.overrides.active_overrides().map(|entry| LiveOverride {
             target: entry.target.to_string(),
@@ -169,9 +165,7 @@ impl Publisher {
         }
     }
 
-    /// Creates a publisher (the owner of the mutable serving state) for simulations. It starts from `state`,
-    /// the health and overrides of a running server. The compiled configuration `plan` must already have the
-    /// nodes that this server discovered from external inventories.
+    /// Creates a publisher for simulations. `plan` must already have the server's inventory nodes.
     ///
     /// Addresses that the server does not probe are assumed to be up. Also returns the names of their
     /// clusters.
@@ -204,8 +198,7 @@ impl Publisher {
 }
 
 impl LiveOverride {
-    /// Converts this operator override (a forced node state), as exported by a running server, to one that
-    /// takes effect at `now` in a simulation. Returns `None` if its node selector or kind is invalid.
+    /// The override takes effect at `now`. Returns `None` if its selector or kind is invalid.
     fn to_runtime(&self, now: Instant) -> Option<RuntimeOverride> {
         Some(RuntimeOverride {
             target: NodeSelector::parse(&self.target).ok()?,
@@ -222,9 +215,7 @@ impl LiveOverride {
 }
 
 impl LiveFailback {
-    /// Converts a running server's record of when a cluster failed, and when an operator let its clients
-    /// return (manual failback), to the state file's form, so that a simulation can restore it. Returns
-    /// `None` if its address family is invalid.
+    /// Returns `None` if the address family is invalid.
     fn to_stored(&self) -> Option<StoredFailback> {
         let (cluster, check) = (Arc::clone(&self.cluster), Arc::clone(&self.check));
         Some(StoredFailback {

@@ -10,9 +10,8 @@ use crate::topology::cluster::Cluster;
 /// Added to the longest TTL, so that pools are rebuilt in time even if the publisher is busy.
 const LOOKAHEAD_MARGIN: Duration = Duration::from_secs(10);
 
-/// Looks ahead at scheduled operator overrides, such as drains, of a cluster's nodes. Returns the overrides
-/// in effect after each change that is due within the longest TTL of any service, and the time at which the
-/// next change comes that close. Later changes thus add no work to queries.
+/// Returns the overrides in effect after each change that is due within the longest TTL of any service, and
+/// the time at which the next change comes that close. Later changes thus add no work to queries.
 pub(super) fn forecast_within_ttl(
     plan: &Plan,
     overrides: &OverrideStore,

@@ -48,14 +48,12 @@ impl PublisherMemberships {
 }
 
 impl Publisher {
-    /// Returns the nodes that were discovered from external inventories, by cluster name. A server stores
-    /// them for its next start.
+    /// A server stores these for its next start.
     pub fn memberships(&self) -> &Memberships {
         &self.memberships.clusters
     }
 
-    /// Returns whether cluster `id` gets its nodes from an external inventory, but this server has neither
-    /// fetched a node list yet nor stored one in an earlier run.
+    /// Returns whether cluster `id` has an inventory, but no list has been fetched or stored yet.
     pub(super) fn is_awaiting_first_list(&self, id: ClusterId) -> bool {
         let cluster = self.plan.inventory.cluster(id);
         cluster.discovery.is_some() && !self.memberships.clusters.contains_key(&*cluster.key)
@@ -114,9 +112,8 @@ impl Publisher {
         }
     }
 
-    /// Updates the nodes of the cluster named `key` to a `list` that was just fetched from its external
-    /// inventory. Does nothing if that cluster has no `inventory` setting, because a reload may have removed
-    /// it since the list was fetched.
+    /// Does nothing if the cluster has no `inventory`, because a reload may have removed it since the list
+    /// was fetched.
     pub(super) fn apply_node_list(&mut self, key: &Arc<str>, list: &NodeList, now: Instant) {
         let pending_plan = self.pending_reload.as_ref().map(|pending| &pending.plan);
         if !has_inventory(&self.plan, key) && !pending_plan.is_some_and(|plan| has_inventory(plan, key)) {
@@ -247,8 +244,7 @@ impl Publisher {
         })
     }
 
-    /// Discards the discovered nodes of the clusters that no longer get their nodes from an external
-    /// inventory in the active configuration, and queues an event for each such cluster.
+    /// Discards the nodes of clusters that no longer have an inventory, and queues an event for each.
     pub(super) fn prune_memberships(&mut self) {
         let (plan, events) = (&self.plan, &mut self.changes.memberships);
         self.memberships.clusters.retain(|key, membership: &mut ClusterMembership| {
@@ -261,8 +257,8 @@ impl Publisher {
         });
     }
 
-    /// Applies the latest node lists from external inventories to the active configuration, and to that of a
-    /// pending reload. If the nodes changed, also updates the set of addresses to probe.
+    /// Applies the latest lists to the active plan and that of a pending reload. If the nodes changed, also
+    /// updates the probe list.
     fn sync_inventory_nodes(&mut self, now: Instant) {
         if let Some(pending) = &mut self.pending_reload {
             pending.plan = pending.plan.with_served_memberships(&self.memberships.clusters);
@@ -279,10 +275,9 @@ impl Publisher {
         self.needs_publish = true;
     }
 
-    /// Returns whether `departed`, a node that the external inventory of cluster `id` no longer lists, can be
-    /// removed without waiting for its drain period: all of its health checks have failed, or nothing probes
-    /// it. Failures do not count during a failover drill, while an operator forces the node up, or while this
-    /// server suspects a fault in its own network.
+    /// Returns whether `departed` can be removed without waiting for its drain: all of its checks have
+    /// failed, or nothing probes it. Failures do not count during a drill, while the node is forced up, or
+    /// while this server suspects its own network.
     fn is_gone(&self, id: ClusterId, departed: &ListedNode) -> bool {
         let cluster = self.plan.inventory.cluster(id);
         let Some(index) = find_delisted_node(cluster, departed) else { return true };
@@ -312,8 +307,6 @@ fn find_delisted_node(cluster: &Cluster, departed: &ListedNode) -> Option<usize>
     cluster.nodes.iter().position(|node| node.origin.is_delisted() && *node.key == *departed.key)
 }
 
-/// Returns whether the compiled configuration `plan` has a cluster named `key` that gets its nodes from an
-/// external source (the `inventory` setting).
 fn has_inventory(plan: &Plan, key: &str) -> bool {
     plan.inventory.clusters.iter().any(|cluster| *cluster.key == *key && cluster.discovery.is_some())
 }

@@ -97,7 +97,6 @@ pub enum PublisherEvent {
     Reranked(Arc<Plan>, Arc<RankAdjustments>),
     /// The DNSSEC keys for the zones of this plan changed.
     KeysChanged(Arc<Plan>, Arc<SigningState>),
-    /// Time passed.
     Tick,
 }
 
@@ -158,7 +157,6 @@ pub struct Publisher {
     /// When steered answers stop waiting for the first probe results, or `None` if they are not waiting.
     warmup_deadline: Option<Instant>,
     needs_publish: bool,
-    /// The Git commit of the configuration.
     commit: Option<GitCommit>,
     /// The version of each zone that its secondaries get.
     zone_versions: Vec<Option<Arc<ZoneVersion>>>,
@@ -168,15 +166,12 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Creates a publisher, which owns the mutable serving state and builds snapshots from it. `plan` is the
-    /// initial compiled configuration, and `saved` the health states stored before the server restarted.
+    /// `saved` holds the verdicts from before the restart.
     pub fn new(plan: Arc<Plan>, saved: &[StoredVerdict], now: Instant) -> Publisher {
         Publisher::with_journal(&plan, &RecordJournal::default(), saved, now)
     }
 
-    /// Creates the publisher, which owns the mutable serving state, like [`Publisher::new`], and restores the
-    /// dynamic zones from `journal`, the stored DNS UPDATE writes. `saved` holds the health states from
-    /// before the restart.
+    /// Like [`Publisher::new`], but also restores the dynamic zones from `journal`.
     pub fn with_journal(
         plan: &Arc<Plan>,
         journal: &RecordJournal,
@@ -186,9 +181,6 @@ impl Publisher {
         Publisher::with_stored_state(plan, journal, Memberships::new(), saved, now)
     }
 
-    /// Creates the publisher, which owns the mutable serving state, from what the server stored before it
-    /// restarted: the DNS UPDATE writes in `journal`, the nodes discovered from external inventories in
-    /// `memberships`, and the health states in `saved`.
     pub fn with_stored_state(
         plan: &Arc<Plan>,
         journal: &RecordJournal,
@@ -205,9 +197,7 @@ impl Publisher {
         publisher
     }
 
-    /// Creates the publisher, which owns the mutable serving state, in the warm-up phase in which it awaits
-    /// the first health probe results. `saved` holds the health states of a previous run. The compiled
-    /// configuration `plan` must already contain the nodes registered by DNS UPDATE in `dynamic`.
+    /// Starts in the warm-up phase. `plan` must already contain the nodes of `dynamic`.
     fn with_dynamic_zones(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,
@@ -254,16 +244,13 @@ impl Publisher {
         publisher
     }
 
-    /// Restores the operator overrides of nodes and clusters, such as drains, that were saved before the
-    /// server restarted.
     pub fn restore_overrides(&mut self, saved: Vec<OverrideEntry>, now: Instant) {
         self.overrides.restore(saved, now);
         self.bind_overrides();
         self.dirty = self.plan.inventory.ids().collect();
     }
 
-    /// Applies an event, such as a configuration reload, a health report, an override or a DNS UPDATE, to the
-    /// serving state. It takes effect with the next [`Publisher::publish`].
+    /// The event takes effect with the next [`Publisher::publish`].
     pub fn handle_event(&mut self, event: PublisherEvent, now: Instant) {
         match event {
             PublisherEvent::PlanLoaded(plan) => self.load_plan(plan, now),
@@ -296,8 +283,7 @@ impl Publisher {
         }
     }
 
-    /// Builds the next snapshot (the immutable state that queries are answered from) if anything changed.
-    /// Also returns the health, override and other state changes since the last call, for alerts and logs.
+    /// Builds the next snapshot if anything changed. Also returns the state changes since the last call.
     pub fn publish(&mut self, now: Instant) -> (Option<Snapshot>, StateChanges) {
         if let Some(PendingReload { plan, dynamic, health, .. }) =
             self.pending_reload.take_if(|pending| pending.is_ready(now))
@@ -357,8 +343,7 @@ impl Publisher {
         (Some(snapshot), changes)
     }
 
-    /// Recounts the fleet's health votes on a cluster, rebuilds its pools (the addresses in rotation for each
-    /// check and address family), and schedules its next update.
+    /// Recounts the fleet's votes on the cluster, rebuilds its pools, and schedules its next update.
     fn rebuild_pools(&mut self, cluster: ClusterId, now: Instant) {
         let next_recount = if self.has_imported_health { None } else { self.count_votes(cluster, now) };
         let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
@@ -389,23 +374,19 @@ impl Publisher {
         };
     }
 
-    /// Returns the compiled configuration that is currently active.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// Returns the overrides that operators set at runtime.
     pub fn overrides(&self) -> &OverrideStore {
         &self.overrides
     }
 
-    /// Returns the zones that accept DNS UPDATE, with their current records.
     pub fn dynamic_zones(&self) -> &DynamicZones {
         &self.dynamic
     }
 
-    /// Returns the addresses that this nameserver must health-check, both for the active configuration and
-    /// for a reloaded one that is waiting to be activated.
+    /// Covers both the active plan and a pending reload.
     pub fn build_probe_list(&self) -> ProbeList {
         let (mut targets, mut distrust) = (Vec::new(), &self.plan.isolation);
         if let Some(PendingReload { plan, health, probe_shares: shares, .. }) = &self.pending_reload {
@@ -424,21 +405,19 @@ impl Publisher {
         ProbeList { targets, isolation_config: distrust.clone() }
     }
 
-    /// Returns whether a configured or runtime override drains the probed node `target` or forces it down.
+    /// Returns whether a configured or runtime override drains `target` or forces it down.
     fn is_withdrawn(&self, plan: &Plan, target: &ProbeTarget) -> bool {
         let cluster = plan.inventory.cluster(target.cluster);
         let effective = self.overrides.effective_override(cluster, &cluster.nodes[usize::from(target.node)]);
         effective.is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns the health check state of all probed addresses.
     pub fn health_table(&self) -> &HealthTable {
         &self.health
     }
 
-    /// Does the periodic work, at most once a second. Adopts the majority view among the nameservers of which
-    /// failed clusters await an operator's release, and schedules status details that do not affect answers,
-    /// such as load reports, for the next snapshot.
+    /// At most once a second, reconciles manual failbacks with the fleet, and schedules status details that
+    /// do not affect answers for the next snapshot.
     fn refresh_status(&mut self, now: Instant) {
         if now < self.next_status_refresh {
             return;
@@ -449,8 +428,6 @@ impl Publisher {
         self.needs_publish |= !self.dirty.is_empty();
     }
 
-    /// Sets or clears an operator's runtime override of nodes or clusters, such as a drain, and marks the
-    /// affected clusters for rebuilding in the next snapshot.
     fn apply_override_change(&mut self, change: OverrideChange, now: Instant) {
         // Let clients return to the cleared clusters. Other fleet members follow: see
         // `FailbackTracker::sync_with_peers`.
@@ -464,8 +441,7 @@ impl Publisher {
         self.invalidate_overridden_clusters(before);
     }
 
-    /// Applies the cluster preference orders as adjusted for load and path quality, unless a reload has
-    /// replaced the `plan` they were computed for.
+    /// Does nothing if a reload has replaced the `plan` that `reranking` was computed for.
     fn apply_reranking(&mut self, plan: &Arc<Plan>, reranking: Arc<RankAdjustments>) {
         if Arc::ptr_eq(plan, &self.plan) {
             self.reranking = reranking;
@@ -493,8 +469,7 @@ impl Publisher {
         self.dirty.extend(due);
     }
 
-    /// Marks clusters for rebuilding in the next snapshot if an unpublished override change affects them.
-    /// Considers the entries of `changes.overrides` from `first_index` on.
+    /// Marks the clusters dirty that the entries of `changes.overrides` from `first_index` on affect.
     fn invalidate_overridden_clusters(&mut self, first_index: usize) {
         for event in &self.changes.overrides[first_index..] {
             let is_affected =

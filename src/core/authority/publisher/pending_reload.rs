@@ -29,8 +29,7 @@ pub(super) struct PendingReload {
 }
 
 impl PendingReload {
-    /// Holds back a reloaded configuration (`plan`) until its first health probe results arrive, for at most
-    /// `WARMUP_MAX` after `now`. `probe_shares` says which of its addresses this nameserver probes.
+    /// Holds `plan` back for at most `WARMUP_MAX`.
     pub(super) fn new(
         plan: Arc<Plan>,
         dynamic: Arc<DynamicZones>,
@@ -65,8 +64,7 @@ impl PendingReload {
         unprobed.iter().filter(|id| !probed.contains(id)).any(replaces_healthy)
     }
 
-    /// Returns whether the reloaded configuration can be activated: every address that this nameserver probes
-    /// has a health check result, or the deadline has passed.
+    /// Returns whether every address that this nameserver probes has a result, or the deadline has passed.
     pub(super) fn is_ready(&self, now: Instant) -> bool {
         let is_probed_here =
             |id: &TargetId| self.probe_shares.should_probe(&self.health.target(*id).spec.key);
@@ -79,7 +77,6 @@ impl PendingReload {
     }
 }
 
-/// Returns the clusters that have a probed address that satisfies `predicate`.
 fn clusters_matching(health: &HealthTable, predicate: impl Fn(TargetId) -> bool) -> BTreeSet<ClusterId> {
     health.target_ids().filter(|id| predicate(*id)).map(|id| health.target(id).cluster).collect()
 }

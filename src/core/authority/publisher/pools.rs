@@ -53,9 +53,7 @@ pub(super) struct BuiltPools {
     pub(super) admissions: ClusterAdmissions,
 }
 
-/// Computes which addresses of cluster `id` are in rotation, for each health check and address family, from
-/// health check results and operator overrides. Also collects the status of each of its probed addresses
-/// (`targets`).
+/// Also collects the status of each of the cluster's probe targets.
 pub(super) fn build_cluster_pools(
     input: &PoolInputs<'_>,
     id: ClusterId,
@@ -114,9 +112,7 @@ pub(super) fn build_cluster_pools(
     }
 }
 
-/// Returns whether the node that `target` probes currently appears in DNS answers that depend on this probe's
-/// health check and address family. `pools` holds the cluster's serving state for each combination of check
-/// and family.
+/// Returns whether the node of `target` appears in answers that depend on its check and family.
 fn is_in_rotation(plan: &Plan, cluster: &Cluster, pools: &[PoolSnapshot], target: &ProbeTarget) -> bool {
     plan.pool_kinds.iter().zip(pools).any(|(kind, pool)| {
         kind.family == target.family()
@@ -140,8 +136,7 @@ struct PoolMembers {
 }
 
 impl PoolMembers {
-    /// Records, for each of a cluster's addresses in `family`, which node it belongs to and which operator
-    /// override applies, now and in each of `forecasts`. `overrides` has one entry per node.
+    /// `overrides` has one entry per node.
     fn new(
         cluster: &Cluster,
         family: IpFamily,
@@ -177,9 +172,8 @@ impl PoolMembers {
         members
     }
 
-    /// Returns this set of a cluster's addresses with those of booting nodes taken out of rotation: the ones
-    /// that were discovered from an external inventory and have never passed their health check. Bit n of
-    /// `never_up` is set if the nth address has never passed.
+    /// Takes booting nodes out of rotation: the discovered ones in `never_up`, in which bit n is the nth
+    /// address.
     fn without_starting(&self, never_up: u128) -> Cow<'_, PoolMembers> {
         let starting = never_up & self.discovered;
         if starting == 0 {
@@ -192,10 +186,8 @@ impl PoolMembers {
     }
 }
 
-/// Computes a cluster's status and DNS answers for one health check and address family (`kind`), given its
-/// addresses in `members`. Also returns when a recovering node next gets more traffic (slow start). If an
-/// operator must release the cluster after a failure (manual failback), the third value is its tracking key
-/// and whether it has enough working nodes. Adds the pool's next admission state to `admissions`.
+/// Also returns the time of the next slow start step and, with manual failback, the pool's name and whether
+/// it has enough working nodes. Adds the pool's next admission state to `admissions`.
 fn build_pool(
     input: &PoolInputs<'_>,
     id: ClusterId,
@@ -297,9 +289,8 @@ fn build_pool(
     (pool, next_step, strength)
 }
 
-/// Classifies whether a cluster has at least `min_nodes` working nodes under one health check and address
-/// family, to detect a failure after which an operator must release it (manual failback). `working` is the
-/// bit mask of its addresses that count as up.
+/// Classifies whether the pool has at least `min_nodes` working nodes, for manual failback. `working` is the
+/// mask of addresses that count as up.
 fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
     let (eligible, checked) = (health.overrides.eligible_members(), &health.check_results);
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
@@ -311,13 +302,12 @@ fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency
     }
 }
 
-/// Pairs the health verdict of each address in a cluster with that address's mask bit, `1 << index`.
+/// Pairs each verdict with its mask bit, `1 << index`.
 fn zip_member_bits(verdicts: &[MemberVerdict]) -> impl Iterator<Item = (&MemberVerdict, u128)> {
     verdicts.iter().zip((0..FAMILY_ADDRESSES_MAX).map(|member| 1 << member))
 }
 
-/// Converts the health verdicts of a cluster's addresses to bitmasks (up, unknown, draining and so on), in
-/// which bit n is address n. If `region` is set, they reflect what nameservers probing from that region see.
+/// If `region` is set, the masks reflect what the nameservers in that region see.
 fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
     let mut masks = MemberMasks::default();
     for (member, bit) in zip_member_bits(verdicts) {
@@ -345,10 +335,9 @@ fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberM
     masks
 }
 
-/// Returns the recovered addresses in the bit mask `up` whose traffic is still ramping up over `duration`
-/// ([slow start](PoolHealth::slow_starts)), each as its mask bit and how many 64ths of the clients it accepts
-/// so far. Also returns the time of the next increase. `released_at` is when an operator returned the whole
-/// cluster to rotation, which also starts the ramp.
+/// Returns the addresses in `up` that are in [slow start](PoolHealth::slow_starts), each as its mask bit and
+/// how many slots it accepts, and the time of the next increase. `released_at`, when an operator released the
+/// cluster, also starts the ramp.
 fn compute_slow_starts(
     verdicts: &[MemberVerdict],
     up: u128,

@@ -14,8 +14,7 @@ use crate::health::target::ProbeSpec;
 use crate::health::verdict::Verdict;
 
 impl Publisher {
-    /// Applies the health check results in a report from the prober, and whether this server has lost its own
-    /// connectivity. Skips probed addresses that were removed or are now probed differently.
+    /// Skips targets that were removed or are now probed differently.
     pub(super) fn apply_health_report(&mut self, mut report: HealthReport) {
         self.mark_starting_nodes(&mut report.verdict_changes);
         for (spec, state) in &report.statuses {
@@ -56,9 +55,8 @@ impl Publisher {
         self.changes.deferred_failures.extend(report.deferred_failures);
     }
 
-    /// Sets `was_starting` on the health status `changes` that concern newly discovered nodes that were still
-    /// booting, so that they are shown as `starting` rather than `down`. Call this before applying the
-    /// changes.
+    /// Sets `was_starting` on the `changes` of nodes that were still booting, so that they are shown as
+    /// `starting` rather than `down`. Call this before applying the changes.
     fn mark_starting_nodes(&self, changes: &mut [VerdictChange]) {
         let pending = self.pending_reload.as_ref().map(|pending| &pending.health);
         let mut started = HashSet::new();
@@ -73,8 +71,6 @@ impl Publisher {
         }
     }
 
-    /// Records extra information that a health probe collected from a node: a load report, a warning, a drain
-    /// request or its TLS certificate's expiry.
     pub(super) fn apply_probe_detail(&mut self, spec: &ProbeSpec, detail: &ProbeDetail, now: Instant) {
         if let Some(PendingReload { health, .. }) = &mut self.pending_reload {
             // A node that requests a drain while a reload is pending must stay drained once the reload is

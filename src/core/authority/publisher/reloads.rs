@@ -15,9 +15,8 @@ use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::state_table::HealthTable;
 
 impl Publisher {
-    /// Activates the reloaded configuration `plan` when the next snapshot (the state that queries are
-    /// answered from) is published. If it replaces a cluster that is up with one that has never been probed,
-    /// activation instead waits for the first probe results.
+    /// Activates `plan` with the next snapshot. If it replaces a cluster that is up with one that has never
+    /// been probed, waits for the first probe results instead.
     pub(super) fn load_plan(&mut self, plan: Arc<Plan>, now: Instant) {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
         dynamic.apply_plan(&plan);
@@ -36,8 +35,7 @@ impl Publisher {
         }
     }
 
-    /// Activates a newly loaded configuration (`plan`), including the zone versions for secondaries, its git
-    /// commit and its DNSSEC keys. `health` is the health check state of its nodes.
+    /// Also activates the plan's zone versions, git commit and DNSSEC keys.
     pub(super) fn activate_plan(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
         let versions = self.select_zone_versions(&plan);
         let is_published = |version: &Arc<ZoneVersion>| {
@@ -55,8 +53,7 @@ impl Publisher {
         self.expire_acme_challenges(now);
     }
 
-    /// Activates the clusters, nodes and services of `plan`, with `health` as their health check state. Marks
-    /// every cluster's answers for rebuilding in the next snapshot.
+    /// Activates the clusters, nodes and services of `plan`, and marks every cluster dirty.
     pub(super) fn install_topology(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
         self.health = health;
         self.pools = plan.inventory.ids().map(|_| Arc::new(ClusterPools::default())).collect();
@@ -77,9 +74,8 @@ impl Publisher {
         self.needs_publish = true;
     }
 
-    /// Returns, for each zone of a reloaded configuration (`plan`), the version of its records to offer to
-    /// secondaries. If steerdns assigns a zone's serials, a newer version may have become active while the
-    /// configuration was compiled. That version stays, because serials must not decrease.
+    /// For a zone with generated serials, a newer version may have become active while `plan` was compiled.
+    /// That version stays, because serials must not decrease.
     fn select_zone_versions(&self, plan: &Plan) -> Vec<Option<Arc<ZoneVersion>>> {
         let newest = |(version, served): (&Option<Arc<ZoneVersion>>, &ServedZone)| {
             let version = version.as_ref()?;
@@ -91,8 +87,7 @@ impl Publisher {
         plan.zone_versions.iter().zip(&plan.served_zones).map(newest).collect()
     }
 
-    /// Starts serving `version`, a zone's records at a new serial, to secondaries, unless the zone was
-    /// removed or already has a newer version.
+    /// Does nothing if the zone was removed or already has a newer version.
     pub(super) fn apply_zone_version(&mut self, version: Arc<ZoneVersion>) {
         let Some(&zone) = self.plan.apexes.get(version.origin()) else { return };
         // A reload has switched the zone to the serial in its file, which replaces the ones that steerdns
@@ -109,8 +104,7 @@ impl Publisher {
     }
 }
 
-/// Returns, for each cluster, the index range of its health probe targets in `plan.targets`, which is sorted
-/// by cluster.
+/// Returns each cluster's range in `plan.targets`, which is sorted by cluster.
 pub(super) fn target_ranges(plan: &Plan) -> Vec<Range<u32>> {
     let mut ranges = vec![0..0; plan.inventory.clusters.len()];
     for (target, index) in plan.targets.iter().zip(0u32..) {

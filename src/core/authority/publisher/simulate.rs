@@ -19,8 +19,7 @@ use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId};
 
 impl Publisher {
-    /// Creates a publisher (the owner of the mutable serving state) for simulating failures. Every probed
-    /// address of the compiled configuration `plan` is up, except those that match `is_down`.
+    /// Every target is up, except those that match `is_down`.
     pub fn new_simulated(plan: Arc<Plan>, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Publisher {
         let mut publisher = Publisher::with_dynamic_zones(plan, Arc::default(), &[], now);
         // A simulation gets neither probe results nor lists from inventories, so it must not wait for them.
@@ -33,8 +32,7 @@ impl Publisher {
         publisher
     }
 
-    /// Marks the probed addresses that match `is_down` as down in a publisher that was created for
-    /// simulations. The next [`Publisher::publish`] returns the resulting snapshot.
+    /// For simulations only. The next [`Publisher::publish`] returns the resulting snapshot.
     pub fn assume_down(&mut self, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) {
         for id in self.health.target_ids() {
             if is_down(self.health.target(id)) {
@@ -45,10 +43,8 @@ impl Publisher {
         self.needs_publish = true;
     }
 
-    /// Returns what a simulated failure would newly take down: the groups of services with no cluster left,
-    /// and the clusters with fewer healthy nodes than `min_nodes`. `after` is the snapshot from
-    /// [`Publisher::simulate_failure`] or [`Publisher::simulate_override`], which is compared with the
-    /// current state.
+    /// Returns the groups with no cluster left and the clusters below `min_nodes` in the simulated snapshot
+    /// `after`, if they are not so already.
     pub fn find_new_outages(&self, after: &Snapshot) -> (Vec<&ServiceGroup>, Vec<ClusterId>) {
         let newly_down =
             self.all_down.iter().zip(&after.all_down).map(|(was_down, is_down)| !was_down && *is_down);
@@ -69,9 +65,7 @@ impl Publisher {
         (groups.collect(), self.plan.inventory.ids().filter(short).collect())
     }
 
-    /// Returns the snapshot (the state that queries are answered from) that would result if the probed
-    /// addresses that match `is_down` failed, in addition to those that are already down. Does not modify the
-    /// current state.
+    /// Returns the snapshot that would result if the targets that match `is_down` also failed.
     pub fn simulate_failure(&self, is_down: impl Fn(&ProbeTarget) -> bool, now: Instant) -> Snapshot {
         let all: Vec<ClusterId> = self.plan.inventory.ids().collect();
         self.simulate_failure_in_clusters(&mut self.health.clone(), &all, is_down, now)
@@ -104,19 +98,15 @@ impl Publisher {
         snapshot
     }
 
-    /// Returns the snapshot (the state that queries are answered from) that would result if the operator
-    /// override `entry`, such as a drain, took effect at `now`, even if it is scheduled for later. Does not
-    /// modify the publisher.
+    /// Returns the snapshot that would result if `entry` took effect at `now`, even if it is scheduled for
+    /// later.
     pub fn simulate_override(&self, entry: &RuntimeOverride, now: Instant) -> Snapshot {
         let immediate = RuntimeOverride { since: now, scheduled_start: None, ..entry.clone() };
         self.simulate_override_change(&OverrideChange::Set(immediate), now)
     }
 
-    /// Returns the snapshot (the state that queries are answered from) that would result from `change`, which
-    /// sets or clears an operator's override such as a drain. Does not modify the publisher.
-    ///
-    /// If the change releases a cluster that awaits manual failback, the snapshot shows the state after all
-    /// of its clients have returned.
+    /// If `change` releases a cluster that awaits manual failback, the snapshot shows the state after all of
+    /// its clients have returned.
     pub fn simulate_override_change(&self, change: &OverrideChange, now: Instant) -> Snapshot {
         let inventory = &self.plan.inventory;
         let (mut overrides, mut failbacks) = (self.overrides.clone(), self.failbacks.clone());
@@ -137,12 +127,9 @@ impl Publisher {
         self.simulate_snapshot(&self.health, &overrides, &failbacks, touched, now)
     }
 
-    /// Builds the snapshot (the state that queries are answered from) for other node `health`, operator
-    /// `overrides` and manual `failbacks` than the publisher's own. They may differ from those only in the
-    /// `touched` clusters.
-    ///
-    /// The result shows the lasting state: after a total outage, recovered clusters do not wait for the
-    /// others.
+    /// `health`, `overrides` and `failbacks` may differ from the publisher's own only in the `touched`
+    /// clusters. The result shows the lasting state: after a total outage, recovered clusters do not wait for
+    /// the others.
     fn simulate_snapshot(
         &self,
         health: &HealthTable,

@@ -25,10 +25,8 @@ const STABLE_STEPS: usize = 3;
 /// A cluster's demand counts as unchanged if it changes by less than this fraction of its capacity.
 const DEMAND_TOLERANCE: f64 = 1e-3;
 
-/// Predicts a server's snapshot (the state that queries are answered from) a few minutes after the probed
-/// addresses that match `is_down` failed, with all others up. The geolocation data in `locations` is used to
-/// estimate client demand. If clusters report load, the busiest one is assumed to have been at
-/// `peak_utilization` of its capacity.
+/// Predicts the snapshot a few minutes after the targets that match `is_down` failed, with all others up. If
+/// clusters report load, the busiest one is assumed to have been at `peak_utilization` of its capacity.
 pub fn predict_snapshot(
     plan: &Arc<Plan>,
     is_down: impl Fn(&ProbeTarget) -> bool,
@@ -41,10 +39,8 @@ pub fn predict_snapshot(
     predict_from_state(&publisher, &before, is_down, locations, peak_utilization, now)
 }
 
-/// Predicts a server's snapshot (the state that queries are answered from) a few minutes after the probed
-/// addresses that match `is_down` failed, starting from the health and overrides in `publisher`, whose latest
-/// snapshot is `before`. The geolocation data in `locations` is used to estimate client demand. If clusters
-/// report load, the busiest one is assumed to have been at `peak_utilization` of its capacity.
+/// Like `predict_snapshot`, but starts from the health and overrides in `publisher`, whose latest snapshot is
+/// `before`.
 pub fn predict_from_state(
     publisher: &Publisher,
     before: &Snapshot,
@@ -99,9 +95,8 @@ fn pulls_load(kind: &CheckKind) -> bool {
     }
 }
 
-/// Simulates how the load balancer redistributes clients once a failure turns the serving state `before` into
-/// `after`. `baseline` models how much load the clients put on each cluster. Returns the snapshot in which
-/// the balancer has converged again, or `None` if load balancing is disabled. See [`SimulatedBalancer`].
+/// Returns the snapshot in which the balancer has converged after the failure, or `None` if load balancing is
+/// disabled. See [`SimulatedBalancer`].
 pub fn simulate_rebalance(
     baseline: &ImpactBaseline<'_>,
     before: &Snapshot,
@@ -124,10 +119,7 @@ pub struct SimulatedBalancer {
 }
 
 impl SimulatedBalancer {
-    /// Creates a simulated load balancer, for predicting where clients end up after a failure. Runs it on
-    /// `before`, the serving state before the failure, until it stops moving clients between clusters;
-    /// `baseline` models how much load the clients put on each cluster. Returns `None` if load balancing is
-    /// disabled.
+    /// Runs the balancer on `before` until it converges. Returns `None` if load balancing is disabled.
     pub fn new(baseline: &ImpactBaseline<'_>, before: &Snapshot, now: Instant) -> Option<SimulatedBalancer> {
         let settings = before.plan.balance?;
         let mut balancer = SimulatedBalancer {
@@ -140,16 +132,12 @@ impl SimulatedBalancer {
         Some(balancer)
     }
 
-    /// Simulates the load balancer on `after`, the serving state of the same configuration after a failure,
-    /// and returns that state with clients redistributed by load. `baseline` models how much load the clients
-    /// put on each cluster. Does not modify `self`.
+    /// `after` must have the same configuration.
     pub fn rebalance_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
         self.clone().run_to_convergence(baseline, after)
     }
 
-    /// Steps the load balancer with simulated load reports until no more clients move, up to a step limit.
-    /// `baseline` models how much load the clients put on each cluster. Returns `snapshot` (the serving
-    /// state) with the resulting cluster preference adjustments.
+    /// Steps the balancer until no more clients move, up to a step limit.
     fn run_to_convergence(&mut self, baseline: &ImpactBaseline<'_>, snapshot: &Snapshot) -> Snapshot {
         let mut snapshot = snapshot.clone();
         let clusters = &snapshot.plan.inventory.clusters;
@@ -186,8 +174,7 @@ impl SimulatedBalancer {
         snapshot
     }
 
-    /// Generates the utilization reports that nodes would send, given each cluster's simulated load and
-    /// capacity (by cluster ID). Skips clusters that are not configured to report load.
+    /// Skips clusters that are not configured to report load.
     fn simulate_load_reports(
         &self,
         snapshot: &Snapshot,

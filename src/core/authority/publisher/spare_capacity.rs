@@ -34,10 +34,8 @@ impl SpareCapacity<'_> {
         })
     }
 
-    /// Returns whether other clusters can take over the clients of cluster `id`. `kind` is the index of the
-    /// combination of health check and address family to consider. At least one other cluster must be healthy
-    /// and in rotation and, if nodes report load, the healthy clusters together must have capacity for all
-    /// clients.
+    /// At least one other cluster must be healthy and in rotation and, if nodes report load, the healthy
+    /// clusters together must have capacity for all clients. `kind` is the index of the pools to consider.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
         let is_healthy = |pool: &PoolSnapshot| {
             pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing
@@ -61,9 +59,7 @@ impl SpareCapacity<'_> {
     }
 }
 
-/// Returns the clusters whose usable nodes all fail most of their health probes, under some health check and
-/// address family. Their clients go to other clusters as long as those have spare capacity. `pools` is the
-/// health state of all clusters, by cluster ID.
+/// Returns the clusters with a pool whose usable nodes all fail most of their probes.
 pub(super) fn mostly_failing_clusters(pools: &[Arc<ClusterPools>]) -> Vec<ClusterId> {
     let is_mostly_failing = |pools: &Arc<ClusterPools>| pools.pools.iter().any(|pool| pool.is_mostly_failing);
     (0..)

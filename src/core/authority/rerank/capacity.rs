@@ -40,8 +40,7 @@ struct NodeAvailability {
 }
 
 impl CapacityTracker {
-    /// Computes each cluster's capacity and the fraction of it that is currently in rotation, indexed by
-    /// cluster ID.
+    /// The result is indexed by cluster ID.
     pub(super) fn compute_availability(&mut self, snapshot: &Snapshot) -> Vec<ClusterAvailability> {
         let plan = &*snapshot.plan;
         // For each cluster, the pool kinds that use it, with their demand.
@@ -66,10 +65,8 @@ impl CapacityTracker {
         clusters
     }
 
-    /// Computes the capacity of `cluster` and the fraction of it that is available, from the availability of
-    /// its `nodes`, weighted by node weight. If the cluster has a fixed `capacity`, `previous` is how much of
-    /// it the last call attributed to the nodes that had finished booting; they keep that much when new nodes
-    /// are added.
+    /// Weights `nodes` by node weight. For a fixed `capacity`, `previous` is how much the last call
+    /// attributed to the nodes that had finished booting; they keep that much when new nodes are added.
     fn combine_nodes(
         &mut self,
         cluster: &Cluster,
@@ -109,10 +106,8 @@ impl CapacityTracker {
     }
 }
 
-/// Computes, for each node of a cluster, the fraction of its capacity that is in rotation and the fraction
-/// that has ever been up, from the cluster's health state `pools`. A node's health can differ by health check
-/// and address family, so these are means over the combinations that services use, weighted by traffic.
-/// `kinds` has the index and client traffic of each combination.
+/// A node's health can differ by kind of pool, so the fractions are means weighted by traffic. `kinds` has
+/// the index and traffic of each kind.
 fn compute_node_availability(
     plan: &Plan,
     cluster: &Cluster,

@@ -29,8 +29,6 @@ pub(super) struct PlanRemap {
 }
 
 impl PlanRemap {
-    /// Matches the clusters, service groups and cluster preference lists of the `new` compiled configuration
-    /// to their counterparts in `old`, so that load balancing and path quality state survives a reload.
     pub(super) fn new(old: &Plan, new: &Plan) -> PlanRemap {
         let by_key =
             old.inventory.clusters.iter().zip(0u16..).map(|(cluster, id)| (&cluster.key, ClusterId(id)));
@@ -75,9 +73,8 @@ impl PlanRemap {
         self.clusters.iter().map(|old_id| old_value(old_id).unwrap_or_default()).collect()
     }
 
-    /// Translates the latency penalties for degraded network paths, indexed by service group and then
-    /// cluster, to the indexes of the reloaded configuration. A group starts with none if no old group has
-    /// the same policy and address family.
+    /// Translates penalties, indexed by group and cluster, to the new plan. A group starts with none if no
+    /// old group has the same policy and family.
     pub(super) fn remap_penalties<T: Copy + Default>(&self, values: &[Vec<T>]) -> Vec<Vec<T>> {
         let old_values = |old_index: &Option<usize>| {
             old_index.and_then(|index| values.get(index)).map_or(&[][..], Vec::as_slice)
@@ -96,9 +93,6 @@ struct ServiceGroupKey<'p> {
 }
 
 impl<'p> ServiceGroupKey<'p> {
-    /// Creates a key that identifies a group of identically steered services by its policy name, health check
-    /// name, addresses per answer and address family. Unlike IDs, these stay the same across configuration
-    /// reloads.
     fn new(plan: &'p Plan, group: &ServiceGroup) -> ServiceGroupKey<'p> {
         let kind = &plan.pool_kinds[usize::from(group.kind)];
         let check = kind.check.map(|id| &*plan.checks[usize::from(id.0)].key);
@@ -111,9 +105,8 @@ impl<'p> ServiceGroupKey<'p> {
     }
 }
 
-/// Returns the index of the matching `old` cluster preference list for each `new` one, after a reload.
-/// Prefers a list with the same order of the clusters that both plans have, then one with the same first
-/// three, then one with the same first cluster. `clusters` maps new cluster IDs to old ones.
+/// Returns the matching `old` list for each `new` one. Prefers the same order of the clusters that both plans
+/// have, then the same first three, then the same first cluster. `clusters` maps new cluster IDs to old ones.
 fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<ClusterId>]) -> Vec<Option<usize>> {
     let mut is_retained = Vec::new();
     for id in clusters.iter().flatten() {
@@ -146,9 +139,8 @@ fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<Cluste
     new.iter().map(find_match).collect()
 }
 
-/// Translates the load and path quality adjustments of cluster preference orders from the `old` compiled
-/// configuration to the `new` one. The result applies until the load balancer's first step after the reload,
-/// so clients keep their cluster if it still exists.
+/// The result applies until the balancer's first step after the reload, so clients keep their cluster if it
+/// still exists.
 pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
     let remap = PlanRemap::new(old, new);
     let remap_penalties = |penalties: &Vec<Vec<f32>>| match penalties.is_empty() {
@@ -200,13 +192,9 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
 }
 
 impl PlanRemap {
-    /// Carries the load balancer's choices for one cluster preference list over a configuration reload, so
-    /// that clients stay on their cluster. `old_list` and `new_list` are the configured list before and after
-    /// the reload, `reranked` holds the old adjustments for load and path quality, and `current_order` is the
-    /// new list as now ordered.
-    ///
-    /// Returns, for each of the 64 hash slots that the list's clients are divided into, the position in
-    /// `current_order` of the cluster that the slot tried first before the reload.
+    /// Returns, for each slot, the position in `current_order` of the cluster that the slot tried first
+    /// before the reload. `old_list` and `new_list` are the static lists, and `reranked` holds the old
+    /// adjustments.
     fn remap_row(
         &self,
         reranked: &RerankedList,
@@ -232,8 +220,7 @@ impl PlanRemap {
         row
     }
 
-    /// Reindexes the load balancer's per-cluster state, such as demand and capacity, for the reloaded
-    /// configuration `new`. New clusters start with no demand.
+    /// New clusters start with no demand.
     fn remap_shares(&self, shares: &[ClusterBalance], new: &Plan) -> Vec<ClusterBalance> {
         let clusters = new.inventory.clusters.iter().zip(&self.clusters);
         let remapped = clusters.map(|(cluster, previous)| {

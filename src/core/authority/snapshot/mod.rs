@@ -109,18 +109,15 @@ impl ClusterPools {
         self.pools.iter().filter_map(|pool| pool.pool.client_limit()).reduce(f64::min)
     }
 
-    /// Returns when this cluster failed, if it is [waiting for an operator](PoolSnapshot::failback_pending)
-    /// to let clients return, or else `None`. If it is waiting for several health checks or address families,
-    /// returns the earliest time.
+    /// Returns the earliest [`PoolSnapshot::failback_pending`] among the cluster's pools.
     pub fn failback_pending_since(&self) -> Option<Instant> {
         self.pools.iter().filter_map(|pool| pool.failback_pending).min()
     }
 }
 
 impl PoolSnapshot {
-    /// Returns how many slots (64ths of the clients) each node of a cluster accepts: the maximum of
-    /// `member_value` over its addresses in `family`. `member_value` takes an index among the cluster's
-    /// addresses in that family.
+    /// Returns, for each node, the maximum of `member_value` over its addresses. `member_value` takes an
+    /// index among the cluster's addresses in `family`.
     pub(crate) fn slots_per_node(
         cluster: &Cluster,
         family: IpFamily,
@@ -139,7 +136,6 @@ impl PoolSnapshot {
 /// The state of one probe target, in a form that stays valid after this Snapshot.
 #[derive(Clone, Debug)]
 pub struct TargetState {
-    /// The probe target.
     pub target: ProbeTarget,
     /// This nameserver's own verdict on the target, with its age and cause.
     pub local_verdict: DatedVerdict,
@@ -168,8 +164,7 @@ pub struct TargetState {
 }
 
 impl TargetState {
-    /// Returns whether this probed address counts as up (including suspect) according to health checks,
-    /// regardless of operator overrides.
+    /// Suspect counts as up. Ignores overrides.
     pub(crate) fn is_up(&self) -> bool {
         matches!(self.effective_verdict, Verdict::Up | Verdict::Suspect { .. })
     }
@@ -178,7 +173,6 @@ impl TargetState {
 /// The immutable state that queries are answered from: a Plan with the health status at one instant.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// The compiled configuration.
     pub plan: Arc<Plan>,
     /// The commit of the configuration, as currently known; `None` if unknown.
     pub commit: Option<GitCommit>,
@@ -222,32 +216,26 @@ pub struct Snapshot {
     pub scheduled: Vec<Arc<RuntimeOverride>>,
     /// Overrides that expired recently.
     pub expired: Vec<Arc<RuntimeOverride>>,
-    /// The state of the inventories.
     pub inventories: InventoryState,
     /// The DNSSEC keys and signatures for responses.
     pub signing: Arc<SigningState>,
 }
 
 impl Snapshot {
-    /// Creates a snapshot (the immutable state that queries are answered from) of the compiled configuration
-    /// `plan` in which every node is up, except those that configured overrides, such as drains, exclude.
+    /// Creates a snapshot in which every node is up, except those that configured overrides exclude.
     pub fn all_up(plan: Arc<Plan>) -> Snapshot {
         Snapshot::all_up_except(plan, |_, _| 0)
     }
 
-    /// Returns a copy of this snapshot (the state that queries are answered from) in which every node is up,
-    /// like [`Snapshot::all_up`], except that newly discovered nodes that are still booting stay out of
-    /// rotation.
+    /// Like [`Snapshot::all_up`], but discovered nodes that are still booting stay out of rotation.
     pub fn with_started_nodes_up(&self) -> Snapshot {
         Snapshot::all_up_except(Arc::clone(&self.plan), |cluster, kind| {
             self.pools[cluster].pools[kind].starting
         })
     }
 
-    /// Creates a snapshot (the state that queries are answered from) of the compiled configuration `plan` in
-    /// which every node is up, unless a configured override excludes it or it is booting. `find_starting`
-    /// takes the index of a cluster and that of a combination of health check and address family, and returns
-    /// a mask in which bit n is set if the cluster's nth address is booting.
+    /// `find_starting` takes the indexes of a cluster and a kind of pool, and returns a mask in which bit n
+    /// is set if the nth address is booting.
     fn all_up_except(plan: Arc<Plan>, find_starting: impl Fn(usize, usize) -> u128) -> Snapshot {
         let clusters = plan.inventory.clusters.iter().zip(&plan.assignments).zip(&plan.serve_all);
         let pools = clusters.enumerate().map(|(cluster_index, ((cluster, assignments), sets_by_kind))| {
@@ -295,9 +283,8 @@ impl Snapshot {
         Snapshot { plan, pools, all_down, zone_versions, signing, ..Snapshot::default() }
     }
 
-    /// Returns, for each cluster and each kind of pool (a health check in one address family), whether the sets
-    /// of addresses that it answers with differ from those in `previous`, an earlier snapshot of the same
-    /// configuration. All differ if there is no earlier snapshot.
+    /// Returns, by cluster and kind of pool, whether the address sets differ from those in `previous`, which
+    /// has the same plan. All differ if it is `None`.
     pub fn find_changed_pools(&self, previous: Option<&Snapshot>) -> Vec<Vec<bool>> {
         let clusters = self.pools.iter().enumerate().map(|(cluster, pools)| {
             let is_changed = |(kind, pool): (usize, &PoolSnapshot)| {
@@ -317,14 +304,12 @@ impl Snapshot {
         self.dynamic.zone(&served.origin)
     }
 
-    /// Returns the version (records and serial) that secondaries get when they transfer the zone with index
-    /// `zone`, or `None` if it has none.
     pub fn zone_version(&self, zone: u32) -> Option<&Arc<ZoneVersion>> {
         self.zone_versions.get(zone as usize)?.as_ref()
     }
 
-    /// Returns the SOA serial of the zone with index `zone`: that of the version offered to secondaries, if
-    /// there is one, or else the zone file's, increased by each change to a dynamic zone.
+    /// Returns the serial of the version offered to secondaries, or else the zone file's, increased by each
+    /// change to a dynamic zone.
     pub fn serial(&self, zone: u32) -> u32 {
         let changes = || self.dynamic_zone(zone).map_or(0, |dynamic_zone| dynamic_zone.journal_head() as u32);
         let served = &self.plan.served_zones[zone as usize];
@@ -332,12 +317,7 @@ impl Snapshot {
         self.zone_version(zone).map_or_else(file_serial, |version| version.serial())
     }
 
-    /// Chooses the cluster that serves a client of `route` (a service in one address family), from the
-    /// client's cluster preference order in `mapping` and the clusters' current health.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the client gets no address. The reason says whether to answer NODATA or SERVFAIL.
+    /// Chooses the cluster that serves a client. The error says whether to answer NODATA or SERVFAIL.
     #[inline]
     pub fn choose_cluster(
         &self,
@@ -347,12 +327,7 @@ impl Snapshot {
         self.choose_cluster_in_pools(self.pools_for_client(route, mapping), route, mapping)
     }
 
-    /// Chooses the cluster that serves a client of `route` (a service in one address family), from the
-    /// client's cluster preference order in `mapping`. Unlike [`Snapshot::choose_cluster`], it takes the
-    /// health state of all clusters from the caller: `pools` comes from [`Snapshot::pools_for_client`].
-    ///
-    /// # Errors
-    /// The client gets no address.
+    /// Like [`Snapshot::choose_cluster`], with `pools` from [`Snapshot::pools_for_client`].
     #[inline]
     pub(crate) fn choose_cluster_in_pools(
         &self,
@@ -363,9 +338,8 @@ impl Snapshot {
         self.choose_cluster_with_lookup(route, None, mapping, move |route, id| lookup_pool(pools, route, id))
     }
 
-    /// Chooses the cluster that serves a client of `route` (a service in one address family). The callback
-    /// `pool` returns a cluster's availability for that service in either family. `nodes` is set for a name
-    /// in a dynamic zone, and holds the nodes registered for it.
+    /// `pool` returns a cluster's availability for the service in either family. `nodes` is set for a dynamic
+    /// name.
     #[inline(always)]
     fn choose_cluster_with_lookup(
         &self,
@@ -381,10 +355,9 @@ impl Snapshot {
         }
     }
 
-    /// Chooses a client's cluster in the rare cases of [`Snapshot::choose_cluster_in_pools`]: none of its
-    /// clusters is usable (`normal_choice` is `None`), or some service has just recovered from a total
-    /// outage. `ranked` is the client's configured cluster preference order, and `list` its current one.
-    /// `pool` returns a cluster's availability, and `nodes` is set for a name registered by DNS UPDATE.
+    /// Handles the rare cases of [`Snapshot::choose_cluster_in_pools`]: no cluster is usable (`normal_choice`
+    /// is `None`), or some service has just recovered from a total outage. `ranked` is the client's static
+    /// order, and `list` its current one.
     #[cold]
     fn choose_during_outage(
         &self,
@@ -403,13 +376,9 @@ impl Snapshot {
         }
     }
 
-    /// Chooses the cluster that serves a client, like [`Snapshot::choose_cluster_in_pools`], but prefers
-    /// `home_cluster`, which is set if the queried name is a CNAME target generated for that cluster. If it
-    /// is not up, chooses the client's next cluster that has its own nodes (not a CDN), because a cached
-    /// CNAME may still lead to the name.
-    ///
-    /// # Errors
-    /// The client gets no address.
+    /// Prefers `home_cluster`, which is set if the queried name is a CNAME target generated for that cluster.
+    /// If it is not up, chooses the client's next cluster that has its own nodes, because a cached CNAME may
+    /// still lead to the name.
     pub(crate) fn choose_cluster_preferring_home(
         &self,
         home_cluster: Option<ClusterId>,
@@ -435,8 +404,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether a cluster can serve a client: it has its own nodes (unlike a CDN), is up, and accepts
-    /// the client's hash slot (one of 64 that clients are divided into).
+    /// Returns whether the cluster has its own nodes, is up, and accepts the client's slot.
     pub(crate) fn accepts_client(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -448,8 +416,8 @@ impl Snapshot {
         self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(mapping.slot)
     }
 
-    /// Returns the client's clusters in their current order of preference, best first, and the index of the
-    /// first one to try. That index is 0 unless load balancing has moved the client to a later cluster.
+    /// Returns the client's current ranked list and the index to try first, which is 0 unless load balancing
+    /// has moved the client.
     #[inline]
     pub(crate) fn current_ranking<'s>(
         &'s self,
@@ -466,10 +434,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns the addresses that a client gets from the chosen cluster, based on the node health that
-    /// applies to the client's region. They change with the round-robin counter `rotation`, unless
-    /// `address_source` says that the client is identified by its ECS subnet or the service is configured as
-    /// sticky.
+    /// Uses the health that applies to the client's region. See `rotate_slot` for `rotation`.
     pub(crate) fn addresses_for_client(
         &self,
         route: &ServiceRoute,
@@ -486,10 +451,7 @@ impl Snapshot {
         )
     }
 
-    /// Returns the addresses that clients in `node_slot` get from the
-    /// chosen cluster, using the fleet-wide view of health instead of a region's. They change with the
-    /// round-robin counter `rotation`, unless `address_source` says that the client is identified by its ECS
-    /// subnet or the service is configured as sticky.
+    /// Uses the fleet-wide health instead of a region's. See `rotate_slot` for `rotation`.
     pub fn addresses_for_slot(
         &self,
         route: &ServiceRoute,
@@ -513,10 +475,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns the addresses that a client in `node_slot` gets from
-    /// the chosen cluster, given the cluster health `pools` from [`Snapshot::pools_for_client`]. They change
-    /// with the round-robin counter `rotation`, unless `address_source` says that the client is identified by
-    /// its ECS subnet or the service is configured as sticky.
+    /// `pools` comes from [`Snapshot::pools_for_client`]. See `rotate_slot` for `rotation`.
     #[inline(always)]
     pub(crate) fn addresses_in_pools<'s>(
         &'s self,
@@ -539,9 +498,8 @@ impl Snapshot {
         }
     }
 
-    /// Returns the health state and answers of all clusters for a client, indexed by cluster ID. If the
-    /// nameservers that probe from the client's region see different nodes as up, this is their view;
-    /// otherwise it is the fleet-wide one.
+    /// Returns the pools of the client's region if it sees different nodes as up, or else the fleet-wide
+    /// ones, indexed by cluster ID.
     #[inline]
     pub(crate) fn pools_for_client(
         &self,
@@ -555,16 +513,14 @@ impl Snapshot {
         }
     }
 
-    /// Iterates over the views of all clusters' health: the fleet-wide one, then that of each region whose
-    /// nameservers see different nodes as up.
+    /// Yields the fleet-wide pools, then those of each region that differs.
     pub(crate) fn all_regional_pools(&self) -> impl Iterator<Item = &[Arc<ClusterPools>]> {
         let regional = self.regional_pools.iter().filter(|pools| !pools.is_empty());
         std::iter::once(&self.pools).chain(regional).map(Vec::as_slice)
     }
 
-    /// Returns the health state of all clusters as it applies to the clients whose cluster preference order
-    /// has index `list_index`. This is the view of the nameservers that probe from those clients' region, or
-    /// the fleet-wide view if that region does not differ.
+    /// Returns the pools of the region of the list's clients, or the fleet-wide ones if that region does not
+    /// differ.
     #[cold]
     fn pools_for_list(&self, route: &ServiceRoute, list_index: u32) -> &[Arc<ClusterPools>] {
         let region = self.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(list_index);
@@ -572,26 +528,21 @@ impl Snapshot {
         region_pools.filter(|pools| !pools.is_empty()).unwrap_or(&self.pools)
     }
 
-    /// Returns a cluster's status and the addresses that it serves under the health check and address family
-    /// of `route` (a service's steering settings). Uses the fleet-wide view of health, not that of one
-    /// region.
+    /// Uses the fleet-wide health, not that of one region.
     #[inline]
     pub fn pool(&self, cluster: ClusterId, route: &ServiceRoute) -> &PoolSnapshot {
         &self.pools[usize::from(cluster.0)].pools[usize::from(route.kind)]
     }
 }
 
-/// Returns which of a cluster's precomputed address sets a client gets. This is the client's `node_slot`,
-/// advanced by the round-robin counter `rotation` unless the query has an ECS subnet or the service (`route`)
-/// is configured as sticky.
+/// Advances `node_slot` by the round-robin counter `rotation`, unless the query has an ECS subnet or the
+/// service is sticky.
 #[inline(always)]
 fn rotate_slot(route: &ServiceRoute, node_slot: u16, address_source: AddressSource, rotation: u32) -> u16 {
     let rotates = !route.sticky && !matches!(address_source, AddressSource::Subnet { .. });
     if rotates { node_slot.wrapping_add(rotation as u16) } else { node_slot }
 }
 
-/// Returns a cluster's health status for `route` (a service in one address family), and which of the 64 hash
-/// slots that clients are divided into it accepts. `pools` is the health state of all clusters.
 #[inline]
 fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: ClusterId) -> PoolAvailability {
     pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool
@@ -602,20 +553,16 @@ fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: Clust
 pub struct SnapshotCell(ArcSwap<Snapshot>);
 
 impl SnapshotCell {
-    /// Creates the cell through which worker threads read the current snapshot (the immutable state that
-    /// queries are answered from), starting with `snapshot`.
     pub fn new(snapshot: Snapshot) -> SnapshotCell {
         SnapshotCell(ArcSwap::from_pointee(snapshot))
     }
 
-    /// Returns the current snapshot, the immutable state that queries are answered from. Load it once per
-    /// batch of queries and pass it along.
+    /// Load the snapshot once per batch of queries and pass it along.
     pub fn load(&self) -> arc_swap::Guard<Arc<Snapshot>> {
         self.0.load()
     }
 
-    /// Atomically replaces the snapshot that queries are answered from. Returns the previous one, so that the
-    /// caller can drop it off the query path.
+    /// Returns the previous snapshot, so that the caller can drop it off the query path.
     pub fn replace(&self, snapshot: Arc<Snapshot>) -> Arc<Snapshot> {
         self.0.swap(snapshot)
     }

@@ -49,8 +49,7 @@ struct NameClassKey {
 }
 
 impl NameClassKey {
-    /// Returns those of `nodes`, the servers behind a dynamic name of this class, that are in a cluster that
-    /// the name can no longer rely on. Each comes with that cluster's ID.
+    /// Returns those of `nodes` that are in a lost pool, each with its cluster.
     fn find_lost_nodes(&self, nodes: &NodeSet) -> Vec<(ClusterId, NodeEndpoint)> {
         let lost_nodes = nodes.endpoints.iter().filter_map(|(writer, endpoint)| {
             let mut pools = self.lost_pools.iter();
@@ -80,20 +79,18 @@ struct NameTally {
 }
 
 impl NameTally {
-    /// Counts the names that were registered by DNS UPDATE with exactly these `nodes` (servers), according to
-    /// `index`, and keeps the lowest few for display.
     fn for_node_set(nodes: &NodeSet, index: &NameIndex) -> NameTally {
         let (names, count) = index.names_with_nodes(nodes);
         NameTally { lowest: names.take(LISTED_NAMES_MAX).cloned().map(Arc::new).collect(), count }
     }
 
-    /// Adds the dynamic names in `other` to this count. They must not be included yet.
+    /// The names in `other` must not be included yet.
     fn add_names(&mut self, other: &NameTally) {
         self.lowest.extend(other.lowest.iter().cloned());
         self.count += other.count;
     }
 
-    /// Removes the dynamic names in `other`, which must have been added before, from this count.
+    /// The names in `other` must have been added before.
     fn remove_names(&mut self, other: &NameTally) {
         other.lowest.iter().for_each(|name| _ = self.lowest.remove(name));
         self.count -= other.count;
@@ -101,8 +98,7 @@ impl NameTally {
 }
 
 impl NameClassifier {
-    /// Creates a classifier that groups the names of the dynamic `zone` by the state of their clusters. It
-    /// treats all nodes as healthy until the first [`NameClassifier::update`].
+    /// Treats all nodes as healthy until the first [`NameClassifier::update`].
     pub(super) fn new(zone: &ZoneHealthView<'_>) -> NameClassifier {
         NameClassifier {
             config: Arc::clone(zone.config),
@@ -113,9 +109,8 @@ impl NameClassifier {
         }
     }
 
-    /// Prepares to reuse this classification of names for another version of the dynamic `zone`. Returns it
-    /// with the node sets that have gained or lost names, to pass to [`NameClassifier::update`]. Returns
-    /// `None` if the zone's configuration differs or the changes are unknown.
+    /// Returns this classifier with the changed sets to pass to [`NameClassifier::update`], or `None` if the
+    /// zone's configuration differs or the changes are unknown.
     pub(super) fn prepare_update(
         self,
         zone: &ZoneHealthView<'_>,
@@ -124,9 +119,8 @@ impl NameClassifier {
         (self.config == *zone.config).then_some((self, changed_sets))
     }
 
-    /// Updates the classes of names to the records and node health of the dynamic `zone`. Examines
-    /// `changed_sets`, the node sets that have gained or lost names, and the sets with a node whose health has
-    /// changed. Returns the number of sets examined.
+    /// Examines `changed_sets` and the sets with a node whose health has changed. Returns the number of sets
+    /// examined.
     pub(super) fn update(&mut self, zone: &ZoneHealthView<'_>, changed_sets: &[Arc<NodeSet>]) -> usize {
         self.change_log = zone.index.change_log().clone();
         let mut outdated: HashSet<&Arc<NodeSet>> = changed_sets.iter().collect();
@@ -149,7 +143,6 @@ impl NameClassifier {
         outdated.len()
     }
 
-    /// Removes the dynamic names behind `nodes` (a set of servers) from their class, if they are in one.
     fn remove_set(&mut self, nodes: &NodeSet) {
         let Some((key, names)) = self.impaired_sets.remove(nodes) else { return };
         let Some(class) = self.classes.get_mut(&key) else { return };
@@ -167,8 +160,7 @@ impl NameClassifier {
         }
     }
 
-    /// Adds the names of the dynamic `zone` that are behind `nodes` (a set of servers) to the class that
-    /// matches the state of their clusters. Does nothing if all the servers are healthy or no name uses them.
+    /// Does nothing if all `nodes` are healthy or no name uses them.
     fn add_set_if_impaired(&mut self, zone: &ZoneHealthView<'_>, nodes: &Arc<NodeSet>) {
         let service = &zone.config.services[nodes.service];
         let is_impaired = |(writer, endpoint): &(Arc<str>, NodeEndpoint)| {
@@ -193,8 +185,7 @@ impl NameClassifier {
         self.impaired_sets.insert(Arc::clone(nodes), (key, names));
     }
 
-    /// Appends the groups of all steered names of the dynamic `zone` to `groups`: first those with a node that
-    /// is not fully healthy, then the others. The classifier must be up to date.
+    /// Appends the impaired groups first, then the others. The classifier must be up to date.
     pub(super) fn append_groups(&self, zone: &ZoneHealthView<'_>, groups: &mut NameGroups) {
         let mut impaired_counts: BTreeMap<&ClusterFootprint, usize> = BTreeMap::new();
         for (key, class) in &self.classes {
@@ -222,8 +213,8 @@ impl NameClassifier {
 }
 
 impl NameClass {
-    /// Adds the dynamic names of this class to `groups.by_failed_node`, for each of their nodes in `family`
-    /// whose cluster they can no longer rely on. `group_index` identifies the names' group in that family.
+    /// Adds this class's names to `groups.by_failed_node` for each lost node in `family`. `group_index` is
+    /// their group in that family.
     fn append_lost_nodes(&self, family: IpFamily, group_index: usize, groups: &mut NameGroups) {
         for (node, names) in self.by_lost_node.iter().filter(|((_, node), _)| node.family() == family) {
             let Some(first_name) = names.lowest.first() else { continue };
@@ -243,7 +234,6 @@ impl NameClass {
 
 /// The steered names of one dynamic zone, as seen in one or more Snapshots.
 pub(super) struct ZoneHealthView<'s> {
-    /// The zone's apex.
     pub(super) origin: &'s Name,
     /// Never empty.
     snapshots: &'s [&'s Snapshot],
@@ -252,9 +242,7 @@ pub(super) struct ZoneHealthView<'s> {
 }
 
 impl<'s> ZoneHealthView<'s> {
-    /// Returns the records of the zone with index `zone` together with the node health in `snapshots`, the
-    /// serving states being compared. The records come from the first. Returns `None` if the zone is not
-    /// dynamic.
+    /// The records come from the first of `snapshots`. Returns `None` if the zone is not dynamic.
     pub(super) fn new(snapshots: &'s [&'s Snapshot], zone: u32) -> Option<ZoneHealthView<'s>> {
         let first = snapshots.first()?;
         let served = first.plan.served_zones.get(zone as usize)?;
@@ -262,9 +250,8 @@ impl<'s> ZoneHealthView<'s> {
         Some(ZoneHealthView { origin: &served.origin, snapshots, config, index })
     }
 
-    /// Returns the health of `endpoint`, an address or load balancer that cluster `id` registered by DNS
-    /// UPDATE, or `None` if it is fully healthy for all clients in all the snapshots being compared. One that
-    /// is not served, for example because the cluster has too many addresses, does not count as healthy.
+    /// Returns `None` if `endpoint` is fully healthy for all clients in all snapshots. One that is not
+    /// served, for example because the cluster has too many addresses, does not count as healthy.
     fn find_impairment(
         &self,
         service: &DynamicService,
@@ -284,8 +271,6 @@ impl<'s> ZoneHealthView<'s> {
         is_impaired.then(|| views().map(|health| Some(health?.member_health(member))).collect())
     }
 
-    /// Returns what determines which cluster the clients of a dynamic name get, given its `nodes` (servers):
-    /// its service, clusters and address families, and its health state in each of those clusters.
     fn classify_set(&self, nodes: &NodeSet) -> NameClassKey {
         let (footprint, mut states, mut lost_pools) = (nodes.footprint(), Vec::new(), Vec::new());
         let service = &self.config.services[nodes.service];
@@ -307,9 +292,8 @@ impl<'s> ZoneHealthView<'s> {
         NameClassKey { footprint, states, lost_pools }
     }
 
-    /// Converts `names`, which were registered by DNS UPDATE and send their clients to the same clusters, into
-    /// one `NameGroup` per address family in which they have nodes. `nodes` are the servers behind one of the
-    /// names. The groups are marked as healthy.
+    /// Builds one group, marked as healthy, per family in which `names` have nodes. `nodes` belong to one of
+    /// the names.
     fn build_groups(&self, nodes: &Arc<NodeSet>, names: &NameTally) -> Vec<NameGroup> {
         let service = &self.config.services[nodes.service];
         let families = IpFamily::ALL.into_iter().filter(|family| nodes.has_family(*family));
@@ -323,8 +307,6 @@ impl<'s> ZoneHealthView<'s> {
         families.filter_map(|family| self.service_route(service, family)).map(group).collect()
     }
 
-    /// Returns the route (the compiled steering settings for one address family) of a dynamic zone's
-    /// `service` for `family`, if it has one. Uses the first of the snapshots being compared.
     fn service_route(&self, service: &DynamicService, family: IpFamily) -> Option<&'s ServiceRoute> {
         Some(self.snapshots[0].plan.route(service.routes[family as usize]?))
     }

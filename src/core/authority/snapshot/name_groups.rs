@@ -23,7 +23,6 @@ pub(crate) const LISTED_NAMES_MAX: usize = 3;
 /// Dynamic names that send their clients to the same clusters in one address family.
 #[derive(Clone, Debug)]
 pub struct NameGroup {
-    /// The route of the names.
     pub route: ServiceRoute,
     /// The nodes of one representative name.
     pub nodes: Arc<NodeSet>,
@@ -37,16 +36,12 @@ pub struct NameGroup {
 }
 
 impl NameGroup {
-    /// Returns a handle for choosing the clusters and addresses of this group of names, which were registered
-    /// by DNS UPDATE and are steered alike, using the health data in `snapshot`. The group can thus be
-    /// evaluated like one configured service.
     pub(crate) fn service_view<'s>(&'s self, snapshot: &'s Snapshot) -> ServiceView<'s> {
         ServiceView { snapshot, route: &self.route, nodes: Some(&self.nodes) }
     }
 }
 
-/// Returns the lowest DNS name in `groups` (sets of dynamic names that are steered alike) and the number of
-/// all other names in them, or `None` if there are no groups.
+/// Returns the lowest name in `groups` and the number of all others.
 pub(crate) fn first_name_and_remainder<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> Option<(&'g Name, usize)> {
@@ -56,9 +51,8 @@ pub(crate) fn first_name_and_remainder<'g>(
     Some((first, count - 1))
 }
 
-/// Groups all steered names (those answered by client location and health) of dynamic zones, so that each
-/// group can be evaluated once. The names in a group behave the same in each of `snapshots`, which must share
-/// one `Plan` (compiled configuration) and the same records.
+/// The names in a group behave the same in each of `snapshots`, which must share one `Plan` and the same
+/// records.
 pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
     match snapshots {
         [] => Vec::new(),
@@ -74,7 +68,6 @@ pub fn collect_name_groups(snapshots: &[&Snapshot]) -> Vec<NameGroup> {
 /// The steered names of all dynamic zones, in groups.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NameGroups {
-    /// The groups.
     pub(crate) all: Vec<NameGroup>,
     /// For each node, the names that point to it and cannot rely on its cluster, if there are any.
     pub(crate) by_failed_node: BTreeMap<(ClusterId, NodeEndpoint), NamesLosingCluster>,
@@ -105,17 +98,14 @@ pub struct NameGroupCache {
 }
 
 impl NameGroupCache {
-    /// Returns how many times a set of nodes (the addresses behind a dynamic name) has been examined to keep
-    /// the groups of names up to date, as a measure of the work done.
+    /// Returns how many node sets have been examined, as a measure of the work done.
     pub fn examined_set_count(&self) -> u64 {
         self.examined_sets.count()
     }
 }
 
 impl Snapshot {
-    /// Returns the steered names of all dynamic zones, grouped so that the names of a group send their clients
-    /// to the same clusters. Examines only what has changed since the last call for any Snapshot of this
-    /// server.
+    /// Examines only what has changed since the last call for any Snapshot of this server.
     pub(crate) fn name_groups(&self) -> Arc<NameGroups> {
         let cache = &self.name_group_cache;
         let mut guard = lock_ignore_poison(&cache.state);
@@ -138,9 +128,8 @@ struct NameGroupingState {
 }
 
 impl NameGroupingState {
-    /// Updates the groups of dynamic names to the records and node health in `snapshots`, which must not be
-    /// empty and must share one compiled configuration and the same records. Returns the number of node sets
-    /// that were examined.
+    /// `snapshots` must not be empty, and must share one `Plan` and the same records. Returns the number of
+    /// node sets examined.
     fn update(&mut self, snapshots: &[&Snapshot]) -> usize {
         let plan = &snapshots[0].plan;
         let zone_indexes = 0..plan.served_zones.len() as u32;

@@ -35,8 +35,7 @@ pub(super) struct OutageContext<'s, P> {
 }
 
 impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
-    /// Chooses the cluster for an A or AAAA response when none of the client's clusters is usable in the
-    /// queried address family. See the table at the top of this module.
+    /// Chooses the cluster for an A or AAAA response. See the table at the top of this module.
     #[cold]
     pub(super) fn choose_for_addresses(&self) -> Result<ClusterChoice, NoClusterReason> {
         let OutageContext { snapshot, route, .. } = *self;
@@ -77,9 +76,8 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         })
     }
 
-    /// Chooses the cluster for a service's CNAME when none of the client's clusters is usable over IPv4. The
-    /// CNAME serves both address families, so the choice is a working fallback cluster, else a cluster that
-    /// still works over IPv6, else what the `all_down` setting specifies.
+    /// The CNAME serves both families, so the choice is a working fallback cluster, else a cluster that still
+    /// works over IPv6, else what `all_down` specifies.
     pub(super) fn choose_for_alias(&self) -> Result<ClusterChoice, NoClusterReason> {
         let last_resort_choice = self.choose_last_resort(self.route.all_down);
         let over_ipv6 = || {
@@ -90,9 +88,8 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         fallback.or_else(over_ipv6).or(last_resort_choice).ok_or(NoClusterReason::AllDown)
     }
 
-    /// Returns the cluster that the service's `all_down` setting selects, which still applies after a total
-    /// outage while the first clusters to recover wait for the others. Returns `None` if the normal cluster
-    /// choice applies.
+    /// Returns the choice of `all_down` while the first clusters to recover wait for the others, or `None` if
+    /// the normal choice applies.
     pub(super) fn choice_during_recovery(&self) -> Option<ClusterChoice> {
         let always_fails_open = self.route.family == IpFamily::V4 && self.route.role != RouteRole::Alias;
         let is_waiting =
@@ -100,20 +97,15 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }
     }
 
-    /// Chooses among the client's clusters when none of them is usable, as `all_down` (the service's setting
-    /// for a total outage) specifies. Returns `None` if that yields no cluster.
+    /// Chooses among the client's unusable clusters as `all_down` specifies.
     fn choose_last_resort(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
         choose_last_resort(self.list, all_down, |id| (self.pool)(self.route, id))
     }
 
-    /// Returns the service's route (its compiled steering settings) for the address family that was not
-    /// queried, if it has one.
     fn other_family_route(&self) -> Option<&ServiceRoute> {
         self.route.other_family.map(|id| self.snapshot.plan.route(id))
     }
 
-    /// Returns whether any cluster that the steering policy allows for this client is healthy in the address
-    /// family that was not queried.
     fn policy_works_in_other_family(&self) -> bool {
         self.other_family_route().is_some_and(|other| {
             self.allowed_clusters(other).iter().any(|id| self.works_in_other_family(*id))
@@ -136,16 +128,14 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         })
     }
 
-    /// Returns whether all clusters of `route` (a service in one address family) were down until just now, so
-    /// that it keeps its `all_down` responses while the first to recover wait for the others. Always `false`
-    /// if `all_down` is SERVFAIL, which is never prolonged.
+    /// Returns whether `route` keeps its `all_down` responses while the first clusters to recover wait for
+    /// the others. Always `false` for SERVFAIL, which is never prolonged.
     fn is_recovering(&self, route: &ServiceRoute) -> bool {
         route.all_down != AllDownAction::ServFail
             && self.snapshot.recovering.get(usize::from(route.group)) == Some(&true)
     }
 
-    /// Returns the clusters that the steering policy allows for this client in the address family that was
-    /// not queried. `other` is the service's route (compiled steering settings) for that family.
+    /// Returns the clusters that the policy allows for this client on `other`, the route of the other family.
     fn allowed_clusters(&self, other: &ServiceRoute) -> &[ClusterId] {
         let plan = &*self.snapshot.plan;
         match self.ranked.allowed {

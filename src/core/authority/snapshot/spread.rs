@@ -12,9 +12,8 @@ use crate::topology::cluster::ClusterId;
 const SPREAD_CLUSTERS_MAX: usize = 8;
 
 impl Snapshot {
-    /// Chooses the clusters for a DNS answer that mixes the addresses of several: `choice`, then as many of
-    /// the client's next preferred clusters that accept it as the service's `spread_answers` setting allows.
-    /// Returns an array of them and the number of valid entries. `pools` is the health state of all clusters.
+    /// Chooses `choice`, then the client's next clusters that accept it, up to `spread_answers`. Returns an
+    /// array and the number of valid entries.
     #[inline(always)]
     pub(crate) fn choose_spread_clusters(
         &self,
@@ -42,9 +41,8 @@ impl Snapshot {
         (chosen, count)
     }
 
-    /// Returns the clusters in a service's DNS answer for clients whose cluster preference order is `list`,
-    /// the chosen cluster first. Evaluates only the first of their 64 hash slots. There are several clusters
-    /// only with `spread_answers`, and none if the clients get no address.
+    /// Returns the clusters in the answer for the first slot of `list`, the chosen one first. Empty if the
+    /// clients get no address.
     pub(crate) fn clusters_in_answer(
         &self,
         route: &ServiceRoute,

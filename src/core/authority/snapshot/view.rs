@@ -32,9 +32,7 @@ pub(crate) type AddressBuffer = Option<([u8; 16 * ANSWERS_MAX], Option<TtlCap>)>
 /// A service in one address family.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceView<'s> {
-    /// The Snapshot.
     pub snapshot: &'s Snapshot,
-    /// The route.
     pub route: &'s ServiceRoute,
     /// The nodes of a dynamic name; `None` means all nodes of the route's clusters.
     pub nodes: Option<&'s NodeSet>,
@@ -54,16 +52,12 @@ pub(crate) struct ClusterState {
 }
 
 impl Snapshot {
-    /// Returns a handle for choosing the clusters and addresses of `route` (a configured service in one
-    /// address family) with this snapshot's health data. It uses all nodes of the service's clusters.
     #[inline(always)]
     pub(crate) fn service_view<'s>(&'s self, route: &'s ServiceRoute) -> ServiceView<'s> {
         ServiceView { snapshot: self, route, nodes: None }
     }
 
-    /// Returns a handle for choosing the cluster and addresses that answer `qtype` at `entry`, a name in the
-    /// dynamic (DNS UPDATE) zone with index `zone`. Returns `None` if that answer is not steered (chosen per
-    /// client).
+    /// Returns `None` if the answer for `qtype` at `entry` is not steered.
     pub(crate) fn dynamic_service_view<'s>(
         &'s self,
         zone: u32,
@@ -83,12 +77,8 @@ impl Snapshot {
         Some(ServiceView { snapshot: self, route, nodes: Some(nodes) })
     }
 
-    /// Returns the service that steers `name` (chooses its answer per client) in the address `family`. In a
-    /// dynamic zone, a configured wildcard stands for all names that it matches, unless a cluster added
-    /// records at that exact name by DNS UPDATE.
-    ///
-    /// # Errors
-    /// A message that explains why the name is not steered.
+    /// In a dynamic zone, a configured wildcard stands for all names that it matches, unless a cluster wrote
+    /// that exact name. The error explains why `name` is not steered.
     pub fn find_service(&self, name: &Name, family: IpFamily) -> Result<ServiceView<'_>, String> {
         let route = self.plan.find_route(name, family);
         let zone = self.plan.find_dynamic_zone(name).and_then(|zone| Some((zone, self.dynamic_zone(zone)?)));
@@ -118,13 +108,12 @@ impl Snapshot {
 }
 
 impl<'s> ServiceView<'s> {
-    /// Returns the name of the record type that the service answers with, such as `A` or `CNAME`.
     pub(crate) fn rtype_name(&self) -> &'static str {
         if self.nodes.is_some_and(NodeSet::is_alias) { "CNAME" } else { self.route.rtype_name() }
     }
 
-    /// Returns whether cluster `id` currently has nodes for this service, healthy or not. A cluster whose
-    /// nodes are added by DNS UPDATE is in the clients' cluster preference orders even while it has none.
+    /// Counts unhealthy nodes too. A cluster with dynamic nodes is in the ranked lists even while it has
+    /// none.
     pub(crate) fn has_nodes(&self, id: ClusterId) -> bool {
         let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
         match self.nodes {
@@ -133,17 +122,14 @@ impl<'s> ServiceView<'s> {
         }
     }
 
-    /// Returns which addresses of cluster `id` this service uses, as a mask in which bit n is the cluster's
-    /// nth address in the queried family (IPv4 or IPv6). A service from the configuration uses all of them; a
-    /// name in a dynamic zone may use only some.
+    /// Returns a mask in which bit n is the cluster's nth address in this family. A configured service uses
+    /// all addresses; a dynamic name may use only some.
     pub(crate) fn member_mask(&self, id: ClusterId) -> u128 {
         let cluster = self.snapshot.plan.inventory.cluster(id);
         self.nodes.map_or(u128::MAX, |nodes| nodes.member_mask(cluster, self.route.family))
     }
 
-    /// Returns whether cluster `id` is up for this service, which client hash slots it accepts, and whether
-    /// it awaits a manual return to rotation after a failure. `pools` is the cluster health that applies to
-    /// the client, from [`Snapshot::pools_for_client`].
+    /// `pools` comes from [`Snapshot::pools_for_client`].
     pub(crate) fn cluster_state(&self, pools: &[Arc<ClusterPools>], id: ClusterId) -> ClusterState {
         let pool_snapshot = &pools[usize::from(id.0)].pools[usize::from(self.route.kind)];
         let (pool, failback_pending, is_mostly_failing, is_forced_up) =
@@ -163,12 +149,7 @@ impl<'s> ServiceView<'s> {
         ClusterState { pool, failback_pending, is_mostly_failing, is_forced_up }
     }
 
-    /// Chooses the cluster that serves a client, from the client's cluster preference order in `mapping` and
-    /// the clusters' current health.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the client gets no address. The reason says whether to answer NODATA or SERVFAIL.
+    /// Chooses the cluster that serves a client. The error says whether to answer NODATA or SERVFAIL.
     pub(crate) fn choose_cluster(
         &self,
         mapping: &ClientMapping<'_>,
@@ -176,13 +157,7 @@ impl<'s> ServiceView<'s> {
         self.choose_cluster_in_pools(self.snapshot.pools_for_client(self.route, mapping), mapping)
     }
 
-    /// Chooses the cluster that serves a client, from the client's cluster preference order in `mapping`.
-    /// Unlike [`ServiceView::choose_cluster`], it takes `pools`, the cluster health that applies to the
-    /// client's region, from the caller.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the client gets no address. The reason says whether to answer NODATA or SERVFAIL.
+    /// Like [`ServiceView::choose_cluster`], with the `pools` of the client's region from the caller.
     #[inline(always)]
     pub(crate) fn choose_cluster_in_pools(
         self,
@@ -198,10 +173,8 @@ impl<'s> ServiceView<'s> {
         })
     }
 
-    /// Returns the addresses that a client gets from the chosen cluster, given the node health in `pools`,
-    /// like [`Snapshot::addresses_in_pools`]. `client` holds the client's node slot, whether it is
-    /// identified by its ECS subnet or its resolver, and the round-robin counter. For a name in a dynamic
-    /// zone, the addresses are written to `buffer`.
+    /// Like [`Snapshot::addresses_in_pools`]. `client` holds the node slot, the address source and the
+    /// round-robin counter. A dynamic name's addresses are written to `buffer`.
     #[inline(always)]
     pub(crate) fn select_addresses<'b>(
         self,
@@ -219,9 +192,8 @@ impl<'s> ServiceView<'s> {
         }
     }
 
-    /// Returns the CNAME target in the chosen cluster, or `None` if the service answers with addresses. For a
-    /// name in a dynamic zone, the target depends on the node health in `pools` and on the client's
-    /// `node_slot`.
+    /// Returns `None` if the service answers with addresses. For a dynamic name, the target depends on
+    /// `pools` and `node_slot`.
     pub(crate) fn cname_target(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -237,10 +209,8 @@ impl<'s> ServiceView<'s> {
         cluster_members.nth(member.into())?.1.target.as_ref()
     }
 
-    /// Selects the addresses that a client gets from the chosen cluster for a name in a dynamic zone, given
-    /// the node health in `pools`. Writes them into `bytes` and the limits on their TTL into `ttl_cap`, and
-    /// returns both. The first tuple holds the client's node slot, whether it is identified by its
-    /// ECS subnet or its resolver, and the round-robin counter.
+    /// Writes a dynamic name's addresses into `bytes` and their TTL limits into `ttl_cap`. The first tuple
+    /// holds the node slot, the address source and the round-robin counter.
     fn write_addresses<'b>(
         &self,
         pools: &[Arc<ClusterPools>],
@@ -277,12 +247,8 @@ impl<'s> ServiceView<'s> {
         AddressSet::new(&bytes[..len], ttl_cap.as_ref())
     }
 
-    /// Selects the addresses of the chosen cluster with which a name in a dynamic zone answers the clients in
-    /// `node_slot`.
-    ///
-    /// Returns the selected addresses, all addresses that the name has in the cluster, and the health of the
-    /// cluster's addresses. The first two are masks in which bit n is the cluster's nth address. Returns
-    /// `None` if `pools` has no per-address health for the cluster.
+    /// Returns a dynamic name's selected addresses and all its addresses in the cluster, as masks in which
+    /// bit n is the nth address, and the pool's health. Returns `None` if `pools` has no per-address health.
     fn serving_members<'p>(
         &self,
         pools: &'p [Arc<ClusterPools>],

@@ -9,15 +9,12 @@ use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite,
 use crate::dns::wire::name::Name;
 use crate::dns::zone::acme_challenge::{ChallengeToken, TokenChange};
 
-/// Returns whether `write`, a change to a dynamic RRset, publishes or removes the TXT record of an ACME
-/// DNS-01 challenge.
 pub fn is_acme_challenge(write: &RrsetWrite) -> bool {
     matches!(write.key.writer, RrsetWriter::AcmeChallenge(_))
 }
 
-/// Converts [validated](super::validate_challenge_changes) changes to ACME challenge tokens into writes for
-/// the journal that is replicated between nameservers: one for each token that they add, renew or remove.
-/// `now` must be the same moment as the timestamp of `author`.
+/// Returns one write for each token that the [validated](super::validate_challenge_changes) changes add,
+/// renew or remove. `now` must be the same moment as the timestamp of `author`.
 pub fn changes_to_writes(
     snapshot: &Snapshot,
     changes: &[(Name, TokenChange)],
@@ -56,10 +53,8 @@ pub fn changes_to_writes(
     affected.into_iter().map(write).collect()
 }
 
-/// Converts an RRset write from the journal that nameservers replicate into the matching change to an ACME
-/// DNS-01 challenge: restore its TXT token, or remove it if it is no longer valid. Returns the change with
-/// the record's owner name, or `None` if the write is not an ACME challenge. `now_ms` is `now` as Unix time
-/// in milliseconds.
+/// Returns the change that restores the token, or removes it if it is no longer valid, or `None` if `write`
+/// is not an ACME challenge. `now_ms` is `now` as Unix time.
 pub fn write_to_change(write: &RrsetWrite, now: Instant, now_ms: u64) -> Option<(Name, TokenChange)> {
     let RrsetWriter::AcmeChallenge(rdata) = &write.key.writer else { return None };
     let active = write.lease.as_ref().filter(|lease| lease.until_ms > now_ms).and_then(|lease| {

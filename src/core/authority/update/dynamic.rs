@@ -21,7 +21,6 @@ use crate::dns::zone::version::with_serial;
 /// An UPDATE of a dynamic zone, with its sender.
 #[derive(Clone, Copy)]
 pub struct SignedUpdate<'u> {
-    /// The message.
     pub update: &'u UpdateMessage,
     /// The name of the TSIG key that signed the message.
     pub key: &'u Name,
@@ -44,12 +43,9 @@ struct WriterZoneView<'z> {
     names: BTreeMap<Name, RrsetsByType>,
 }
 
-/// Validates a DNS UPDATE of the dynamic zone `zone_index`, and returns the resulting content of each RRset
-/// that it mentions, without applying anything. Unchanged RRsets are included, because adding a record again
-/// protects it from a concurrent deletion.
-///
-/// # Errors
-/// Why the UPDATE is rejected.
+/// Validates an UPDATE and returns the resulting content of each RRset that it mentions, without applying
+/// anything. Unchanged RRsets are included, because adding a record again protects it from a concurrent
+/// deletion.
 pub fn evaluate_update(
     snapshot: &Snapshot,
     zone_index: u32,
@@ -113,9 +109,8 @@ pub fn evaluate_update(
     Ok(writes)
 }
 
-/// Pairs each RRset write that [`evaluate_update`] produced with what the UPDATE message requested: which
-/// records it named, and whether it deleted the entire RRset. That determines how the write merges with
-/// concurrent changes on other nameservers.
+/// Pairs each write with the records that `update` named, and whether it deleted the entire RRset. That
+/// determines how it merges with concurrent changes.
 pub fn build_rrset_edits(update: &UpdateMessage, writes: Vec<RrsetWrite>) -> Vec<RrSetEdit> {
     let mut changes: BTreeMap<&Name, Vec<&UpdateRecord>> = BTreeMap::new();
     update.changes.iter().for_each(|entry| changes.entry(&entry.owner).or_default().push(entry));
@@ -131,9 +126,8 @@ pub fn build_rrset_edits(update: &UpdateMessage, writes: Vec<RrsetWrite>) -> Vec
 }
 
 impl WriterZoneView<'_> {
-    /// Returns the working copy of the RRsets at `name` that belong to the sender of the DNS UPDATE being
-    /// evaluated (each sender has its own records), loading them on first use. At the apex, includes those of
-    /// the zone file.
+    /// Returns the writer's working copy at `name`, loading it on first use. At the apex, includes the zone
+    /// file's RRsets.
     fn rrsets_mut(&mut self, name: &Name) -> &mut RrsetsByType {
         self.names.entry(name.clone()).or_insert_with(|| {
             let writes =
@@ -151,8 +145,7 @@ impl WriterZoneView<'_> {
         })
     }
 
-    /// Checks the prerequisites of a DNS UPDATE (RFC 2136 §3.2.5) against the records that its sender owns in
-    /// the dynamic zone.
+    /// Checks the prerequisites (RFC 2136 §3.2.5) against the writer's records.
     fn check_prerequisites(&mut self, prerequisites: &[UpdateRecord]) -> Result<(), UpdateRejection> {
         let mut expected = BTreeMap::new();
         for entry in prerequisites {
@@ -202,8 +195,7 @@ impl WriterZoneView<'_> {
         Ok(())
     }
 
-    /// Applies one record from the update section of a DNS UPDATE (RFC 2136 §3.4.2) to a working copy of the
-    /// records that the UPDATE's sender owns in the zone. Returns the types of the affected RRsets.
+    /// Applies one record of the update section (RFC 2136 §3.4.2). Returns the types of the affected RRsets.
     fn apply_change(&mut self, entry: &UpdateRecord) -> Result<Vec<u16>, UpdateRejection> {
         let UpdateRecord { owner, rtype, class, ttl_secs, rdata } = entry;
         let (rrsets, rtype) = (self.rrsets_mut(owner), *rtype);

@@ -67,30 +67,25 @@ update_responses! {
 /// Why an UPDATE of a dynamic zone was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateRejection {
-    /// The response to the client.
     pub response: UpdateResponse,
     /// The owner and type of the offending record, for the log; `None` if no single record is the cause.
     pub record: Option<(Name, u16)>,
 }
 
 impl UpdateRejection {
-    /// Creates the rejection of a DNS UPDATE that answers with `response` and names the owner and type of
-    /// `entry`, the record that caused it.
     pub(super) fn for_record(response: UpdateResponse, entry: &UpdateRecord) -> UpdateRejection {
         UpdateRejection { response, record: Some((entry.owner.clone(), entry.rtype)) }
     }
 }
 
 impl From<UpdateResponse> for UpdateRejection {
-    /// Creates the rejection of a DNS UPDATE that answers with `response` and does not name a particular
-    /// record as the cause.
     fn from(response: UpdateResponse) -> UpdateRejection {
         UpdateRejection { response, record: None }
     }
 }
 
-/// Returns whether DNS UPDATE may write records of this type. Delegations and DNAMEs would hide names that
-/// other UPDATE clients own, and steerdns generates DNSSEC records itself.
+/// Delegations and DNAMEs would hide names that other writers own, and steerdns generates DNSSEC records
+/// itself.
 pub(super) fn is_writable_type(rtype: u16) -> bool {
     use rtype::{CDNSKEY, CDS, DNAME, DNSKEY, DS, NS, NSEC, NSEC3, NSEC3PARAM, NXT, OPT, RRSIG, SIG, SOA};
     let is_dnssec_type =
@@ -98,8 +93,8 @@ pub(super) fn is_writable_type(rtype: u16) -> bool {
     !is_dnssec_type && !matches!(rtype, 0 | SOA | NS | DNAME | OPT | 128..=255)
 }
 
-/// Returns whether `entry`, a record in a DNS UPDATE, deletes a record that the zone has. Such a deletion
-/// must be allowed even if its RDATA now counts as malformed, since an earlier release may have accepted it.
+/// Deleting a stored record must be allowed even if its RDATA now counts as malformed, since an earlier
+/// release may have accepted it.
 pub(super) fn deletes_stored_record(zone: &DynamicZone, entry: &UpdateRecord) -> bool {
     let has_record =
         |write: &Arc<RrsetWrite>| write.key.rtype == entry.rtype && write.rdatas.contains(&entry.rdata);
@@ -109,9 +104,8 @@ pub(super) fn deletes_stored_record(zone: &DynamicZone, entry: &UpdateRecord) ->
             .is_some_and(|name_entry| name_entry.writes.iter().any(has_record))
 }
 
-/// Checks that the dynamic zone stays valid and within its quotas after `writes`, the new contents of the
-/// RRsets that one DNS UPDATE sender changes. Changes that only remove records always pass, so that a client
-/// can clean up after limits were lowered, or after partitioned nameservers accepted too much.
+/// Checks that the zone stays valid and within its quotas. Changes that only remove records always pass, so
+/// that a client can clean up after limits were lowered, or after partitioned nameservers accepted too much.
 pub(super) fn check_writes(
     zone: &DynamicZone,
     config: &DynamicZoneConfig,
@@ -156,9 +150,8 @@ pub(super) fn check_writes(
     }))
 }
 
-/// Checks an RRset that a DNS UPDATE writes against `name_entry`, all records at its name. Returns the error
-/// response if it is invalid, exceeds a per-name limit, or conflicts with the other records, and `None` if it
-/// is allowed.
+/// Returns the error response if an RRset is invalid, exceeds a per-name limit, or conflicts with the other
+/// records in `name_entry`.
 fn find_violation(
     write: &RrsetWrite,
     name_entry: &NameEntry,

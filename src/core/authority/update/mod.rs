@@ -43,22 +43,16 @@ static TEXT_TOO_LONG: ExtendedError =
 /// Changes to ACME challenge names.
 pub type ChallengeChanges = Vec<(Name, TokenChange)>;
 
-/// Returns an UPDATE response with only an RCODE.
 const fn rcode_response(rcode: u16) -> UpdateResponse {
     UpdateResponse { rcode, error: None }
 }
 
-/// Returns the REFUSED response to a DNS UPDATE, with `error` as its Extended DNS Error (RFC 8914).
 const fn refused_response(error: &'static ExtendedError) -> UpdateResponse {
     UpdateResponse { rcode: rcode::REFUSED, error: Some(error) }
 }
 
-/// Validates the DNS UPDATE in `message`, which the TSIG `key` signed, and returns its changes to the TXT
-/// records of ACME challenge names. Either all of them apply, or none. `key` and `client_address` identify
-/// the client, so that deleting an RRset removes only that client's tokens.
-///
-/// # Errors
-/// The response to a rejected UPDATE, with the reason.
+/// Validates an UPDATE and returns its changes to ACME challenges, of which either all apply or none. `key`
+/// and `client_address` identify the client, so that deleting an RRset removes only its tokens.
 pub fn evaluate_challenge_update(
     snapshot: &Snapshot,
     message: &[u8],
@@ -105,11 +99,7 @@ pub fn evaluate_challenge_update(
     Ok(changes)
 }
 
-/// Checks that all `changes` to ACME challenge tokens can be applied without exceeding the limits on the
-/// tokens per name and on their length. Changes nothing.
-///
-/// # Errors
-/// The response that explains why a change cannot be applied.
+/// Checks `changes` against the limits on the tokens per name and on their length.
 pub fn validate_challenge_changes(
     snapshot: &Snapshot,
     changes: &[(Name, TokenChange)],

@@ -26,7 +26,6 @@ pub enum DnssecAlgorithm {
     /// ECDSA with curve P-256 and SHA-256, which every validator supports.
     #[default]
     EcdsaP256,
-    /// Ed25519.
     Ed25519,
 }
 
@@ -73,7 +72,6 @@ impl DnssecAlgorithm {
 pub struct PublicKey {
     /// [`ZSK`] or [`KSK`].
     pub flags: u16,
-    /// The algorithm.
     pub algorithm: DnssecAlgorithm,
     /// The public key, encoded as its algorithm requires (RFC 6605 §4, RFC 8080 §3).
     pub bytes: Box<[u8]>,
@@ -85,10 +83,7 @@ impl PublicKey {
         [&self.flags.to_be_bytes()[..], &[3, self.algorithm.number()], &self.bytes].concat().into()
     }
 
-    /// Parses the RDATA of a DNSKEY record.
-    ///
-    /// # Errors
-    /// Returns why steerdns cannot use the key, as a sentence without a subject.
+    /// The error says why steerdns cannot use the key, as a sentence without a subject.
     pub(crate) fn from_rdata(rdata: &[u8]) -> Result<PublicKey, String> {
         let [high, low, 3, number, bytes @ ..] = rdata else {
             return Err("has an invalid DNSKEY record".into());
@@ -165,7 +160,6 @@ impl PrivateKey {
 }
 
 impl fmt::Debug for PrivateKey {
-    /// Writes `<redacted>` instead of the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<redacted>")
     }
@@ -191,18 +185,14 @@ enum SigningKeyPair {
 pub struct RngError;
 
 impl fmt::Display for RngError {
-    /// Writes a message that the system's random number generator failed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the system's random number generator failed")
     }
 }
 
 impl DnssecKey {
-    /// Generates a key whose key tag differs from those of the zone's `existing_keys`, since key files and DS
-    /// records identify a key by its tag.
-    ///
-    /// # Errors
-    /// Fails if the random number generator does.
+    /// Generates a key whose tag differs from those of `existing_keys`, since key files and DS records
+    /// identify a key by its tag.
     pub fn generate(
         algorithm: DnssecAlgorithm,
         flags: u16,
@@ -256,25 +246,18 @@ impl DnssecKey {
         Some(DnssecKey { tag: public.key_tag(), public, private: PrivateKey(secret), pair })
     }
 
-    /// Returns the public key.
     pub fn public_key(&self) -> &PublicKey {
         &self.public
     }
 
-    /// Returns the key tag (RFC 4034 appendix B).
     pub fn key_tag(&self) -> u16 {
         self.tag
     }
 
-    /// Returns the private key.
     pub(crate) fn private_key(&self) -> &PrivateKey {
         &self.private
     }
 
-    /// Signs `message`.
-    ///
-    /// # Errors
-    /// Fails if the random number generator does.
     pub(crate) fn sign(&self, message: &[u8]) -> Result<[u8; SIGNATURE_LEN], RngError> {
         let signature = match &self.pair {
             SigningKeyPair::Ecdsa(pair) => pair.sign(&SystemRandom::new(), message).map_err(|_| RngError)?,

@@ -57,9 +57,8 @@ impl KeyTiming {
         self.is_published(unix_secs) && is_between(self.activate, self.inactive, unix_secs)
     }
 
-    /// Returns a copy of a DNSSEC key's schedule in which the key is published, active or announced by CDS
-    /// immediately if it would be at `later_unix_secs`. Used when this machine's clock may be behind that
-    /// time. End times are unchanged.
+    /// Publishes, activates or announces the key immediately if that would happen by `later_unix_secs`, for
+    /// when this machine's clock may be behind. End times are unchanged.
     pub fn with_early_start(self, later_unix_secs: u64) -> KeyTiming {
         let start_now_if = |condition: bool, time: Option<u64>| if condition { Some(0) } else { time };
         KeyTiming {
@@ -131,10 +130,7 @@ pub fn format_private_key_file(key: &DnssecKey, times: &KeyTiming) -> String {
     text
 }
 
-/// Parses a `.key` file into the owner name and the public key.
-///
-/// # Errors
-/// Returns what is wrong with the file, as a sentence without a subject.
+/// Returns the owner name and the public key. The error is a sentence without a subject.
 pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
     let lines =
         text.trim_start_matches('\u{feff}').lines().map(|line| line.split(';').next().unwrap_or_default());
@@ -168,11 +164,7 @@ pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
     Ok((owner, PublicKey::from_rdata(&[&header[..], &bytes].concat())?))
 }
 
-/// Parses the `.private` file that belongs to `public`.
-///
-/// # Errors
-/// Returns what is wrong with the file, as a sentence without a subject. The message never contains key
-/// material.
+/// The error is a sentence without a subject, and never contains key material.
 pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKey, KeyTiming), String> {
     let (mut secret, mut times) = (None, KeyTiming::default());
     for line in text.trim_start_matches('\u{feff}').lines() {

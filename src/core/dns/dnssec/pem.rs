@@ -12,17 +12,12 @@ const PEM_BEGIN_MARKER: &str = "-----BEGIN ";
 const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 
-/// Returns whether `text` contains a PEM block.
 pub fn is_pem(text: &str) -> bool {
     text.contains(PEM_BEGIN_MARKER)
 }
 
-/// Extracts the private key from a PEM file. Returns `None` if its algorithm is neither ECDSA P-256 nor
-/// Ed25519.
-///
-/// # Errors
-/// Returns what is wrong with the file, as a sentence without a subject. The message never contains key
-/// material.
+/// Returns `None` if the algorithm is neither ECDSA P-256 nor Ed25519. The error is a sentence without a
+/// subject, and never contains key material.
 pub fn parse_private_key(text: &str) -> Result<Option<[u8; PRIVATE_KEY_LEN]>, &'static str> {
     const DAMAGED: &str = "is a malformed PEM file";
     let mut blocks = text.split(PEM_BEGIN_MARKER).skip(1).filter_map(|block| block.split_once("-----"));

@@ -42,40 +42,34 @@ pub struct ParentDs {
 }
 
 impl ParentDs {
-    /// Returns whether all of the parent's nameservers have a DS record for `key` in the zone `origin`.
     pub fn has_ds_on_all_servers(&self, origin: &Name, key: &PublicKey) -> bool {
         self.on_all_servers.iter().any(|ds| key.matches_ds(origin, ds))
     }
 
-    /// Returns whether any of the parent's nameservers has a DS record for `key` in the zone `origin`.
     pub fn has_ds_on_any_server(&self, origin: &Name, key: &PublicKey) -> bool {
         self.on_any_server.iter().any(|ds| key.matches_ds(origin, ds))
     }
 }
 
-/// Returns how many seconds a key rollover step must wait for all of a zone's records, including DNSKEY, to
-/// expire from resolver caches. `ttl_secs` is the zone's maximum TTL.
+/// Returns how long it takes all of a zone's records, including DNSKEY, to expire from caches. `ttl_secs` is
+/// the zone's maximum TTL.
 fn cache_expiry_wait_secs(ttl_secs: u32) -> u64 {
     u64::from(ttl_secs.max(DNSKEY_TTL_SECS)) + SAFETY_MARGIN_SECS
 }
 
-/// Returns whether the key has a deletion time and `now` has reached it.
 fn is_deleted(times: &KeyTiming, now: u64) -> bool {
     times.delete.is_some_and(|delete| delete <= now)
 }
 
-/// Returns whether a DNSSEC key with the schedule `times` is in a rollover at the Unix time `now`: it is
-/// being introduced into the zone or retired from it.
+/// Returns whether the key is being introduced into the zone or retired from it.
 fn is_in_transition(times: &KeyTiming, now: u64) -> bool {
     let KeyTiming { activate, inactive, delete, sync_publish, sync_delete, .. } = *times;
     let is_incoming = [activate, sync_publish].into_iter().flatten().any(|time| time > now);
     !is_deleted(times, now) && (is_incoming || [inactive, delete, sync_delete].iter().any(Option::is_some))
 }
 
-/// Returns the KSKs (if `is_ksk`) or the ZSKs that have not been deleted.
-///
-/// # Errors
-/// Returns a message if one of them is in a rollover.
+/// Returns the KSKs (if `is_ksk`) or the ZSKs that have not been deleted. Fails if one of them is in a
+/// rollover.
 fn stable_keys_for_role(
     zone_keys: &mut [ZoneKey],
     is_ksk: bool,
@@ -109,11 +103,9 @@ pub fn schedule_new_ksk(times: KeyTiming, ttl_secs: u32, now: u64) -> KeyTiming 
     }
 }
 
-/// Starts a rollover: returns the timing of `new_key` and updates that of the keys it replaces. In a zone
-/// with a single key, a new ZSK takes over signing the data. `ttl_secs` is the zone's maximum TTL.
-///
-/// # Errors
-/// Returns a message if a rollover is in progress or the zone has no keys.
+/// Returns the timing of `new_key` and updates that of the keys it replaces. In a zone with a single key, a
+/// new ZSK takes over signing the data. `ttl_secs` is the zone's maximum TTL. Fails if a rollover is in
+/// progress or the zone has no keys.
 pub fn start_rollover(
     zone_keys: &mut [ZoneKey],
     new_key: &DnssecKey,
@@ -163,11 +155,8 @@ pub fn start_rollover(
     })
 }
 
-/// Switches to a single key: the KSK takes over signing the data, and the ZSKs are retired. `ttl_secs` is the
-/// zone's maximum TTL.
-///
-/// # Errors
-/// Returns a message if a rollover is in progress or the zone has no ZSK.
+/// Switches to a single key: the KSK takes over signing the data. `ttl_secs` is the zone's maximum TTL. Fails
+/// if a rollover is in progress or the zone has no ZSK.
 pub fn retire_zsks(zone_keys: &mut [ZoneKey], ttl_secs: u32, now: u64) -> Result<(), String> {
     stable_keys_for_role(zone_keys, true, now)?;
     // Cached DNSKEY RRsets may lack the newest KSK, so data that it signed now would not validate.
@@ -247,8 +236,8 @@ pub fn adopt_imported_keys(zone_keys: &mut [ZoneKey], origin: &Name, parent: Opt
     }
 }
 
-/// Schedules the next steps of KSK rollovers that were waiting for the parent of the zone `origin` to change
-/// its DS records, which `parent` holds. Returns whether any key's timing changed.
+/// Schedules the next steps of KSK rollovers that were waiting for the parent's DS records. Returns whether
+/// any timing changed.
 pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &ParentDs, now: u64) -> bool {
     let Some(new) = zone_keys.iter().rposition(|entry| {
         let times = &entry.times;
@@ -290,24 +279,21 @@ pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &Pare
     changed
 }
 
-/// Returns whether a DNSSEC key with the schedule `times` has been out of the zone long enough (90 days) at
-/// the Unix time `now` for its files to be deleted.
+/// Returns whether the key has been out of the zone long enough for its files to be deleted.
 pub fn is_purgeable(times: &KeyTiming, now: u64) -> bool {
     let last = [times.delete, times.sync_delete].into_iter().flatten().max();
     times.delete.is_some() && last.is_some_and(|last| last + FILE_RETENTION_SECS <= now)
 }
 
-/// Returns the seconds until a DNSSEC key's next rollover step, such as publication or retirement. Returns
-/// `None` if none is scheduled or the key is waiting for the parent zone's DS records to change.
+/// Returns `None` if no step is scheduled or the key is waiting for the parent's DS records to change.
 pub fn secs_until_next_step(times: &KeyTiming, now: u64) -> Option<u64> {
     let KeyTiming { publish, activate, inactive, delete, sync_publish, sync_delete, .. } = *times;
     let steps = [publish, activate, inactive, delete, sync_publish, sync_delete].into_iter().flatten();
     steps.filter(|step| (now + 1..AWAITING_DS).contains(step)).min().map(|step| step - now)
 }
 
-/// Describes a DNSSEC key's rollover state for operators, such as `published; not yet active`. `parent` holds
-/// the parent zone's DS records, or is `None` if the parent has not responded. `is_withdrawing_ds` means that
-/// the parent is being asked to remove its DS records.
+/// Returns text such as `published; not yet active`. `parent` is `None` if it has not responded.
+/// `is_withdrawing_ds` means that it is being asked to remove its DS records.
 pub fn describe_key_state(
     origin: &Name,
     key: &PublicKey,

@@ -21,7 +21,6 @@ pub(crate) struct RrsetHasher {
 const MULTIPLIERS: [u64; 2] = [0xff51_afd7_ed55_8ccd, 0xc4ce_b9fe_1a85_ec53];
 
 impl RrsetHasher {
-    /// Starts computing an RRset's fingerprint, the key under which its DNSSEC signature is cached.
     /// `owner_hash` is the owner name's [hash](crate::dns::wire::qname::QueryName::hash).
     #[inline]
     pub(crate) fn new(owner_hash: u64, rtype: u16, ttl_secs: u32) -> RrsetHasher {
@@ -61,9 +60,8 @@ impl RrsetHasher {
         self.sums = [self.sums[0].wrapping_add(folded[0]), self.sums[1].wrapping_add(folded[1])];
     }
 
-    /// Returns the RRset's fingerprint, the key under which its DNSSEC signature is cached. The signing key's
-    /// [salt](crate::dns::dnssec::signer::SigningKey::salt) is mixed in, so that each signing key gets its
-    /// own cache entry.
+    /// Mixes in the signing key's [salt](crate::dns::dnssec::signer::SigningKey::salt), so that each key gets
+    /// its own cache entry.
     #[inline]
     pub(crate) fn finish(self, salt: u64) -> RrsetFingerprint {
         let [first, second] = self.sums;

@@ -43,14 +43,12 @@ pub struct SignatureCache {
 type CacheShard = HashTable<(RrsetFingerprint, RrsetSignature)>;
 
 impl fmt::Debug for SignatureCache {
-    /// Writes only the type name, without the cached signatures.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SignatureCache").finish_non_exhaustive()
     }
 }
 
 impl Default for SignatureCache {
-    /// Creates an empty cache of DNSSEC signatures.
     fn default() -> SignatureCache {
         let empty = Arc::new(CacheShard::new());
         let shards = (0..SHARD_COUNT).map(|_| ArcSwap::new(Arc::clone(&empty))).collect();
@@ -64,7 +62,6 @@ impl Default for SignatureCache {
 }
 
 impl SignatureCache {
-    /// Selects the shard that caches `fingerprint`, by the fingerprint's second half.
     fn shard_for(&self, fingerprint: RrsetFingerprint) -> &ArcSwap<CacheShard> {
         &self.shards[fingerprint.1 as usize % SHARD_COUNT]
     }
@@ -102,13 +99,10 @@ impl SignatureCache {
         self.clock_lag_secs.store(lag.as_secs(), Ordering::Relaxed);
     }
 
-    /// Returns how many seconds this machine's clock may be behind the true time. New signatures last that
-    /// much longer.
     pub fn clock_lag_secs(&self) -> u64 {
         self.clock_lag_secs.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of cached signatures.
     pub fn count(&self) -> usize {
         self.shards.iter().map(|shard| shard.load().len()).sum()
     }

@@ -51,7 +51,6 @@ pub struct SigningPolicy {
 /// One of a zone's keys, with its timing.
 #[derive(Clone, Debug)]
 pub struct ZoneKey {
-    /// The key pair.
     pub key: Arc<DnssecKey>,
     /// When the key is published, signs and is removed from the zone.
     pub times: KeyTiming,
@@ -67,7 +66,6 @@ pub struct SigningState {
 }
 
 impl SigningState {
-    /// Returns whether any zone is signed.
     #[inline]
     pub fn is_enabled(&self) -> bool {
         !self.zones.is_empty()
@@ -82,7 +80,6 @@ impl SigningState {
 /// A zone's keys at one point in time, grouped by what they sign.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ZoneSigner {
-    /// The zone apex.
     pub origin: Name,
     data_signers: Vec<SigningKey>,
     dnskey_signers: Vec<SigningKey>,
@@ -104,22 +101,20 @@ pub(crate) struct SigningKey {
 }
 
 impl SigningKey {
-    /// Wraps `key` with a salt derived from its key tag, algorithm and public key. The salt keeps the cached
-    /// signatures of different keys apart.
+    /// Derives the salt from the key's tag, algorithm and public key.
     fn new(key: &Arc<DnssecKey>) -> SigningKey {
         let mut hasher = RrsetHasher::new(0, key.key_tag(), u32::from(key.public_key().algorithm.number()));
         hasher.add_rdata(&key.public_key().bytes);
         SigningKey { key: Arc::clone(key), salt: hasher.finish(0).0 }
     }
 
-    /// Returns the public key.
     pub(crate) fn public_key(&self) -> &PublicKey {
         self.key.public_key()
     }
 }
 
 impl PartialEq for SigningKey {
-    /// Returns whether both have the same public key.
+    /// Compares only the public keys.
     fn eq(&self, other: &SigningKey) -> bool {
         self.key.public_key() == other.key.public_key()
     }
@@ -140,7 +135,6 @@ pub struct CoveredRrset<'r> {
     /// The owner in the zone. For a wildcard match this is `*.example.com.`, although the answer uses the
     /// query name.
     pub owner: &'r Name,
-    /// The type of the RRset.
     pub rtype: u16,
     /// The TTL in the zone; an answer may use a lower one.
     pub ttl_secs: u32,
@@ -158,13 +152,10 @@ pub(crate) struct RrsigFields {
 }
 
 impl<'r> CoveredRrset<'r> {
-    /// Describes an RRset that is to be signed with DNSSEC, by its owner, type and TTL as they appear in the
-    /// zone.
     pub fn new(owner: &'r Name, rtype: u16, ttl_secs: u32) -> CoveredRrset<'r> {
         CoveredRrset { owner_hash: QueryName::from_wire(owner.as_wire()).hash(), owner, rtype, ttl_secs }
     }
 
-    /// Returns the type, label count and TTL for the RRSIG. A leading `*` is not counted (RFC 4034 §3.1.3).
     fn rrsig_fields(&self) -> RrsigFields {
         let labels = self.owner.label_count() - usize::from(self.owner.is_wildcard());
         RrsigFields { rtype: self.rtype, labels: labels as u8, ttl_secs: self.ttl_secs }
@@ -172,9 +163,8 @@ impl<'r> CoveredRrset<'r> {
 }
 
 impl ZoneSigner {
-    /// Creates the DNSSEC signer for the zone `origin`. Selects which of `zone_keys` sign, and which appear
-    /// in the DNSKEY and CDS records, according to their schedules at `unix_secs`. Returns `None` if no key
-    /// is active.
+    /// Selects which of `zone_keys` sign and are published at `unix_secs`. Returns `None` if no key is
+    /// active.
     pub fn new(
         origin: &Name,
         zone_keys: &[ZoneKey],
@@ -256,9 +246,8 @@ impl ZoneSigner {
         }
     }
 
-    /// Returns the cached signature of the RRset with this `fingerprint` (a hash of the RRset and signing
-    /// key), or `None` if there is none or it is due for renewal. `may_sign` is whether the caller can renew
-    /// it; a caller that cannot usually still gets a signature that has more than a day left.
+    /// Returns `None` if there is no signature or it is due for renewal. A caller that cannot renew it
+    /// (`may_sign`) usually still gets one that has more than a day left.
     #[inline]
     pub(crate) fn cached_signature(
         &self,
@@ -281,9 +270,6 @@ impl ZoneSigner {
         cache.get(fingerprint).filter(is_usable)
     }
 
-    /// Signs an RRset with one key and caches the signature.
-    ///
-    /// # Errors
     /// Fails if the random number generator fails and no unexpired signature is cached.
     pub(crate) fn sign_and_cache(
         &self,
@@ -355,12 +341,8 @@ impl ZoneSigner {
         signature_out.copy_from_slice(&signature.bytes);
     }
 
-    /// Returns the RDATA of an RRset's RRSIG records. Uncached signatures are generated only if `may_sign` is
-    /// set.
-    ///
-    /// # Errors
-    /// Fails if a signature is not cached and either `may_sign` is unset or the random number generator
-    /// fails.
+    /// Returns the RDATA of an RRset's RRSIG records. Fails if a signature is not cached and either
+    /// `may_sign` is unset or the random number generator fails.
     pub fn sign_rrset(
         &self,
         cache: &SignatureCache,

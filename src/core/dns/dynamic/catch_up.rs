@@ -29,8 +29,7 @@ pub struct CatchUpState {
 }
 
 impl CatchUpState {
-    /// Starts the wait at startup for fleet peers to send their dynamic records. Peers that have not
-    /// connected after `connect_timeout` are considered down.
+    /// Peers that have not connected after `connect_timeout` are considered down.
     pub fn new(connect_timeout: Duration) -> CatchUpState {
         CatchUpState { connect_timeout: Some(connect_timeout) }
     }

@@ -21,14 +21,13 @@ pub struct JournalDelta {
 }
 
 impl JournalDelta {
-    /// Estimates the relative size on disk of this batch of dynamic record changes, for deciding when to
-    /// compact the journal file: the number of added entries, plus one if there are deletions.
+    /// Estimates the relative size on disk, for deciding when to compact the journal: the number of added
+    /// entries, plus one if there are deletions.
     pub fn storage_weight(&self) -> usize {
         self.added.len() + usize::from(!self.deleted.is_empty())
     }
 
-    /// Returns whether this batch of dynamic record changes adds nothing, deletes nothing, and cannot advance
-    /// the counter on which SOA serials are based.
+    /// Returns whether the delta adds nothing, deletes nothing, and cannot advance the journal's head.
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.deleted.is_empty() && self.head_offset == 0
     }

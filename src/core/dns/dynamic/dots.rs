@@ -15,13 +15,11 @@ const SEQUENCE_MAX: u64 = u64::MAX >> 1;
 pub struct EncodedDot(u32, u64);
 
 impl EncodedDot {
-    /// Converts a dot (the unique ID of a journal entry: replica and sequence number) to its JSON form.
     pub fn new(dot: Dot) -> EncodedDot {
         EncodedDot(dot.actor().bits(), dot.sequence().get())
     }
 
-    /// Converts the JSON form back to a dot (the unique ID of a journal entry). Returns `None` if its replica
-    /// ID or sequence number is invalid.
+    /// Returns `None` if the identifier or sequence number is invalid.
     pub fn decode(self) -> Option<Dot> {
         Some(Dot::from((Identifier::try_from(self.0).ok()?, validate_sequence(self.1)?)))
     }
@@ -32,14 +30,11 @@ impl EncodedDot {
 pub struct EncodedDots(Vec<(u32, Vec<(u64, u64)>)>);
 
 impl EncodedDots {
-    /// Encodes a set of dots (unique IDs of journal entries) for JSON, as runs of sequence numbers per
-    /// replica.
     pub(crate) fn new(dots: &CausalContext) -> EncodedDots {
         EncodedDots::from_ranges(dot_ranges(dots))
     }
 
-    /// Encodes only the `count` longest runs of consecutive dots (unique IDs of journal entries) in `dots`,
-    /// to limit the size.
+    /// Encodes only the `count` longest runs, to limit the size.
     pub(crate) fn from_longest_ranges(dots: &CausalContext, count: usize) -> EncodedDots {
         let mut ranges: Vec<_> = dot_ranges(dots).collect();
         if ranges.len() > count {
@@ -52,8 +47,7 @@ impl EncodedDots {
         EncodedDots::from_ranges(ranges.into_iter())
     }
 
-    /// Encodes `ranges` of dots (unique IDs of journal entries) as gap and run lengths. They must be
-    /// disjoint, and sorted by replica and sequence.
+    /// `ranges` must be disjoint, and sorted by replica and sequence.
     fn from_ranges(ranges: impl Iterator<Item = RangeInclusive<Dot>>) -> EncodedDots {
         let (mut encoded, mut end) = (Vec::<(u32, Vec<(u64, u64)>)>::new(), 0);
         for range in ranges {
@@ -68,13 +62,11 @@ impl EncodedDots {
         EncodedDots(encoded)
     }
 
-    /// Returns whether the set has no dots (unique IDs of journal entries).
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Decodes the run lengths into a set of dots (unique IDs of journal entries). Returns `None` if the
-    /// encoding is invalid.
+    /// Returns `None` if the encoding is invalid.
     pub fn decode(&self) -> Option<CausalContext> {
         let mut decoded = Vec::new();
         for (id, runs) in &self.0 {
@@ -92,16 +84,14 @@ impl EncodedDots {
     }
 }
 
-/// Returns the runs of consecutive dots (journal entry IDs: replica and sequence number) in a set, in
-/// ascending order.
+/// Returns the runs of consecutive dots, in ascending order.
 pub fn dot_ranges(dots: &CausalContext) -> impl Iterator<Item = RangeInclusive<Dot>> {
     dots.intervals().flat_map(|(id, intervals)| {
         intervals.map(move |(first, last)| Dot::from((id, first))..=Dot::from((id, last.unwrap_or(first))))
     })
 }
 
-/// Validates `number` as the sequence number in a replicated record change's ID. Returns `None` if it is zero
-/// or too large.
+/// Returns `None` if `number` is zero or too large.
 fn validate_sequence(number: u64) -> Option<NonZeroU64> {
     NonZeroU64::new(number).filter(|_| number <= SEQUENCE_MAX)
 }

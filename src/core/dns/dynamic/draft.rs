@@ -44,8 +44,6 @@ pub struct RrSetEdit {
 }
 
 impl RrSetEdit {
-    /// Creates an edit that replaces all existing records of a dynamic RRset with those in `result`, instead
-    /// of adding or deleting individual records.
     pub fn from_replacement(result: RrsetWrite) -> RrSetEdit {
         RrSetEdit { result, explicit_rdatas: Vec::new(), is_replacement: true }
     }
@@ -58,15 +56,13 @@ pub struct JournalDraft {
 }
 
 impl JournalDraft {
-    /// Returns the dynamic RRset for `key` as it would be served once this draft's uncommitted changes are
-    /// applied to `journal`, or `None` if there is none.
+    /// Returns the RRset as it would be served once this draft is applied to `journal`.
     pub fn current_rrset(&self, journal: &RecordJournal, key: &RrsetKey) -> Option<Arc<RrsetWrite>> {
         self.pending.get(key).map_or_else(|| journal.current_rrset(key).cloned(), ReplicatedRrset::resolve)
     }
 
-    /// Adds the RRset edits of one atomic change to this draft of uncommitted journal changes, and returns
-    /// the entries that they add and delete. `rules` selects merging per record or, for older releases, per
-    /// RRset. The edits must have the same author and different RRset keys.
+    /// Stages one atomic change, and returns its delta. The edits must have the same author and different
+    /// keys.
     pub fn stage_edits(
         &mut self,
         journal: &RecordJournal,
@@ -97,9 +93,8 @@ impl JournalDraft {
         builder.finish()
     }
 
-    /// Adds RRsets received from a peer that runs an older release (which replicates whole RRsets, and the
-    /// last write wins) to this draft of uncommitted journal changes. Skips writes that are not newer than
-    /// the current RRset. Returns the journal entries that this adds and deletes.
+    /// Stages RRsets from a legacy peer, skipping those that are not newer than the current RRset. Returns
+    /// the delta.
     pub fn stage_legacy_writes(
         &mut self,
         journal: &RecordJournal,
@@ -120,8 +115,7 @@ impl JournalDraft {
         builder.finish()
     }
 
-    /// Returns this draft's uncommitted copy of the dynamic RRset `key`, for editing. On first use, clones it
-    /// from `journal`, which holds the committed records, or starts with an empty one.
+    /// Clones the RRset from `journal` on first use, or starts with an empty one.
     fn pending_rrset_mut(&mut self, journal: &RecordJournal, key: &RrsetKey) -> &mut ReplicatedRrset {
         self.pending
             .entry(key.clone())
@@ -129,10 +123,8 @@ impl JournalDraft {
     }
 }
 
-/// Returns the unique IDs of the entries to purge from the `journal` of dynamic records: ACME challenges that
-/// ended long before `now_ms`, and entries that only preserve the TTL of an RRset that is now empty. If
-/// `rules` are those of older releases (last write wins), also includes the oldest deletion markers beyond
-/// the limit.
+/// Returns the dots to purge: ACME challenges that ended long before `now_ms`, and entries that only preserve
+/// the TTL of an empty RRset. Under legacy `rules`, also the oldest deletion markers beyond the limit.
 pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
     let (mut dots, mut deletions) = (Vec::new(), Vec::new());
     for write in journal.rrsets() {
@@ -157,8 +149,7 @@ pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u6
     dots
 }
 
-/// Builds a batch of changes that deletes the dynamic records with the unique IDs `dots`. `dot_issuer` issues
-/// one more ID, by which peer nameservers can tell whether they have seen the deletion.
+/// Issues one more dot, by which peers can tell whether they have seen the deletion.
 pub fn build_deletion_delta(dot_issuer: &mut DotIssuer, dots: Vec<Dot>) -> JournalDelta {
     DeltaBuilder { deleted: dots, ..DeltaBuilder::new(dot_issuer, &Arc::default()) }.finish()
 }
@@ -170,18 +161,15 @@ struct EntryChanges {
     deleted: Vec<Dot>,
 }
 
-/// Computes which entries to add to and delete from the replicated RRset `set` in order to replace all its
-/// records with those in `write`. Used while a nameserver in the fleet runs an older release, which
-/// replicates only whole RRsets.
+/// Replaces all records of `set` with those in `write`, under legacy rules.
 fn replace_rrset(set: &ReplicatedRrset, write: RrsetWrite) -> EntryChanges {
     let deleted =
         set.entries().filter(|(_, entry)| entry.legacy_origin().is_none()).map(|(dot, _)| dot).collect();
     EntryChanges { added: vec![RrsetEntry::from_legacy_write(Arc::new(write))], deleted }
 }
 
-/// Computes which entries (one per record) to add to and delete from the replicated RRset `set` in order to
-/// apply an edit, such as one from a DNS UPDATE. Only entries that this server has seen are deleted
-/// (observed-remove rules), so concurrent additions at other nameservers survive.
+/// Deletes only the entries that this server has seen (observed-remove), so concurrent additions at other
+/// nameservers survive.
 fn diff_records(
     set: &ReplicatedRrset,
     RrSetEdit { result, explicit_rdatas, is_replacement }: &RrSetEdit,
@@ -250,8 +238,6 @@ struct DeltaBuilder<'r> {
 }
 
 impl<'r> DeltaBuilder<'r> {
-    /// Starts an empty batch of dynamic record changes made by `author`. `dot_issuer` will issue a unique ID
-    /// for each record that the batch adds.
     fn new(dot_issuer: &'r mut DotIssuer, author: &Arc<ChangeAuthor>) -> DeltaBuilder<'r> {
         DeltaBuilder {
             dot_issuer,
@@ -260,8 +246,7 @@ impl<'r> DeltaBuilder<'r> {
         }
     }
 
-    /// Applies `change` (records to add and delete) to the replicated RRset `set`, issuing a unique ID for
-    /// each added record. Also records it in the batch of changes being built.
+    /// Applies `change` to `set`, issuing a dot for each added record, and records it in the delta.
     fn apply_changes(&mut self, set: &mut ReplicatedRrset, change: EntryChanges) {
         let mut added = DotFun::default();
         for entry in change.added {
@@ -273,9 +258,8 @@ impl<'r> DeltaBuilder<'r> {
         self.deleted.extend(change.deleted);
     }
 
-    /// Returns the finished batch of dynamic record changes. If it deletes anything, one new change ID is
-    /// issued and listed as deleted too, so that peer nameservers can tell from the IDs they have seen
-    /// whether they missed the deletion.
+    /// If the delta deletes anything, a new dot is listed as deleted too, so that peers can tell from their
+    /// context whether they missed the deletion.
     fn finish(mut self) -> JournalDelta {
         if !self.deleted.is_empty() {
             self.deleted.push(self.dot_issuer.issue_dot());

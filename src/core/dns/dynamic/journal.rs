@@ -51,8 +51,7 @@ pub struct AppliedDelta {
 }
 
 impl RecordJournal {
-    /// Creates an empty journal of dynamic records. `bytes` limits its log of recent deletions, which is kept
-    /// for peers that missed them.
+    /// `bytes` limits the deletion log.
     pub fn with_log_size(bytes: usize) -> RecordJournal {
         RecordJournal {
             log: DeletionLog { bytes_max: bytes, ..DeletionLog::default() },
@@ -66,25 +65,22 @@ impl RecordJournal {
         self.head_offset.saturating_add(self.context.dot_count())
     }
 
-    /// Raises the change counter on which the SOA serials of dynamic zones are based to at least `head`.
+    /// Raises the head to at least `head`.
     pub fn raise_head(&mut self, head: u64) {
         self.head_offset += head.saturating_sub(self.head());
     }
 
-    /// Returns the unique IDs of all dynamic record changes that this server has seen, including those of
-    /// records deleted since. In CRDT terms, this is the causal context.
+    /// Returns the causal context: all dots that this server has seen, including deleted ones.
     pub fn context(&self) -> &CausalContext {
         &self.context
     }
 
-    /// Returns the number of entries in this replicated store of DNS UPDATE records. An entry is normally one
-    /// record, but one from an older release holds an entire RRset.
+    /// An entry is normally one record, but a legacy entry holds an entire RRset.
     pub fn entry_count(&self) -> usize {
         self.index.len()
     }
 
-    /// Returns a hash of the journal's replicated state: its entries and the IDs of all changes seen.
-    /// Nameservers with equal digests have no dynamic records to exchange.
+    /// Hashes the entries and the context. Nameservers with equal digests have nothing to exchange.
     pub fn digest(&self) -> u64 {
         let mut hasher = SipHasher13::new();
         hasher.write(&self.head_offset.to_be_bytes());
@@ -95,15 +91,13 @@ impl RecordJournal {
         hasher.finish() ^ self.entries_digest
     }
 
-    /// Returns the digest that a server with a legacy release (which replicates whole RRsets) would have if
-    /// it served the same RRsets.
+    /// Returns the digest that a legacy server would have if it served the same RRsets.
     pub fn legacy_digest(&mut self) -> u64 {
         let compute = || self.resolved.values().fold(0, |digest, write| digest ^ legacy_hash(write));
         *self.legacy_digest.get_or_insert_with(compute)
     }
 
-    /// Returns the dynamic RRset that is served for `key`, after conflicts between concurrent writes are
-    /// resolved, or `None` if the journal has none.
+    /// Returns the RRset as served, after conflicts are resolved.
     pub fn current_rrset(&self, key: &RrsetKey) -> Option<&Arc<RrsetWrite>> {
         self.resolved.get(&self.sets.get(key)?.1)
     }
@@ -113,27 +107,22 @@ impl RecordJournal {
         self.resolved.values()
     }
 
-    /// Returns the local change counter: the number of changes to dynamic RRsets since this journal was
-    /// loaded.
+    /// Returns the number of changes to RRsets since this journal was loaded.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Returns the dynamic RRsets that changed after `revision`, a value of the journal's local change
-    /// counter, each with the revision of its last change.
+    /// Returns the RRsets that changed after `revision`, each with the revision of its last change.
     pub fn changed_since(&self, revision: u64) -> impl Iterator<Item = (u64, &Arc<RrsetWrite>)> {
         let later = self.resolved.range((Bound::Excluded(revision), Bound::Unbounded));
         later.map(|(revision, write)| (*revision, write))
     }
 
-    /// Returns the journal entries of the RRset for `key`, before conflicts between concurrent writes are
-    /// resolved.
+    /// Returns the RRset's entries, before conflicts are resolved.
     pub(super) fn replicated_rrset(&self, key: &RrsetKey) -> Option<&ReplicatedRrset> {
         self.sets.get(key).map(|(set, _)| set)
     }
 
-    /// Merges `delta`, a batch of added and deleted dynamic records, into this journal of DNS UPDATE records.
-    /// Returns the part of the batch that this server had not seen yet, and the RRsets that changed.
     pub fn apply(&mut self, delta: &JournalDelta) -> AppliedDelta {
         let head = self.head();
         let mut applied = AppliedDelta::default();
@@ -185,10 +174,8 @@ impl RecordJournal {
         applied
     }
 
-    /// Recomputes the records to serve for one dynamic RRset by resolving conflicts between changes from
-    /// different nameservers, and records any difference in `applied`. `revision` is the value of the
-    /// journal's change counter at the RRset's last change. Returns its new revision, or `None` if the RRset
-    /// no longer exists.
+    /// Resolves one RRset, last changed at `revision`, and records any difference in `applied`. Returns its
+    /// new revision, or `None` if it no longer exists.
     fn publish_rrset(
         &mut self,
         set: &ReplicatedRrset,
@@ -216,8 +203,7 @@ impl RecordJournal {
         Some(self.revision)
     }
 
-    /// Returns the additions and deletions that a peer is missing, given the entry IDs that it has seen
-    /// (`context`) and the `digest` of its journal.
+    /// Returns what a peer with this `context` and `digest` is missing.
     pub fn delta_for_peer(&self, context: &CausalContext, digest: u64) -> JournalDelta {
         if digest == self.digest() {
             return JournalDelta::default();
@@ -232,14 +218,12 @@ impl RecordJournal {
         delta
     }
 
-    /// Returns the entire journal as one delta (a set of changes) that adds all current entries and deletes
-    /// all others that this server has seen.
+    /// Returns one delta that adds all current entries and deletes all other dots that this server has seen.
     pub fn snapshot(&self) -> JournalDelta {
         self.delta_for_dots(&self.context)
     }
 
-    /// Builds the changes that bring a peer nameserver up to date on the dynamic records whose unique IDs are
-    /// in `dots`: additions for those that still exist, and deletions for the rest.
+    /// Returns additions for the `dots` that still exist, and deletions for the rest.
     fn delta_for_dots(&self, dots: &CausalContext) -> JournalDelta {
         let entry = |(dot, write): (&Dot, &Arc<RrsetWrite>)| {
             Some((*dot, self.replicated_rrset(&write.key)?.get(*dot)?.clone()))
@@ -259,8 +243,7 @@ struct TouchedRrsets<'d> {
 }
 
 impl<'d> TouchedRrsets<'d> {
-    /// Marks the dynamic RRset `key` as affected by the batch of record changes being applied. Returns the
-    /// records that the batch adds to it so far, keyed by unique ID, for the caller to extend.
+    /// Marks `key` as touched, and returns its new entries so far.
     fn additions_mut(&mut self, key: &'d RrsetKey) -> &mut DotFun<RrsetEntry> {
         let position = *self.positions.entry(key).or_insert_with(|| {
             self.sets.push((key, DotFun::default()));
@@ -289,16 +272,12 @@ struct LogSegment {
 }
 
 impl LogSegment {
-    /// Returns the size in bytes of this segment of the log of recently deleted dynamic records, counting its
-    /// sets of new and deleted record IDs.
     fn size_bytes(&self) -> usize {
         self.new_dots.size() + self.deleted.size()
     }
 }
 
 impl Default for DeletionLog {
-    /// Creates an empty log of recently deleted dynamic records, which is kept for peer nameservers that
-    /// missed the deletions. It has the default size limit.
     fn default() -> DeletionLog {
         DeletionLog {
             segments: VecDeque::new(),
@@ -310,9 +289,7 @@ impl Default for DeletionLog {
 }
 
 impl DeletionLog {
-    /// Logs the IDs of the dynamic records that a batch of changes `deleted`, together with the change IDs
-    /// that the batch introduced (`new_dots`), so that peer nameservers that missed it can be sent its
-    /// deletions. Evicts the oldest parts of the log beyond the size limit.
+    /// Evicts the oldest segments beyond the size limit.
     fn push(&mut self, new_dots: &CausalContext, deleted: &CausalContext) {
         if deleted.is_empty() {
             return;
@@ -336,9 +313,8 @@ impl DeletionLog {
         }
     }
 
-    /// Returns the IDs of replicated DNS records that were deleted here but that a peer nameserver may still
-    /// have, given the change IDs that it has not seen (`missing`). Returns `None` if this log of recent
-    /// deletions does not reach back that far.
+    /// Returns the deleted dots that a peer may still have, given those it is `missing`, or `None` if the log
+    /// does not reach back that far.
     fn missed_deletions(&self, missing: &CausalContext) -> Option<CausalContext> {
         let missed = self.segments.iter().filter(|segment| segment.new_dots.any_dot_in(missing));
         (!self.evicted.any_dot_in(missing)).then(|| {
@@ -350,16 +326,12 @@ impl DeletionLog {
     }
 }
 
-/// Feeds a dot (the unique ID of a journal entry) to `hasher`: its replica identifier and sequence number,
-/// both big-endian.
 fn hash_dot(hasher: &mut SipHasher13, dot: Dot) {
     hasher.write(&dot.actor().bits().to_be_bytes());
     hasher.write(&dot.sequence().get().to_be_bytes());
 }
 
-/// Hashes a dynamic (DNS UPDATE) record and its unique ID (`dot`) for the digest that nameservers compare to
-/// detect that their records differ. Omits an ACME challenge's expiry time, which each server tracks by its
-/// own clock.
+/// Omits an ACME challenge's expiry time, which each server tracks by its own clock.
 fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     let mut hasher = SipHasher13::new();
     hash_dot(&mut hasher, dot);
@@ -370,8 +342,7 @@ fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     hasher.finish()
 }
 
-/// Hashes an RRset for the digest that legacy releases (which replicate whole RRsets) compare to detect
-/// differences. Returns 0 for a deletion.
+/// Hashes an RRset for the legacy digest. Returns 0 for a deletion.
 fn legacy_hash(write: &RrsetWrite) -> u64 {
     let RrsetWrite { key: RrsetKey { owner, rtype, .. }, rdatas, author, .. } = write;
     let Some(first) = rdatas.first() else { return 0 };

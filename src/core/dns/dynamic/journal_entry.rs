@@ -74,8 +74,7 @@ struct EncodedRrset {
     origin: Option<(u64, Arc<str>)>,
 }
 
-/// Encodes a delta (an atomic set of record additions and deletions) as newline-terminated JSON lines, for
-/// storage or replication.
+/// Each line ends with a newline.
 pub fn encode_delta(delta: &JournalDelta) -> impl Iterator<Item = String> {
     let mut chunks: Vec<_> = chunk_entries(delta).collect();
     if !delta.is_empty() && chunks.last().is_none_or(|(by, _)| **by != delta.author) {
@@ -109,8 +108,7 @@ pub fn encode_snapshot(snapshot: &JournalDelta) -> impl Iterator<Item = String> 
     [deletions].into_iter().chain(additions).flat_map(|delta| encode_delta(&delta).collect::<Vec<_>>())
 }
 
-/// Splits the records that `delta` (a batch of dynamic record changes) adds into chunks that each fit on one
-/// JSON line and have a single author. Returns each chunk with its author.
+/// Splits the added entries into chunks that each fit on one line and have a single author.
 fn chunk_entries(delta: &JournalDelta) -> impl Iterator<Item = (&Arc<ChangeAuthor>, &[(Dot, RrsetEntry)])> {
     let changes = delta.added.chunk_by(|(_, a), (_, b)| a.write.author == b.write.author);
     changes.flat_map(|change| change.chunks(ENTRIES_MAX)).map(|chunk| (&chunk[0].1.write.author, chunk))
@@ -127,11 +125,7 @@ pub struct DeltaDecoder {
 }
 
 impl DeltaDecoder {
-    /// Decodes one JSON line of a delta (an atomic set of record changes). Returns the delta if this is its
-    /// last line.
-    ///
-    /// # Errors
-    /// Fails if the line is invalid, in which case it is skipped.
+    /// Returns the delta if this is its last line. An invalid line is skipped, with an error.
     pub fn decode_line(&mut self, line: &[u8]) -> Result<Option<JournalDelta>, InvalidLineError> {
         let DeltaLine { by, sets, deleted, head_offset, more } =
             serde_json::from_slice(line).map_err(|_| InvalidLineError)?;
@@ -146,23 +140,20 @@ impl DeltaDecoder {
         }))
     }
 
-    /// Returns the records decoded so far for a delta (an atomic set of changes) whose last line never
-    /// arrived.
+    /// Returns what was decoded of a delta whose last line never arrived.
     pub fn into_incomplete(self) -> JournalDelta {
         self.pending
     }
 }
 
-/// Encodes writes as newline-terminated JSON lines in the legacy format of older releases, which holds entire
-/// RRsets. The writes of one change share a line unless it would exceed `bytes_max`.
+/// Each line ends with a newline. The writes of one change share a line unless it would exceed `bytes_max`.
 pub fn encode_legacy(writes: &[Arc<RrsetWrite>], bytes_max: usize) -> impl Iterator<Item = String> {
     writes
         .chunk_by(|a, b| a.author == b.author)
         .flat_map(move |change| encode_legacy_change(change, bytes_max))
 }
 
-/// Encodes the RRset writes of one change as JSON lines for older releases, splitting them until each line
-/// fits in `bytes_max` or holds a single write.
+/// Splits the change until each line fits in `bytes_max` or holds a single write.
 fn encode_legacy_change(change: &[Arc<RrsetWrite>], bytes_max: usize) -> Vec<String> {
     // Legacy releases ignore a line with an RRset over their limits, which a merged RRset can exceed.
     let truncate_to_limits = |write: &Arc<RrsetWrite>| {
@@ -185,8 +176,7 @@ fn encode_legacy_change(change: &[Arc<RrsetWrite>], bytes_max: usize) -> Vec<Str
     [encode_legacy_change(first, bytes_max), encode_legacy_change(second, bytes_max)].concat()
 }
 
-/// Parses a JSON line in the legacy format of older releases into the entire RRsets that it writes. Returns
-/// `None` if the line is invalid.
+/// Returns `None` if the line is invalid.
 pub fn parse_legacy(line: &[u8]) -> Option<Vec<RrsetWrite>> {
     let LegacyLine { by, sets } = serde_json::from_slice(line).ok()?;
     let is_within_limits = |write: &RrsetWrite| {
@@ -196,8 +186,7 @@ pub fn parse_legacy(line: &[u8]) -> Option<Vec<RrsetWrite>> {
 }
 
 impl EncodedRrset {
-    /// Converts a change to a dynamic RRset to its JSON form, with the RDATA in hex. Leaves the replication
-    /// metadata unset: `dot` (unique ID), `version` (logical clock) and `origin` (original author).
+    /// Leaves `dot`, `version` and `origin` unset.
     fn from_write(write: &RrsetWrite) -> EncodedRrset {
         let RrsetKey { zone, owner, rtype, writer } = &write.key;
         EncodedRrset {
@@ -219,9 +208,8 @@ impl EncodedRrset {
         }
     }
 
-    /// Converts an entry in the replicated journal of DNS UPDATE records, and its unique ID (`dot`), to JSON
-    /// form. An entry from an older release, which holds an entire RRset, has no version, and names its
-    /// original author only if that differs from the clock and server of its latest write.
+    /// A legacy entry has no version, and names its origin only if that differs from the clock and server of
+    /// its latest write.
     fn from_entry(dot: Dot, entry: &RrsetEntry) -> EncodedRrset {
         let origin =
             entry.legacy_origin().filter(|origin| (origin.clock, &*origin.server) != entry.write.rank());
@@ -233,8 +221,7 @@ impl EncodedRrset {
         }
     }
 
-    /// Converts this JSON form back into an RRset write made by `by`. Returns `None` if it is malformed or
-    /// cannot be served.
+    /// Returns `None` if the write is malformed or cannot be served.
     fn into_write(self, by: &Arc<ChangeAuthor>) -> Option<RrsetWrite> {
         let writer = match (self.cluster, self.proof) {
             (Some(cluster), _) => RrsetWriter::Cluster(cluster),
@@ -249,9 +236,8 @@ impl EncodedRrset {
             .filter(is_servable)
     }
 
-    /// Converts this JSON form back into an entry in the replicated journal of DNS UPDATE records, with the
-    /// author `by`, and returns it with its unique ID (dot). Without a version, it is an entire RRset from an
-    /// older release. Returns `None` if the ID is missing, or the ID or the records are invalid.
+    /// Without a version, the entry is a legacy one. Returns `None` if the dot is missing, or it or the
+    /// records are invalid.
     fn into_entry(mut self, by: &Arc<ChangeAuthor>) -> Option<(Dot, RrsetEntry)> {
         let kind = match (self.version, self.origin.take()) {
             (Some(version), _) => RrsetEntryKind::Record { version },
@@ -273,17 +259,14 @@ fn is_servable(write: &RrsetWrite) -> bool {
         && (!matches!(key.rtype, rtype::A | rtype::AAAA) || write.addresses().count() == rdatas.len())
 }
 
-/// Serializes `line` as compact JSON followed by a newline.
 fn to_json_line(line: &impl Serialize) -> String {
     serde_json::to_string(line).unwrap_or_default() + "\n"
 }
 
-/// Returns whether `value` equals its type's default.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Decodes a hexadecimal string. Returns `None` if it is invalid.
 pub fn decode_hex(hex: &str) -> Option<Box<[u8]>> {
     let decode_byte = |pair: &[u8]| {
         let [high, low] = <[u8; 2]>::try_from(pair).ok()?.map(|digit| char::from(digit).to_digit(16));

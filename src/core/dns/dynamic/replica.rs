@@ -24,16 +24,14 @@ pub struct DotIssuer {
 }
 
 impl DotIssuer {
-    /// Creates an issuer of dots (unique IDs of replicated changes) with a new identity, which is derived
-    /// from `random`.
+    /// Derives a new identity from `random`.
     pub fn new(random: u64) -> DotIssuer {
         let id = Identifier::new(random as u8, (random >> 8) as u16 & 0xfff);
         DotIssuer { next: Dot::mint(id, (random >> 37 << COUNTER_BITS) + 1) }
     }
 
-    /// Continues issuing dots (unique change IDs) under the identity that issued `dot`, after that identity's
-    /// last dot in `context`, the set of dots seen so far. Returns `None` if the context has none of its
-    /// dots.
+    /// Continues the identity of `dot`, after its last dot in `context`. Returns `None` if the context has
+    /// none of its dots.
     pub fn resume(dot: Dot, context: &CausalContext) -> Option<DotIssuer> {
         let last = dot_ranges(context)
             .map(|range| *range.end())
@@ -42,13 +40,11 @@ impl DotIssuer {
         Some(DotIssuer { next: last.successor() })
     }
 
-    /// Chooses the identity under which this server run issues dots (unique IDs of replicated record
-    /// changes), before its first change. Normally this is a new identity derived from `random`. But each
-    /// identity adds an ID range to `context`, the set of all IDs seen. So once that set has too many ranges,
-    /// `previous` (an earlier run's issuer) is reused, provided that the set has no later ID from it.
+    /// Normally creates a new identity from `random`. Once `context` has too many ranges, reuses `previous`,
+    /// provided that the context has no later dot from it.
     ///
-    /// Pass `previous` only if the stored journal of dynamic records is intact and not a copy, and `context`
-    /// includes the IDs seen by all other nameservers in the fleet.
+    /// Pass `previous` only if the stored journal is intact and not a copy, and `context` includes the dots
+    /// seen by all other nameservers in the fleet.
     pub fn resume_or_create(previous: Option<DotIssuer>, context: &CausalContext, random: u64) -> DotIssuer {
         let is_unused = |previous: &DotIssuer| DotIssuer::resume(previous.next, context) == Some(*previous);
         let previous =
@@ -56,18 +52,14 @@ impl DotIssuer {
         previous.unwrap_or_else(|| DotIssuer::new(random))
     }
 
-    /// Returns the dot (unique ID of a replicated change) that will be issued next, without using it up.
     pub fn peek_dot(&self) -> Dot {
         self.next
     }
 
-    /// Returns whether both issue dots (unique change IDs) under the same identity, regardless of how many
-    /// each has issued.
     pub fn has_same_identity(&self, other: &DotIssuer) -> bool {
         dot_identity(self.next) == dot_identity(other.next)
     }
 
-    /// Returns a new dot (unique ID of a replicated change) and advances the counter.
     pub(crate) fn issue_dot(&mut self) -> Dot {
         let dot = self.next;
         self.next = dot.successor();
@@ -75,8 +67,7 @@ impl DotIssuer {
     }
 }
 
-/// Returns a copy of a set of dots (change IDs: an issuing server and a sequence number) with each issuer's
-/// missing sequence numbers filled in, so that it has just one range per issuer.
+/// Fills in each issuer's missing sequence numbers, so that it has just one range.
 pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     let filled = dots.intervals().map(|(id, intervals)| {
         let mut spans: Vec<(NonZeroU64, Option<NonZeroU64>)> = Vec::new();
@@ -93,8 +84,7 @@ pub(super) fn fill_gaps(dots: &CausalContext) -> CausalContext {
     CausalContext::from_intervals(filled).unwrap_or_else(|_| dots.clone())
 }
 
-/// Returns the identity of the issuer of a dot (unique change ID): the dot's replica identifier and the
-/// random upper bits of its sequence number, without the counter in the lower bits.
+/// Returns the replica identifier and the random upper bits of the sequence number, without the counter.
 fn dot_identity(dot: Dot) -> (Identifier, u64) {
     (dot.actor(), dot.sequence().get() >> COUNTER_BITS)
 }

@@ -48,14 +48,11 @@ pub enum RrsetEntryKind {
 }
 
 impl RrsetEntry {
-    /// Wraps a write from an older release, which replaces an entire RRset instead of adding single records,
-    /// as a replicated entry.
     pub(crate) fn from_legacy_write(write: Arc<RrsetWrite>) -> RrsetEntry {
         RrsetEntry { kind: RrsetEntryKind::Legacy { origin: Arc::clone(&write.author) }, write }
     }
 
-    /// Returns the logical clock that orders this entry after those its author had seen in the RRset, or 0
-    /// for a legacy entry (an entire RRset from an older release).
+    /// Returns the entry's logical clock, or 0 for a legacy entry.
     pub(crate) fn version(&self) -> u64 {
         match self.kind {
             RrsetEntryKind::Record { version } => version,
@@ -63,8 +60,6 @@ impl RrsetEntry {
         }
     }
 
-    /// Returns who originally wrote this entry if it is a legacy entry (an entire RRset from an older
-    /// release), or `None` otherwise.
     pub(crate) fn legacy_origin(&self) -> Option<&Arc<ChangeAuthor>> {
         match &self.kind {
             RrsetEntryKind::Record { .. } => None,
@@ -80,21 +75,17 @@ pub(super) struct ReplicatedRrset {
 }
 
 impl ReplicatedRrset {
-    /// Iterates over all stored entries, each with its dot (the unique ID of its addition). Includes legacy
-    /// entries, which hold entire RRsets from older releases.
+    /// Includes legacy entries.
     pub(super) fn entries(&self) -> impl Iterator<Item = (Dot, &RrsetEntry)> {
         self.entries.iter()
     }
 
-    /// Returns the entry (normally one record added by DNS UPDATE) with the unique ID `dot`, if this RRset
-    /// has it.
     pub(super) fn get(&self, dot: Dot) -> Option<&RrsetEntry> {
         self.entries.get(&dot)
     }
 
-    /// Merges replicated changes into the RRset, and returns the dots (unique IDs) of the entries that this
-    /// removes. Adds the entries of `added` whose dots are not already in `seen`, removes those in `deleted`,
-    /// and drops superseded legacy entries (entire RRsets from older releases).
+    /// Adds the entries of `added` whose dots are not in `seen`, removes those in `deleted`, and drops
+    /// superseded legacy entries. Returns the removed dots.
     pub(super) fn join(
         &mut self,
         seen: &CausalContext,
@@ -117,13 +108,11 @@ impl ReplicatedRrset {
         removed
     }
 
-    /// Iterates over the legacy entries (entire RRsets from older releases), each with its dot (unique ID).
     pub(super) fn legacy_entries(&self) -> impl Iterator<Item = (Dot, &RrsetEntry)> {
         self.entries().filter(|(_, entry)| entry.legacy_origin().is_some())
     }
 
-    /// Returns the RDATA of the records in `entry` that are not deleted. A record of a legacy entry (an
-    /// entire RRset from an older release) counts as deleted if another legacy entry lacks it.
+    /// A record of a legacy entry counts as deleted if another legacy entry lacks it.
     pub(super) fn live_records<'s>(&'s self, entry: &'s RrsetEntry) -> impl Iterator<Item = &'s [u8]> {
         let is_live = |rdata: &&_| {
             entry.legacy_origin().is_none()
@@ -132,12 +121,11 @@ impl ReplicatedRrset {
         entry.write.rdatas.iter().filter(is_live).map(|rdata| &**rdata)
     }
 
-    /// Merges this RRset's entries (records added by DNS UPDATE at any nameserver) into the RRset to serve.
-    /// Returns `None` if there are no entries.
+    /// Merges the entries into the RRset to serve, or returns `None` if there are none.
     ///
-    /// The result contains the records of all entries but at most one CNAME, chosen by highest version
-    /// (logical clock) and then highest dot (unique ID). Its TTL comes from the highest version; if
-    /// concurrent changes disagree, the lowest TTL wins.
+    /// The result contains the records of all entries but at most one CNAME, chosen by highest version and
+    /// then highest dot. Its TTL comes from the highest version; if concurrent changes disagree, the lowest
+    /// TTL wins.
     pub(super) fn resolve(&self) -> Option<Arc<RrsetWrite>> {
         let (_, latest) = self.entries().max_by_key(|(_, entry)| entry.write.rank())?;
         if self.entries.len() == 1 {
@@ -175,9 +163,8 @@ impl ReplicatedRrset {
     }
 }
 
-/// Returns whether the first legacy entry (an entire RRset from an older release) makes the second redundant:
-/// it stems from a later write, or from the same write and has a subset of its records. This is a strict
-/// partial order, so all servers keep the same entries.
+/// Returns whether the first legacy entry stems from a later write, or from the same write with a subset of
+/// its records. This is a strict partial order, so all servers keep the same entries.
 fn supersedes((new_dot, new): (Dot, &RrsetEntry), (old_dot, old): (Dot, &RrsetEntry)) -> bool {
     let [new_rank, old_rank] =
         [new, old].map(|entry| entry.legacy_origin().map(|author| (author.clock, &*author.server)));

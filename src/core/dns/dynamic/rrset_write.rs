@@ -28,8 +28,6 @@ pub enum RrsetWriter {
 }
 
 impl RrsetWriter {
-    /// Returns the name of the CDN cluster that registered these records by DNS UPDATE with its own TSIG key.
-    /// Returns `None` if they came from one of the dynamic zone's general TSIG keys or from an ACME client.
     pub fn cluster(&self) -> Option<&Arc<str>> {
         match self {
             RrsetWriter::Cluster(key) => Some(key),
@@ -43,9 +41,7 @@ impl RrsetWriter {
 pub struct RrsetKey {
     /// The apex of the dynamic zone, or the root for an ACME challenge.
     pub zone: Name,
-    /// The owner of the RRset.
     pub owner: Name,
-    /// The type of the RRset.
     pub rtype: u16,
     /// The writer that owns the RRset.
     pub writer: RrsetWriter,
@@ -80,7 +76,6 @@ pub struct ChallengeLease {
 /// One writer's RRset after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RrsetWrite {
-    /// Which RRset the write replaces.
     pub key: RrsetKey,
     /// The TTL as submitted, in seconds.
     pub ttl_secs: u32,
@@ -88,7 +83,6 @@ pub struct RrsetWrite {
     pub rdatas: Vec<Box<[u8]>>,
     /// The lease of an ACME challenge; `None` for other records and for deletions.
     pub lease: Option<ChallengeLease>,
-    /// Who made the change.
     pub author: Arc<ChangeAuthor>,
 }
 
@@ -113,8 +107,7 @@ impl RrsetWrite {
         }
     }
 
-    /// Creates the change by `author` that deletes the dynamic RRset `key`, represented as an RRset with no
-    /// records.
+    /// A deletion is an RRset with no records.
     pub fn new_deletion(key: RrsetKey, author: &Arc<ChangeAuthor>) -> RrsetWrite {
         RrsetWrite { key, ttl_secs: 0, rdatas: Vec::new(), lease: None, author: Arc::clone(author) }
     }
@@ -127,15 +120,13 @@ impl RrsetWrite {
         }
     }
 
-    /// Returns a key that orders changes to a dynamic RRset by time: the change's timestamp, then the name of
-    /// the nameserver that accepted it. Older releases resolve conflicts by keeping the change with the
-    /// higher key.
+    /// Orders changes by timestamp, then by nameserver name. Legacy releases keep the change with the higher
+    /// key.
     pub(crate) fn rank(&self) -> (u64, &str) {
         (self.author.clock, &self.author.server)
     }
 
-    /// Returns whether this dynamic RRset's records, TTL or ACME challenge expiry differ from `before`, its
-    /// previous state. A missing RRset equals an empty one.
+    /// Compares the records, TTL and lease. A missing RRset equals an empty one.
     pub(crate) fn differs_from(&self, before: Option<&RrsetWrite>) -> bool {
         match before.filter(|before| !before.rdatas.is_empty()) {
             Some(before) => {
@@ -150,8 +141,7 @@ impl RrsetWrite {
         self.rdatas.iter().map(|rdata| rdata.len()).sum()
     }
 
-    /// Returns whether these are A or AAAA records that a CDN cluster registered by DNS UPDATE with its own
-    /// TSIG key. Such addresses are steered: chosen per query by client location and health.
+    /// Returns whether these are a cluster's A or AAAA records.
     pub fn is_steered(&self) -> bool {
         self.key.writer.cluster().is_some() && matches!(self.key.rtype, rtype::A | rtype::AAAA)
     }

@@ -105,8 +105,7 @@ pub struct DeltaTransfer {
 }
 
 impl DeltaTransfer {
-    /// Encodes deltas (atomic sets of record changes) for sending to a peer. `digest` is the hash of the
-    /// sending journal's state, and `now_ms` is the sender's Unix time.
+    /// `digest` is that of the sending journal, and `now_ms` is the sender's Unix time.
     pub fn new<'d>(
         deltas: impl IntoIterator<Item = &'d JournalDelta>,
         digest: u64,
@@ -134,16 +133,13 @@ impl DeltaTransfer {
         DeltaTransfer { first_page, bytes }
     }
 
-    /// Splits the encoded changes into pages of at most `page_bytes` for sending, and returns each page's
-    /// header and bytes in order.
     pub fn pages(&self, page_bytes: usize) -> impl Iterator<Item = (SyncPage, &[u8])> {
         (0..self.bytes.len().max(1))
             .step_by(page_bytes)
             .filter_map(move |offset| self.page_at(offset, page_bytes))
     }
 
-    /// Returns the page of the encoded changes that starts at byte `offset`, for sending to a peer: its
-    /// header and up to `page_bytes` bytes. Returns `None` if `offset` is past the end.
+    /// Returns `None` if `offset` is past the end.
     fn page_at(&self, offset: usize, page_bytes: usize) -> Option<(SyncPage, &[u8])> {
         let rest = self.bytes.get(offset..)?;
         Some((SyncPage { offset, ..self.first_page }, &rest[..rest.len().min(page_bytes)]))
@@ -155,9 +151,7 @@ impl DeltaTransfer {
 pub struct ReceivedTransfer(DeltaTransfer);
 
 impl ReceivedTransfer {
-    /// Decodes the deltas (atomic sets of record changes) received from a peer, and converts the expiry times
-    /// of their ACME challenges to the local clock, which reads `now_ms`. Returns `None` if any line is
-    /// invalid.
+    /// Converts ACME leases to the local clock, which reads `now_ms`. Returns `None` if any line is invalid.
     pub fn decode(&self, now_ms: u64) -> Option<Vec<JournalDelta>> {
         let (mut decoder, mut deltas) = (DeltaDecoder::default(), Vec::<JournalDelta>::new());
         for line in self.0.bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -170,7 +164,6 @@ impl ReceivedTransfer {
         Some(deltas)
     }
 
-    /// Returns whether the peer sent no record changes in this transfer.
     pub fn is_empty(&self) -> bool {
         self.0.bytes.is_empty()
     }
@@ -202,8 +195,6 @@ pub struct SyncSession {
 }
 
 impl SyncSession {
-    /// Creates an idle session for exchanging dynamic records with one peer. Changes are sent in pages of at
-    /// most `page_bytes`.
     pub fn new(page_bytes: usize) -> SyncSession {
         SyncSession {
             page_bytes,
@@ -215,20 +206,18 @@ impl SyncSession {
         }
     }
 
-    /// Returns whether this server has caught up with the peer nameserver's dynamic records at least once
-    /// since the connection last failed.
+    /// Returns whether this server has caught up with the peer at least once since the connection last
+    /// failed.
     pub fn is_synced(&self) -> bool {
         self.is_synced
     }
 
-    /// Returns whether this server is still downloading dynamic records that it missed, in its first pull
-    /// from the peer since the connection last failed.
+    /// Returns whether the first pull since the connection last failed is still downloading missed records.
     pub fn has_backlog(&self) -> bool {
         !self.is_synced && self.pulled.as_ref().is_some_and(|transfer| transfer.first_page.has_records)
     }
 
-    /// Returns the request that asks the peer nameserver for the dynamic record changes that the local
-    /// `journal` lacks, or for their next page if such a download is in progress.
+    /// Returns a pull, or a fetch of the next page if one is in progress.
     pub fn next_pull_request(&mut self, journal: &RecordJournal) -> SyncRequest {
         if let Some(DeltaTransfer { first_page, bytes }) = &self.pulled {
             return SyncRequest::Fetch { transfer: first_page.transfer, offset: bytes.len() };
@@ -240,8 +229,7 @@ impl SyncSession {
         }
     }
 
-    /// Handles the peer's reply to [`SyncSession::next_pull_request`], normally a page of the record changes
-    /// that this server lacks. If the result is a complete transfer, the caller must apply it and then call
+    /// If the result is a complete transfer, the caller must apply it and then call
     /// [`SyncSession::finish_pull`].
     pub fn receive_pulled(&mut self, reply: SyncReply, body: &[u8]) -> TransferProgress {
         let SyncReply::Page(page) = reply else {
@@ -251,30 +239,25 @@ impl SyncSession {
         receive_page(&mut self.pulled, page, body)
     }
 
-    /// Records that the record changes downloaded from the peer nameserver have been applied. This server now
-    /// counts as in sync with the peer, unless a request failed during the download.
+    /// Records that the pulled changes were applied. The session is now synced, unless a request failed
+    /// during the pull.
     pub fn finish_pull(&mut self) {
         self.is_synced = !self.is_interrupted;
     }
 
-    /// Records that a request to the peer failed, so this server no longer counts as in sync with it. A
-    /// download of the peer's changes resumes where it stopped.
+    /// Records that a request failed, so the session is no longer synced. A pull resumes where it stopped.
     pub fn mark_interrupted(&mut self) {
         (self.is_interrupted, self.is_synced) = (true, false);
     }
 
-    /// Starts answering a peer nameserver's request for the dynamic record changes that it lacks. Keeps
-    /// `transfer`, the encoded changes, so that the peer can fetch the later pages, and returns the first
-    /// page's header and body.
+    /// Returns the first page, and keeps `transfer` so that the peer can fetch the others.
     pub fn start_pull_reply(&mut self, transfer: DeltaTransfer) -> (SyncReply, Vec<u8>) {
         let id = transfer.first_page.transfer;
         self.outgoing = Some(transfer);
         self.handle_fetch(id, 0)
     }
 
-    /// Answers a peer nameserver's request for more record changes: the page at byte `offset` of the outgoing
-    /// transfer with the ID `transfer`. Returns the reply and its body, or `Restart` if that page is not
-    /// available.
+    /// Returns the page at byte `offset`, or `Restart` if it is not available.
     pub fn handle_fetch(&mut self, transfer: u64, offset: usize) -> (SyncReply, Vec<u8>) {
         let outgoing = self.outgoing.as_ref().filter(|outgoing| outgoing.first_page.transfer == transfer);
         let Some((page, body)) = outgoing.and_then(|outgoing| outgoing.page_at(offset, self.page_bytes))
@@ -286,16 +269,12 @@ impl SyncSession {
         (SyncReply::Page(page), body)
     }
 
-    /// Adds a page of dynamic record changes that the peer nameserver sent unasked ([`SyncRequest::Push`]) to
-    /// the pages received so far. Returns whether the transfer is complete, needs more pages, or failed.
     pub fn receive_pushed(&mut self, page: SyncPage, body: &[u8]) -> TransferProgress {
         receive_page(&mut self.pushed, page, body)
     }
 }
 
-/// Appends a page of record changes from a peer to `partial`, the transfer received so far, and returns
-/// whether it is now complete. A page at offset 0 starts a new transfer; any other page that is out of
-/// sequence fails it.
+/// A page at offset 0 starts a new transfer; any other page that is out of sequence fails it.
 fn receive_page(partial: &mut Option<DeltaTransfer>, page: SyncPage, body: &[u8]) -> TransferProgress {
     let mut transfer = match partial.take() {
         _ if page.offset == 0 => DeltaTransfer { first_page: page, bytes: Vec::new() },

@@ -42,7 +42,6 @@ pub struct ParsedResponse<'m> {
 pub struct AnswerRecord<'m> {
     /// How long the record may be cached, in seconds.
     pub ttl_secs: u32,
-    /// RDATA.
     pub rdata: &'m [u8],
 }
 
@@ -68,7 +67,6 @@ impl OutgoingQuery {
         OutgoingQuery { name: name.clone(), rtype, bytes }
     }
 
-    /// Appends [`DRILL_OPTION`].
     pub fn with_drill_option(mut self) -> OutgoingQuery {
         let offset = HEADER_LEN + self.name.as_wire().len() + 4 + OPT_RDLENGTH_OFFSET;
         self.bytes.extend(DRILL_OPTION);
@@ -84,9 +82,6 @@ impl OutgoingQuery {
     }
 
     /// Parses the response to the query that [`OutgoingQuery::encode_with_id`] last returned.
-    ///
-    /// # Errors
-    /// Fails if the message is not a response to this query, or is malformed.
     pub fn parse_response<'m>(&self, message: &'m [u8]) -> Result<ParsedResponse<'m>, ResponseParseError> {
         let header = message.first_chunk::<HEADER_LEN>().ok_or(ResponseParseError::Unrelated)?;
         let count = |offset: usize| u16::from_be_bytes([header[offset], header[offset + 1]]);

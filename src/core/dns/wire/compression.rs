@@ -94,8 +94,6 @@ impl NameCompressor {
         None
     }
 
-    /// Discards all names remembered as compression pointer targets, so that the compressor can be reused for
-    /// the next DNS message.
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.offsets.clear();

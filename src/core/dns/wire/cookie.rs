@@ -30,7 +30,6 @@ const CLOCK_SKEW_S_MAX: u32 = 300;
 /// The COOKIE option of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CookieOption {
-    /// The client cookie.
     pub client: [u8; CLIENT_COOKIE_LEN],
     /// The server cookie, if it has the same length as ours.
     server: Option<[u8; SERVER_COOKIE_LEN]>,
@@ -69,7 +68,7 @@ pub enum CookieStatus {
 pub struct CookieSecrets(Box<[[u8; COOKIE_SECRET_LEN]]>);
 
 impl CookieSecrets {
-    /// Stores the secrets that generate and verify DNS server cookies. An empty list disables cookies.
+    /// An empty list disables cookies.
     pub fn new(secrets: Vec<[u8; COOKIE_SECRET_LEN]>) -> CookieSecrets {
         CookieSecrets(secrets.into())
     }

@@ -16,8 +16,6 @@ pub fn stable_digest<'p>(parts: impl IntoIterator<Item = &'p [u8]>) -> u64 {
 pub struct HashedToken([u8; 32]);
 
 impl HashedToken {
-    /// Hashes the secret `token` with SHA-256 and keeps only the digest, for comparison with presented
-    /// tokens.
     pub fn new(token: &str) -> HashedToken {
         HashedToken(Sha256::digest(token.as_bytes()).into())
     }

@@ -6,7 +6,6 @@ use std::ops::Range;
 
 use super::cookie::{COOKIE_LEN, CookieOption};
 
-/// The type of the OPT record.
 pub const OPT: u16 = 41;
 /// The minimum UDP payload size. A lower advertised size is treated as this (RFC 6891 §6.2.3).
 pub(crate) const PAYLOAD_MIN: u16 = 512;
@@ -14,7 +13,6 @@ pub(crate) const PAYLOAD_MIN: u16 = 512;
 pub const EMPTY_OPT_LEN: usize = 11;
 
 const NSID: u16 = 3;
-/// The option code of EDNS Client Subnet.
 pub const CLIENT_SUBNET: u16 = 8;
 const COOKIE: u16 = 10;
 const KEEPALIVE: u16 = 11;
@@ -273,7 +271,6 @@ impl Edns {
         Ok(())
     }
 
-    /// Returns the query's COOKIE option, if any.
     pub(crate) fn cookie(&self) -> Option<&CookieOption> {
         self.requested.has_cookie().then_some(&self.cookie)
     }
@@ -370,8 +367,7 @@ pub struct ExtendedError {
 }
 
 impl ResponseOptions<'_> {
-    /// Returns the length in bytes of the response's NSID, COOKIE, TCP keepalive and zone version EDNS
-    /// options. Excludes the optional Extended DNS Error.
+    /// Returns the length of the options in bytes, excluding the optional extended error.
     pub(crate) fn len(&self) -> usize {
         let nsid = if self.nsid.is_empty() { 0 } else { 4 + self.nsid.len() };
         let cookie = self.cookie.map_or(0, |cookie| 4 + cookie.len());

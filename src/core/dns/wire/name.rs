@@ -31,7 +31,6 @@ pub enum NameError {
 }
 
 impl fmt::Display for NameError {
-    /// Writes why a domain name is invalid, such as an empty label or a bad escape sequence.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             NameError::Empty => "the name is empty",
@@ -45,7 +44,6 @@ impl fmt::Display for NameError {
 }
 
 impl Name {
-    /// Returns the root name.
     pub fn root() -> Name {
         Name(Box::new([0]))
     }
@@ -288,7 +286,6 @@ pub fn parse_escape(rest: &[u8]) -> Option<(u8, &[u8])> {
 
 /// Lets maps look up a name by its lowercase wire format without allocating.
 impl std::borrow::Borrow<[u8]> for Name {
-    /// Returns the lowercase wire format, so that maps keyed by `Name` can be searched with bytes.
     fn borrow(&self) -> &[u8] {
         &self.0
     }
@@ -318,7 +315,6 @@ impl fmt::Display for Name {
 }
 
 impl fmt::Debug for Name {
-    /// Writes the name in presentation format, like `Display`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")
     }

@@ -110,7 +110,6 @@ impl QueryName {
         &self.words[..(self.len + 7) >> 3]
     }
 
-    /// Returns the byte at `offset`.
     #[inline]
     pub(crate) fn byte_at(&self, offset: usize) -> u8 {
         (self.words[offset / 8] >> (offset % 8 * 8)) as u8
@@ -137,7 +136,6 @@ impl QueryName {
         &out[..self.len]
     }
 
-    /// Returns a copy of the wire format.
     pub(crate) fn to_vec(&self) -> Vec<u8> {
         (0..self.len).map(|offset| self.byte_at(offset)).collect()
     }

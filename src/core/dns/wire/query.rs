@@ -17,13 +17,10 @@ const RECORDS_MAX: u32 = 16;
 /// A parsed question and its EDNS data.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Query {
-    /// The query type.
     pub qtype: u16,
-    /// The query class.
     pub qclass: u16,
     /// The offset of the end of the question section.
     pub question_end: usize,
-    /// The OPT record, if any.
     pub edns: Option<Edns>,
     /// The offset of the TSIG record, which is last in the message, or 0 if there is none.
     pub tsig_offset: u16,
@@ -205,7 +202,6 @@ fn scan_records_for_opt<'b>(
     Ok(opt)
 }
 
-/// The type of TSIG records.
 pub(crate) const TSIG: u16 = 250;
 /// Class ANY and TTL 0, which every TSIG record has (RFC 8945 §4.2).
 const TSIG_CLASS_AND_TTL: [u8; 6] = [0, 255, 0, 0, 0, 0];
@@ -234,10 +230,9 @@ fn read_opcode(message: &[u8]) -> u8 {
     message[2] >> 3 & 15
 }
 
-/// Handles a message with an opcode other than QUERY. Except for UPDATE, the result is NOTIMP, with the
-/// question and an OPT record if they can be parsed (RFC 8906 §3.1.4, RFC 6891 §6.1.1). The message is the
-/// first `len` bytes of `buf`, and `prefix` is the start of `buf` as a fixed-size array. Stores what it can
-/// parse in `name` and `query`.
+/// Except for UPDATE, the result is NOTIMP, with the question and an OPT record if they can be parsed (RFC
+/// 8906 §3.1.4, RFC 6891 §6.1.1). `prefix` is the start of `buf`. Stores what it can parse in `name` and
+/// `query`.
 #[cold]
 fn reject_other_opcode(
     buf: &[u8],
@@ -268,7 +263,6 @@ fn reject_other_opcode(
     QueryRejection::Respond { rcode: rcode::NOTIMP, question_end, error: Some(&UNSUPPORTED_OPCODE_ERROR) }
 }
 
-/// The extended error for unsupported opcodes.
 pub(crate) static UNSUPPORTED_OPCODE_ERROR: ExtendedError =
     ExtendedError { code: edns::EDE_NOT_SUPPORTED, text: "unsupported opcode" };
 
@@ -371,7 +365,6 @@ mod tests {
         use proptest::prelude::*;
 
         proptest! {
-            /// Decoding never panics.
             #[test]
             fn arbitrary_bytes_do_not_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..600)) {
                 let len = bytes.len();

@@ -23,8 +23,7 @@ impl ResponseHeader {
         (self.flags, self.counts)
     }
 
-    /// Creates a header from the 16-bit `flags` field and the four section `counts` packed into one integer;
-    /// the inverse of [`ResponseHeader::to_parts`].
+    /// The inverse of [`ResponseHeader::to_parts`].
     #[inline]
     pub(crate) fn from_parts(flags: u16, counts: u64) -> ResponseHeader {
         ResponseHeader { flags, counts }

@@ -37,14 +37,11 @@ pub(crate) mod error {
 pub enum TsigAlgorithm {
     /// hmac-sha256, the default.
     Sha256,
-    /// hmac-sha384.
     Sha384,
-    /// hmac-sha512.
     Sha512,
 }
 
 impl TsigAlgorithm {
-    /// All algorithms, with the names that operators use for them.
     pub const ALL: [(&str, TsigAlgorithm); 3] = [
         ("hmac-sha256", TsigAlgorithm::Sha256),
         ("hmac-sha384", TsigAlgorithm::Sha384),
@@ -128,7 +125,6 @@ impl fmt::Debug for TsigKey {
 }
 
 impl HmacState {
-    /// Appends `bytes` to the data being authenticated.
     fn update(&mut self, bytes: &[u8]) {
         match self {
             HmacState::Sha256(hmac) => hmac.update(bytes),
@@ -173,7 +169,6 @@ impl TsigMac {
         TsigMac { bytes, len: mac.len() }
     }
 
-    /// Returns the bytes of the MAC.
     fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
@@ -220,16 +215,13 @@ impl TsigRecord<'_> {
 /// The unverified claims that a TSIG record makes about its sender.
 #[derive(Clone, Debug)]
 pub(crate) struct TsigClaim {
-    /// The name of the key.
     pub key: Name,
-    /// The name of the algorithm.
     pub algorithm: Name,
     /// The sender's clock, as Unix time in seconds.
     pub time_secs: u64,
 }
 
-/// Reads the key name, algorithm and signing time, without verifying them, from the TSIG record that starts
-/// at `offset` and ends `message`. Returns `None` if it is malformed.
+/// Reads the unverified claims of the TSIG record that starts at `offset` and ends `message`.
 pub(crate) fn parse_claim(message: &[u8], offset: usize) -> Option<TsigClaim> {
     let TsigRecord { key, algorithm, time_secs, .. } = TsigRecord::parse(message, offset)?;
     Some(TsigClaim { key, algorithm, time_secs })
@@ -331,7 +323,6 @@ pub(crate) fn verify_query(
 }
 
 impl TsigSigner {
-    /// Returns the name of the key.
     pub(crate) fn key_name(&self) -> &Name {
         &self.key.name
     }
@@ -453,7 +444,6 @@ impl TsigRejection {
 }
 
 impl fmt::Display for TsigRejection {
-    /// Writes the TSIG error, such as BADSIG, and the key name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let error_name = match self.error {
             error::BADKEY => "BADKEY",

@@ -5,7 +5,6 @@ use super::name::Name;
 use super::query::HEADER_LEN;
 use super::rdata::decompress_rdata;
 
-/// The opcode of UPDATE.
 pub(crate) const OPCODE: u8 = 5;
 /// The maximum number of records in an UPDATE, including OPT and TSIG: as many as fit in the largest message.
 pub(crate) const RECORDS_MAX: u32 = 65_535 / 11;
@@ -17,7 +16,6 @@ pub(crate) mod class {
     pub(crate) const ANY: u16 = 255;
 }
 
-/// An UPDATE message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateMessage {
     /// The apex of the zone.
@@ -31,13 +29,11 @@ pub struct UpdateMessage {
 /// A record in an UPDATE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateRecord {
-    /// The owner name.
     pub owner: Name,
     /// The type; ANY means all types.
     pub rtype: u16,
     /// The class, which selects the kind of check or change; see [`class`].
     pub class: u16,
-    /// The TTL, in seconds.
     pub ttl_secs: u32,
     /// The RDATA, uncompressed.
     pub rdata: Box<[u8]>,
@@ -107,7 +103,6 @@ mod tests {
     }
 
     proptest! {
-        /// Parsing never panics.
         #[test]
         fn arbitrary_bytes_do_not_panic(
             bytes in prop::collection::vec(any::<u8>(), 0..200),

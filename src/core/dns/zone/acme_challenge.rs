@@ -76,21 +76,15 @@ pub enum AddTokenError {
 pub struct ChallengeStore(BTreeMap<Name, Vec<ChallengeToken>>);
 
 impl ChallengeStore {
-    /// Returns the ACME challenge tokens (TXT values) published at `owner`.
     pub fn tokens_for(&self, owner: &Name) -> &[ChallengeToken] {
         self.0.get(owner).map_or(&[], |tokens| tokens)
     }
 
-    /// Returns all names that have ACME challenge tokens (TXT values), each with its tokens.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, &[ChallengeToken])> {
         self.0.iter().map(|(owner, tokens)| (owner, &tokens[..]))
     }
 
-    /// Adds, renews or removes ACME challenge tokens (TXT values) at `owner`. An added token expires at
-    /// `expires_at`.
-    ///
-    /// # Errors
-    /// Fails without changing anything if the token is rejected.
+    /// An added token expires at `expires_at`. A rejected token changes nothing.
     pub fn apply_change(
         &mut self,
         owner: &Name,
@@ -141,7 +135,6 @@ impl ChallengeStore {
         result
     }
 
-    /// Returns whether any ACME challenge token has expired at `now`.
     pub(crate) fn has_expired_tokens(&self, now: Instant) -> bool {
         self.0.values().flatten().any(|token| token.expires_at <= now)
     }
@@ -156,8 +149,6 @@ impl ChallengeStore {
     }
 }
 
-/// Returns whether `rdata` can be stored as an ACME challenge token: it is well-formed TXT RDATA within the
-/// length limit for tokens.
 fn is_valid_token_rdata(rdata: &[u8]) -> bool {
     let mut offset = 0;
     while offset < rdata.len() {
@@ -173,8 +164,6 @@ pub fn encode_txt_rdata(text: &str) -> Option<Box<[u8]>> {
 }
 
 impl fmt::Display for AddTokenError {
-    /// Writes why an ACME challenge token was rejected: the name has too many tokens, or the token is not
-    /// valid TXT data within the length limit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AddTokenError::TooManyTokens => {

@@ -10,11 +10,8 @@ pub const CNAME_CHAIN_MAX: usize = 8;
 /// One CNAME in a chain.
 #[derive(Debug)]
 pub(crate) struct CnameLink<'t> {
-    /// The CNAME's owner.
     pub owner: Name,
-    /// The TTL, in seconds.
     pub ttl_secs: u32,
-    /// The CNAME's RDATA.
     pub rdata: &'t [u8],
 }
 

@@ -44,8 +44,6 @@ pub enum AdditionalRecords {
 }
 
 impl CompiledZones {
-    /// Builds the query-time lookup table for `zones`, with all their answers precompiled to wire format.
-    /// `additional` says whether answers include the addresses of the hosts that records such as MX point to.
     /// Fails if a response is too large for a DNS message.
     pub fn new(
         zones: Vec<ZoneRecords>,
@@ -248,9 +246,8 @@ impl<'t> ZoneCompiler<'t> {
         self.compile_authoritative_rrsets(node)
     }
 
-    /// Precompiles the answer for each RRset of `node`, treating it as authoritative data: not a delegation,
-    /// and not occluded by a delegation or DNAME. Returns two more answers: the one for query types that the
-    /// name lacks, and the one for ANY.
+    /// Treats `node` as authoritative data: not a delegation, and not occluded. Also returns the answer for
+    /// types that it lacks, and the one for ANY.
     fn compile_authoritative_rrsets(
         &mut self,
         node: TreeNode<'t>,
@@ -297,20 +294,17 @@ impl<'t> ZoneCompiler<'t> {
         Ok((nodata, if node.is_empty() { AnyAnswer::Fallback } else { AnyAnswer::Hinfo }))
     }
 
-    /// Stores the answer to queries of type `rtype` for the name that is being compiled.
     fn add_answer(&mut self, rtype: u16, answer: NodeAnswer) {
         self.zones.sets.push(TypeAnswer { rtype, answer });
     }
 
-    /// Starts building a precompiled response for queries for `node`'s name or, if that is a wildcard, for
-    /// the names that it matches.
+    /// For a wildcard, the template answers the names that it matches.
     fn start_template(&mut self, node: TreeNode<'t>) -> TemplateBuilder<'_> {
         let kind = if is_wildcard(node.name) { TemplateScope::Wildcard } else { TemplateScope::Exact };
         TemplateBuilder::new(&mut self.zones.templates, &mut self.buffers, node.zone, node.name, kind)
     }
 
-    /// Precompiles the response that answers a query with `set`, an RRset of `node`. If additional records
-    /// are enabled, it includes the addresses of the hosts that the records (such as MX or SRV) point to.
+    /// If additional records are enabled, includes the addresses of the hosts that the records point to.
     fn compile_positive_answer(
         &mut self,
         node: TreeNode<'t>,
@@ -493,7 +487,6 @@ impl<'t> ZoneCompiler<'t> {
     }
 }
 
-/// Adds one CNAME record for each link of a chain, in order.
 fn add_cnames(builder: &mut TemplateBuilder<'_>, links: &[CnameLink<'_>]) {
     for link in links {
         builder.add_record(link.owner.as_wire(), rtype::CNAME, link.ttl_secs, link.rdata);
@@ -510,8 +503,7 @@ fn add_negative_soa(builder: &mut TemplateBuilder<'_>, zone: &TreeZone, zone_ind
     }
 }
 
-/// Adds `set`, one of `node`'s RRsets, to the response being precompiled, under the name `owner`. If steerdns
-/// generates the zone's serial itself, a SOA record is marked to get the current serial at query time.
+/// In a zone with generated serials, marks a SOA record to get the current serial at query time.
 fn add_answer_rrset(
     builder: &mut TemplateBuilder<'_>,
     tree: &NameTree,
@@ -525,16 +517,14 @@ fn add_answer_rrset(
     }
 }
 
-/// Adds all records of `set` to the response being precompiled, under the name `owner` and with their RDATA
-/// unchanged.
+/// Adds the records under `owner`, with their RDATA unchanged.
 fn add_rrset(builder: &mut TemplateBuilder<'_>, owner: &[u8], set: RrSet<'_>) {
     for rdata in set.rdatas() {
         builder.add_record(owner, set.rtype, set.ttl_secs, rdata);
     }
 }
 
-/// Adds to the response the addresses of the hosts that an RRset, such as MX or SRV, points to, if they are
-/// in our zones and not steered (chosen per client).
+/// Adds the addresses of the hosts that `set` points to, if they are in our zones and not steered.
 fn add_target_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, owner: &[u8], set: RrSet<'_>) {
     let mut seen: Vec<Name> = Vec::new();
     for name in set.rdatas().filter_map(|rdata| additional_target(owner, set.rtype, rdata)) {
@@ -565,7 +555,7 @@ fn add_referral(builder: &mut TemplateBuilder<'_>, tree: &NameTree, cut: TreeNod
     has_glue
 }
 
-/// Adds the A and AAAA records of `host` to the response being precompiled, and returns whether it has any.
+/// Returns whether `host` has any addresses.
 fn add_host_addresses(builder: &mut TemplateBuilder<'_>, tree: &NameTree, host: &Name) -> bool {
     let mut has_addresses = false;
     for set in tree.host_addresses(host.as_wire()) {

@@ -28,7 +28,6 @@ pub enum DenialMethod {
 }
 
 impl DenialMethod {
-    /// All methods, with their names in the configuration.
     pub const ALL: [(&str, DenialMethod); 2] = [("nsec", DenialMethod::Nsec), ("nsec3", DenialMethod::Nsec3)];
 
     /// Returns the key that orders a lowercase wire-format name in the chain: canonical order for NSEC, and
@@ -81,12 +80,11 @@ pub(crate) struct DenialProof {
 }
 
 impl DenialProof {
-    /// Builds a proof from the NSEC or NSEC3 records `ids`.
     pub(super) fn from_ids(ids: impl IntoIterator<Item = NsecId>) -> DenialProof {
         ids.into_iter().fold(DenialProof::default(), DenialProof::with_id)
     }
 
-    /// Adds the NSEC or NSEC3 record `id` to the proof, unless it is already present or the proof is full.
+    /// Adds `id`, unless it is already present or the proof is full.
     fn with_id(mut self, NsecId(id): NsecId) -> DenialProof {
         if self.count < self.ids.len() && !self.ids[..self.count].contains(&id) {
             self.ids[self.count] = id;
@@ -95,7 +93,6 @@ impl DenialProof {
         self
     }
 
-    /// Returns the IDs of the NSEC or NSEC3 records that make up the proof.
     pub(crate) fn ids(self) -> impl Iterator<Item = NsecId> {
         self.ids.into_iter().take(self.count).map(NsecId)
     }
@@ -163,8 +160,7 @@ pub(super) struct TypeBitmaps {
 }
 
 impl TypeBitmaps {
-    /// Appends the type bitmap for the next name of an NSEC or NSEC3 chain that is being built, and that
-    /// name's DS RRset if it has one.
+    /// Appends the next name's type bitmap, and its DS RRset if it has one.
     pub(super) fn push(&mut self, types: BTreeSet<u16>, ds: Option<RrSet<'_>>) {
         if let Some(set) = ds {
             let rdatas = set.rdatas().map(Box::from).collect();
@@ -174,7 +170,6 @@ impl TypeBitmaps {
         self.ends.push(self.bitmaps.len() as u32);
     }
 
-    /// Returns the wire-format type bitmap of the name at `index` in the chain.
     pub(super) fn bitmap_at(&self, index: usize) -> &[u8] {
         let start = index.checked_sub(1).map_or(0, |last| self.ends[last]);
         &self.bitmaps[start as usize..self.ends[index] as usize]
@@ -224,8 +219,8 @@ impl DenialChain {
         denial
     }
 
-    /// Returns the signature cache entry for one record of a negative answer: the NSEC or NSEC3 record `id`,
-    /// or the SOA record if `id` is `None`. The entry is empty until the record has been signed.
+    /// Returns the signature cache entry of the record `id`, or of the SOA if `id` is `None`. It is empty
+    /// until the record has been signed.
     #[inline]
     pub(crate) fn cache_slot(&self, id: Option<NsecId>) -> &ArcSwapOption<PresignedRecord> {
         id.map_or(&self.signed_soa, |NsecId(id)| &self.signed_records[id as usize])
@@ -239,7 +234,6 @@ impl DenialChain {
         }
     }
 
-    /// Returns the owner name of the NSEC or NSEC3 record `id`.
     pub fn owner(&self, id: NsecId) -> Name {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.owner(id),
@@ -247,7 +241,6 @@ impl DenialChain {
         }
     }
 
-    /// Builds the complete NSEC or NSEC3 record `id`: its owner, type, TTL and RDATA.
     pub(crate) fn record(&self, id: NsecId) -> Record {
         Record {
             owner: self.owner(id),
@@ -257,7 +250,6 @@ impl DenialChain {
         }
     }
 
-    /// Returns the RDATA of the NSEC or NSEC3 record `id`.
     pub fn rdata(&self, id: NsecId) -> Vec<u8> {
         match &self.kind {
             ChainKind::Nsec(chain) => chain.rdata(id),
@@ -265,7 +257,6 @@ impl DenialChain {
         }
     }
 
-    /// Returns the type bitmaps of the chain's names, for either NSEC or NSEC3.
     fn type_bitmaps(&self) -> &TypeBitmaps {
         match &self.kind {
             ChainKind::Nsec(chain) => &chain.bitmaps,
@@ -273,8 +264,7 @@ impl DenialChain {
         }
     }
 
-    /// Returns the DS RRset at the name of the NSEC or NSEC3 record `id`, or `None` unless that name is a
-    /// delegation with DS records.
+    /// Returns `None` unless the name of `id` is a delegation with DS records.
     pub(crate) fn ds_rrset(&self, NsecId(id): NsecId) -> Option<&DsRrSet> {
         self.type_bitmaps().ds.get(&id)
     }
@@ -329,7 +319,6 @@ impl DenialChain {
         }
     }
 
-    /// Returns the IDs of all records in the chain.
     pub fn ids(&self) -> impl Iterator<Item = NsecId> + use<> {
         (0..self.type_bitmaps().ends.len() as u32).map(NsecId)
     }
@@ -394,8 +383,7 @@ fn chain_name_for_child_zone<'t>(
         .then(|| chain_name_for_delegation(node.name, ds, method))
 }
 
-/// Builds the entry for the delegation at `name` in an NSEC or NSEC3 chain. Its types are NS, DS if `ds` is
-/// present, and the DNSSEC types that `method` adds.
+/// The entry's types are NS, DS if `ds` is present, and the DNSSEC types that `method` adds.
 fn chain_name_for_delegation<'t>(
     name: &'t [u8],
     ds: Option<RrSet<'t>>,
@@ -436,7 +424,6 @@ fn decode_bitmap(mut bitmaps: &[u8]) -> impl Iterator<Item = u16> {
     })
 }
 
-/// Returns whether `rtype` is set in type bitmaps.
 fn bitmap_has_type(mut bitmaps: &[u8], rtype: u16) -> bool {
     let [high, low] = rtype.to_be_bytes();
     while let [window, len, rest @ ..] = bitmaps {

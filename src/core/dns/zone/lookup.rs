@@ -36,7 +36,6 @@ pub(crate) struct PrefetchHint {
 }
 
 impl Default for PrefetchHint {
-    /// Creates a hint that refers to no name, so that there is nothing to prefetch.
     fn default() -> PrefetchHint {
         PrefetchHint { node: EMPTY_SLOT, name_offset: u32::MAX, result: LookupResult::OutOfZone }
     }
@@ -101,8 +100,6 @@ pub(super) enum NodeAnswer {
 }
 
 impl NodeAnswer {
-    /// Converts the ID of an answer that is chosen per client at query time (A and AAAA, or records such as
-    /// SVCB, HTTPS and SRV) into the form stored for a name.
     pub(super) fn from_steered(kind: SteeredKind) -> NodeAnswer {
         match kind {
             SteeredKind::Addresses(route) => NodeAnswer::Steered(route),
@@ -196,8 +193,7 @@ impl CompiledZones {
         self
     }
 
-    /// Creates a lookup table that holds the precompiled responses `templates` but no names yet.
-    /// `any_template` is the ID of the HINFO response to ANY queries among them.
+    /// Creates a table without names. `any_template` is the HINFO response to ANY queries.
     pub(super) fn empty(templates: TemplateStore, any_template: TemplateId) -> CompiledZones {
         CompiledZones {
             slots: Box::new([]),
@@ -247,8 +243,8 @@ impl CompiledZones {
         LookupResult::OutOfZone
     }
 
-    /// Returns the answer that is stored at a name (`node`) for `qtype`, or its answer for all other types,
-    /// such as NODATA, if it has no such RRset. ANY may get a synthesized HINFO record or the CNAME instead.
+    /// Falls back to the node's answer for other types, such as NODATA. ANY may get a synthesized HINFO
+    /// record or the CNAME instead.
     #[inline(always)]
     fn answer_for_type(&self, node: &CompiledNode, qtype: u16) -> LookupResult {
         if node.first.rtype == qtype {
@@ -265,8 +261,7 @@ impl CompiledZones {
         }
     }
 
-    /// Returns the precompiled lookup data for exactly this name, or `None` if the name does not exist. Does
-    /// not match wildcards.
+    /// Does not match wildcards.
     #[inline(always)]
     fn find_node(&self, name: &QueryName) -> Option<&CompiledNode> {
         self.candidate_nodes(name.hash()).map(|node| &self.nodes[node as usize]).find(|node| {
@@ -277,8 +272,7 @@ impl CompiledZones {
         })
     }
 
-    /// Returns the indexes of the nodes that may hold the name with this hash: those whose hash table entry
-    /// matches the upper half of `hash`. There is almost always at most one.
+    /// Returns the nodes whose entry matches the upper half of `hash`. There is almost always at most one.
     #[inline]
     fn candidate_nodes(&self, hash: u64) -> impl Iterator<Item = u32> {
         let tag = (hash >> 32) as u32;
@@ -295,9 +289,7 @@ impl CompiledZones {
         })
     }
 
-    /// Looks up a query name's `hash` in the hash table, and returns a hint with the entry that most likely
-    /// holds the name. This is the first of three steps that load a query's data into the CPU cache before
-    /// its lookup.
+    /// The first of three prefetch steps: finds the entry that most likely holds the name with this `hash`.
     #[inline]
     pub(crate) fn prefetch_slot(&self, hash: u64) -> PrefetchHint {
         PrefetchHint {
@@ -306,8 +298,7 @@ impl CompiledZones {
         }
     }
 
-    /// Reads the entry for the query name that `hint` refers to, and stores its answer for `qtype` in `hint`.
-    /// This is the second of three steps that load a query's data into the CPU cache before its lookup.
+    /// The second prefetch step: reads the node, and stores its answer for `qtype` in `hint`.
     #[inline]
     pub(crate) fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
         if let Some(node) = self.nodes.get(hint.node as usize) {
@@ -315,9 +306,8 @@ impl CompiledZones {
         }
     }
 
-    /// Reads a query's stored name and precompiled response, which `hint` refers to, into the CPU cache. This
-    /// is the last of three prefetch steps before its lookup. The result only keeps the compiler from
-    /// optimizing the reads away.
+    /// The last prefetch step: reads the stored name and the template. The result only keeps the compiler
+    /// from optimizing the reads away.
     #[inline]
     pub(crate) fn prefetch_answer(&self, hint: &PrefetchHint) -> u64 {
         let template = match hint.result {
@@ -327,8 +317,7 @@ impl CompiledZones {
         self.name_words.get(hint.name_offset as usize).map_or(0, |word| word ^ template)
     }
 
-    /// Looks up the answer to a `qtype` query for `name` without its first label. Used for diagnostic
-    /// `_why.<name>` queries, which explain the answer for `<name>`.
+    /// Used for `_why.<name>` queries.
     pub(crate) fn lookup_without_first_label(&self, name: &QueryName, qtype: u16) -> LookupResult {
         if name.label_count() < 2 {
             return LookupResult::OutOfZone;
@@ -342,7 +331,6 @@ impl CompiledZones {
         self.find_node(name).is_some()
     }
 
-    /// Returns the precompiled wire-format response with this ID.
     #[inline]
     pub fn template(&self, id: TemplateId) -> &ResponseTemplate {
         self.templates.get(id)
@@ -353,14 +341,11 @@ impl CompiledZones {
         self.negative[zone as usize][usize::from(!exists)]
     }
 
-    /// Returns the store of all precompiled wire-format responses.
     #[inline]
     pub fn templates(&self) -> &TemplateStore {
         &self.templates
     }
 
-    /// Returns the CNAME chain with this ID, whose CNAMEs are precompiled but whose end is resolved at query
-    /// time: a DNAME, or a name whose answer is chosen per client.
     #[inline]
     pub fn alias(&self, id: AliasId) -> &PartialChain {
         &self.aliases[id.0 as usize]
@@ -371,7 +356,6 @@ impl CompiledZones {
         self.denials.get(zone as usize)?.as_ref()
     }
 
-    /// Returns the DNAME with this ID.
     pub fn dname(&self, id: DnameId) -> &DnameRecord {
         &self.dnames[id.0 as usize]
     }
@@ -392,8 +376,7 @@ impl CompiledZones {
     }
 }
 
-/// Converts the answer stored for a name in the compiled zones to a lookup result. Panics on `Wildcard`,
-/// which callers resolve first.
+/// Panics on `Wildcard`, which callers resolve first.
 #[inline]
 fn to_lookup_result(answer: NodeAnswer) -> LookupResult {
     match answer {

@@ -16,8 +16,7 @@ struct CanonicalKey {
 }
 
 impl CanonicalKey {
-    /// Builds the sort key for a lowercase wire-format name. Comparing keys bytewise yields the canonical
-    /// order of names (RFC 4034 §6.1).
+    /// `name` must be lowercase.
     fn from_wire(name: &[u8]) -> CanonicalKey {
         let (mut starts, mut count, mut offset) = ([0u8; NAME_LEN_MAX / 2 + 1], 0, 0);
         while let Some(&len) = name.get(offset).filter(|len| **len > 0) {
@@ -36,20 +35,17 @@ impl CanonicalKey {
         key
     }
 
-    /// Appends one byte to this key, which sorts a name in DNSSEC canonical order.
     #[inline]
     fn push(&mut self, byte: u8) {
         self.bytes[self.len] = byte;
         self.len += 1;
     }
 
-    /// Returns the sort key as bytes, whose bytewise order is the canonical order of names (RFC 4034 §6.1).
     fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
 
-    /// Returns the canonical sort key of `*.<ancestor>`, where the ancestor of this name is given by the
-    /// first `encloser_len` bytes of this key. Keys list a name's labels from right to left.
+    /// Returns the key of `*.<ancestor>`, where the ancestor is the first `encloser_len` bytes of this key.
     fn wildcard_key(&self, encloser_len: usize) -> CanonicalKey {
         let mut wildcard = CanonicalKey { bytes: self.bytes, len: encloser_len };
         wildcard.push(b'*');
@@ -58,14 +54,10 @@ impl CanonicalKey {
     }
 }
 
-/// Returns the bytes of a wire-format name's [`CanonicalKey`], which sort in DNSSEC canonical order (RFC 4034
-/// §6.1).
 pub(super) fn canonical_sort_key(name: &[u8]) -> Box<[u8]> {
     CanonicalKey::from_wire(name).as_bytes().into()
 }
 
-/// Converts a canonical sort key (a name's escaped labels from right to left, each ending in a zero byte)
-/// back into its name.
 fn decode_key(key: &[u8]) -> Name {
     let labels = key.split_inclusive(|byte| *byte == 0);
     labels.fold(Name::root(), |parent, label| {
@@ -78,8 +70,8 @@ fn decode_key(key: &[u8]) -> Name {
     })
 }
 
-/// Returns the length in bytes of the whole labels that two canonical sort keys share at their start. Keys
-/// list a name's labels from right to left, so that prefix is the names' closest common ancestor.
+/// Returns the length in bytes of the whole labels that both keys start with: the names' closest common
+/// ancestor.
 fn common_labels_len(a: &[u8], b: &[u8]) -> usize {
     let prefix_len = a.iter().zip(b).take_while(|(x, y)| x == y).count();
     a[..prefix_len].iter().rposition(|byte| *byte == 0).map_or(0, |end| end + 1)
@@ -110,20 +102,17 @@ impl NsecChain {
         chain
     }
 
-    /// Returns the canonical sort key of the name at `index` in the chain.
     fn key_at(&self, index: usize) -> &[u8] {
         let start = index.checked_sub(1).map_or(0, |last| self.ends[last]);
         &self.keys[start as usize..self.ends[index] as usize]
     }
 
-    /// Returns the canonical sort key of the name after the one at `index`, wrapping around at the end of the
-    /// chain.
+    /// Wraps around at the end of the chain.
     fn next_key(&self, index: usize) -> &[u8] {
         self.key_at((index + 1) % self.ends.len())
     }
 
-    /// Returns the index in the chain of the name with the canonical sort key `key`, or `Err` with the index
-    /// of its predecessor if it is absent.
+    /// Returns the index of `key`, or `Err` with the index of its predecessor if it is absent.
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.ends.len());
         while low < high {
@@ -137,12 +126,10 @@ impl NsecChain {
         Err(low.saturating_sub(1))
     }
 
-    /// Returns the owner name of an NSEC record.
     pub(super) fn owner(&self, NsecId(id): NsecId) -> Name {
         decode_key(self.key_at(id as usize))
     }
 
-    /// Builds the RDATA of an NSEC record: the next name and the type bitmap.
     pub(super) fn rdata(&self, NsecId(id): NsecId) -> Vec<u8> {
         let next = decode_key(self.next_key(id as usize));
         [next.as_wire(), self.bitmaps.bitmap_at(id as usize)].concat()
@@ -153,8 +140,8 @@ impl NsecChain {
         self.search(CanonicalKey::from_wire(name).as_bytes()).ok().map(|index| NsecId(index as u32))
     }
 
-    /// Returns how many leading bytes of `key`, the canonical sort key of a nonexistent name, belong to its
-    /// closest encloser (RFC 4592 §3.3.1). `previous` is the index of the NSEC record that covers the name.
+    /// Returns how many leading bytes of a nonexistent name's `key` belong to its closest encloser (RFC 4592
+    /// §3.3.1). `previous` is the index of the record that covers it.
     fn closest_encloser_len(&self, key: &[u8], previous: usize) -> usize {
         common_labels_len(key, self.key_at(previous)).max(common_labels_len(key, self.next_key(previous)))
     }
@@ -194,9 +181,8 @@ impl NsecChain {
         }
     }
 
-    /// Returns the NSEC record that covers a nonexistent name, and the one that matches or covers its
-    /// wildcard. `key` is the name's canonical sort key, and `previous` is the index of its predecessor in
-    /// the chain.
+    /// Returns the record that covers a nonexistent name, and the one that matches or covers its wildcard.
+    /// `previous` is the index of its predecessor.
     fn prove_name_and_wildcard(&self, key: &CanonicalKey, previous: usize) -> DenialProof {
         let wildcard = key.wildcard_key(self.closest_encloser_len(key.as_bytes(), previous));
         let wildcard = self.search(wildcard.as_bytes()).unwrap_or_else(|previous| previous);

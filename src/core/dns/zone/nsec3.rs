@@ -5,7 +5,6 @@ use sha1::{Digest as _, Sha1};
 use super::denial::{ChainName, DenialProof, NsecId, TypeBitmaps};
 use crate::dns::wire::name::Name;
 
-/// Length of a hash in bytes.
 const HASH_LEN: usize = 20;
 
 type Nsec3Hash = [u8; HASH_LEN];

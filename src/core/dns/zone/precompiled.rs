@@ -80,14 +80,12 @@ impl TemplateStore {
         TemplateStore { templates: Vec::with_capacity(count), ..TemplateStore::default() }
     }
 
-    /// Returns the precompiled wire-format response with this ID.
     #[inline]
     pub(crate) fn get(&self, id: TemplateId) -> &ResponseTemplate {
         &self.templates[id.0 as usize]
     }
 
-    /// Returns the wire-format records of a precompiled response. Their compression pointers are valid for
-    /// the query name that it was built for.
+    /// The compression pointers are valid for the query name that the template was built for.
     #[inline]
     pub fn body<'t>(&'t self, template: &'t ResponseTemplate) -> &'t [u8] {
         let end = usize::from(template.body_len);
@@ -97,8 +95,7 @@ impl TemplateStore {
         }
     }
 
-    /// Returns the offsets, in ascending order, of the compression pointers in a precompiled response's body
-    /// that must be adjusted if the query name is longer than the one it was built for.
+    /// Returns the ascending offsets of the pointers in the body that a longer query name shifts.
     #[inline]
     pub fn fixups(&self, template: &ResponseTemplate) -> &[u16] {
         &self.fixups[template.fixups_start as usize..][..usize::from(template.fixup_count)]
@@ -109,7 +106,6 @@ impl TemplateStore {
         size_of_val(&*self.templates) + self.bodies.capacity() + self.fixups.capacity() * 2
     }
 
-    /// Frees the spare capacity of the buffers that hold the precompiled responses.
     pub(crate) fn shrink_to_fit(&mut self) {
         // Shrinking `templates` would copy them, because they are overaligned.
         self.bodies.shrink_to_fit();
@@ -128,7 +124,6 @@ pub(crate) enum TemplateScope {
     Subtree,
 }
 
-/// A section of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MessageSection {
     Answer,
@@ -174,8 +169,6 @@ impl From<TryFromIntError> for AnswerTooLargeError {
 }
 
 impl<'t> TemplateBuilder<'t> {
-    /// Starts a precompiled response for the query name `name` in the zone with index `zone`. `scope` says
-    /// whether it answers only that name, the names that match it as a wildcard, or its whole subtree.
     pub(crate) fn new(
         store: &'t mut TemplateStore,
         buffers: &'t mut TemplateBuffers,
@@ -227,8 +220,7 @@ impl<'t> TemplateBuilder<'t> {
         self.counts[self.section as usize] += 1;
     }
 
-    /// Attributes the response being built to the zone with index `zone`. Used when a CNAME chain ends in
-    /// another zone.
+    /// Used when a CNAME chain ends in another zone.
     pub(crate) fn set_zone(&mut self, zone: u32) {
         self.zone = zone;
     }
@@ -371,8 +363,8 @@ impl OwnerPointer {
     pub(crate) const QUESTION: OwnerPointer =
         OwnerPointer { bytes: [0xc0, QNAME_OFFSET as u8], needs_shift: false };
 
-    /// Returns the two bytes of this compression pointer to a record's owner, adjusted for a query name that
-    /// is `delta` bytes longer than the one that the response was precompiled for.
+    /// Returns the pointer for a query name that is `delta` bytes longer than the one that the template was
+    /// built for.
     #[inline]
     pub(crate) fn shift_by(self, delta: u16) -> [u8; 2] {
         if self.needs_shift { (u16::from_be_bytes(self.bytes) + delta).to_be_bytes() } else { self.bytes }

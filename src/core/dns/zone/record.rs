@@ -5,9 +5,7 @@ use crate::dns::wire::name::Name;
 /// A resource record of class IN, with its RDATA in uncompressed wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The owner name.
     pub owner: Name,
-    /// The type.
     pub rtype: u16,
     /// The TTL, in seconds; at most 2^31 - 1 (RFC 2181 §8).
     pub ttl_secs: u32,

@@ -38,7 +38,6 @@ impl<'c> WireRecord<'c> {
         &self.bytes[..self.owner_len]
     }
 
-    /// Returns the record's type.
     pub(crate) fn rtype(self) -> u16 {
         u16::from_be_bytes([self.bytes[self.owner_len], self.bytes[self.owner_len + 1]])
     }
@@ -48,7 +47,6 @@ impl<'c> WireRecord<'c> {
         &self.bytes[self.owner_len..self.owner_len + FIXED_FIELDS_LEN - 2]
     }
 
-    /// Returns the record's RDATA.
     pub(crate) fn rdata(self) -> &'c [u8] {
         &self.bytes[self.owner_len + FIXED_FIELDS_LEN..]
     }
@@ -112,7 +110,6 @@ impl WireRecordList {
         WireRecordList { bytes: bytes.into(), offsets: offsets.into() }
     }
 
-    /// Returns the number of records.
     pub(crate) fn len(&self) -> usize {
         self.offsets.len().saturating_sub(1)
     }

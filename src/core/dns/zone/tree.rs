@@ -38,7 +38,6 @@ pub struct ZoneRecords {
 /// A name with steered types.
 #[derive(Clone, Debug)]
 pub struct SteeredName {
-    /// The owner.
     pub owner: Name,
     /// The TTL of the answers, which may be lowered while health is uncertain.
     pub ttl_secs: u32,
@@ -50,8 +49,6 @@ pub struct SteeredName {
 }
 
 impl SteeredName {
-    /// Returns the owner name, the TTL in seconds, and the record types of this steered name (one whose
-    /// answers of those types are chosen per client at query time).
     pub(crate) fn owner_ttl_and_types(&self) -> (Name, u32, Vec<u16>) {
         let types = self.types.iter().map(|(rtype, _)| *rtype).chain(self.alias.map(|_| rtype::CNAME));
         (self.owner.clone(), self.ttl_secs, types.collect())
@@ -70,12 +67,10 @@ pub enum SteeredKind {
 /// An RRset does not fit in a DNS message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RrsetTooLargeError {
-    /// The owner of the RRset.
     pub owner: Name,
 }
 
 impl fmt::Display for RrsetTooLargeError {
-    /// Writes a message that a response for the RRset's owner name exceeds the 65,535-byte DNS message limit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a response for `{}` exceeds the maximum DNS message size of 65,535 bytes", self.owner)
     }
@@ -90,7 +85,6 @@ impl RrsetTooLargeError {
 /// All names of all zones, in flat arrays. Names are passed in lowercase wire format.
 #[derive(Debug, Default)]
 pub(crate) struct NameTree {
-    /// The zones.
     pub zones: Vec<TreeZone>,
     nodes: Vec<StoredNode>,
     names: NameList,
@@ -172,7 +166,6 @@ pub(crate) struct TreeZone {
 pub(crate) struct TreeNode<'t> {
     /// The node's index in the tree.
     pub id: u32,
-    /// The name.
     pub name: &'t [u8],
     /// The index of the zone that is authoritative for the name.
     pub zone: u32,
@@ -202,7 +195,6 @@ pub(crate) enum NameOcclusion {
 }
 
 impl<'t> TreeNode<'t> {
-    /// Returns the RRset of type `rtype`.
     pub(crate) fn rrset(&self, rtype: u16) -> Option<RrSet<'t>> {
         self.rrsets.iter().find(|set| set.rtype == rtype)
     }
@@ -212,7 +204,6 @@ impl<'t> TreeNode<'t> {
         self.rrsets.is_empty() && self.steered.is_none()
     }
 
-    /// Returns the target of the name's CNAME, if it has one.
     pub(crate) fn cname_target(&self) -> Option<Name> {
         Name::from_wire(self.rrset(rtype::CNAME)?.first_rdata())
     }
@@ -234,8 +225,7 @@ pub(crate) enum TreeMatch {
 }
 
 impl NameTree {
-    /// Builds the tree of all names and records in `zones`, from which answers are precompiled. A name
-    /// belongs to the deepest zone that contains it.
+    /// A name belongs to the deepest zone that contains it.
     pub(crate) fn new(zones: Vec<ZoneRecords>) -> Result<NameTree, RrsetTooLargeError> {
         // Count runs of the same owner, which is close to the number of names in most zones.
         let owner_runs = zones.iter().flat_map(|zone| zone.records.chunk_by(|a, b| a.owner == b.owner));
@@ -351,7 +341,6 @@ impl NameTree {
         if closest.name == name { Some(closest) } else { closest.wildcard.map(|id| self.node(id)) }
     }
 
-    /// Returns whether this node is a delegation point.
     pub(crate) fn is_delegation(&self, node: TreeNode<'_>) -> bool {
         node.rrset(rtype::NS).is_some() && node.name != self.origin(node.zone)
     }
@@ -471,8 +460,7 @@ impl NameTree {
         }
     }
 
-    /// Returns the index of the tree node for `name`, creating it and any missing ancestors up to the apex of
-    /// the zone with index `zone`.
+    /// Returns the index of `name`, creating it and any missing ancestors up to the apex of `zone`.
     fn ensure_node(&mut self, name: &[u8], zone: u32) -> Result<u32, RrsetTooLargeError> {
         if let Some(node) = self.find_node(name) {
             return Ok(node);

@@ -72,8 +72,7 @@ pub(crate) struct ZoneDiff {
 }
 
 impl ZoneVersion {
-    /// Creates a copy of a zone's contents at `serial` for transfer to secondaries, from its `soa` and its
-    /// other `records`. It has no known predecessor, and so no IXFR diffs.
+    /// Creates a version without a known predecessor, and so without IXFR diffs.
     pub(crate) fn new(soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
         let (soa, records) = (with_serial(soa, serial), Arc::new(records));
         ZoneVersion {
@@ -87,9 +86,9 @@ impl ZoneVersion {
         }
     }
 
-    /// Takes into account the zone's serial and record digest that a previous run saved in `checkpoint`. If
-    /// that run published different records under this serial or a newer one, it is unknown which records
-    /// secondaries have, so the checkpoint's serial is marked as tainted: no IXFR diff starts from it.
+    /// If the previous run published different records under this serial or a newer one, it is unknown which
+    /// records secondaries have, so the checkpoint's serial is marked as tainted: no IXFR diff starts from
+    /// it.
     pub(crate) fn resume_from(self, checkpoint: ZoneCheckpoint) -> ZoneVersion {
         let conflicting = self.conflicts_with(checkpoint).then_some(checkpoint.serial);
         let tainted_serial = match (conflicting, checkpoint.tainted_serial) {
@@ -108,8 +107,6 @@ impl ZoneVersion {
             && (self.serial, self.checkpoint().digest) != (checkpoint.serial, checkpoint.digest)
     }
 
-    /// Returns this version's serial and a digest of its records, to be stored so that the next run can tell
-    /// whether the zone has changed.
     pub fn checkpoint(&self) -> ZoneCheckpoint {
         let soa = transfer_data::encode_record(&with_serial(self.soa.clone(), 0));
         ZoneCheckpoint {
@@ -160,14 +157,12 @@ impl ZoneVersion {
         }
     }
 
-    /// Records which version of a dynamic zone (one changed by DNS UPDATE) the records came from, so that the
-    /// next zone version can be built from only the names changed since. `None` is for other zones.
+    /// Records which version of a dynamic zone the records came from, so that the next one can be built from
+    /// only the names changed since.
     pub(crate) fn with_dynamic_version(self, dynamic_version: Option<u64>) -> ZoneVersion {
         ZoneVersion { dynamic_version, ..self }
     }
 
-    /// Returns the version of the dynamic zone (one changed by DNS UPDATE) that the records came from, or
-    /// `None` for other zones.
     pub(crate) fn dynamic_version(&self) -> Option<u64> {
         self.dynamic_version
     }
@@ -178,23 +173,19 @@ impl ZoneVersion {
         self.tainted_serial.filter(|tainted_serial| !is_newer_serial(self.serial, *tainted_serial))
     }
 
-    /// Returns the log of outgoing zone transfers to each secondary, which this version shares with all
-    /// earlier versions of the zone.
+    /// All versions of a zone share this log.
     pub fn transfers(&self) -> &TransferLog {
         &self.transfers
     }
 
-    /// Returns this version's serial.
     pub fn serial(&self) -> u32 {
         self.serial
     }
 
-    /// Returns the zone apex.
     pub fn origin(&self) -> &Name {
         &self.soa.owner
     }
 
-    /// Returns this version's SOA record.
     pub(crate) fn soa(&self) -> &Record {
         &self.soa
     }
@@ -204,8 +195,7 @@ impl ZoneVersion {
         &self.records
     }
 
-    /// Returns the IXFR diffs that lead from the zone version with `serial` to this one, or `None` if no
-    /// retained diff starts at that serial.
+    /// Returns `None` if no retained diff starts at `serial`.
     pub(crate) fn diffs_since(&self, serial: u32) -> Option<&[Arc<ZoneDiff>]> {
         let index = self.diffs.iter().position(|diff| diff.old_serial == serial)?;
         Some(&self.diffs[index..])
@@ -222,7 +212,6 @@ pub fn is_newer_serial(serial: u32, than: u32) -> bool {
     serial.wrapping_sub(than).cast_signed() > 0
 }
 
-/// Sets the serial of a SOA record.
 pub(crate) fn with_serial(mut soa: Record, serial: u32) -> Record {
     if soa.rtype == rtype::SOA
         && let Some(offset) = soa.rdata.len().checked_sub(20)

@@ -99,9 +99,8 @@ pub fn config_digest(plan: &Plan) -> u64 {
     stable_digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
 }
 
-/// Returns a digest of the node health states (up, down or unknown) that answers are based on, for comparison
-/// with other fleet servers. A suspect node (failing checks, but not yet down) counts as up. Nodes that
-/// have left an inventory are omitted, because a server that started later never had them.
+/// Digests the verdicts that answers are based on, for comparison with peers. A suspect node counts as up.
+/// Nodes that have left an inventory are omitted, because a server that started later never had them.
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',

@@ -23,7 +23,6 @@ use crate::topology::cluster::OverrideKind;
 /// A peer's command that is news to this member.
 #[derive(Debug)]
 pub struct ReceivedCommand {
-    /// The command.
     pub signed: SignedCommand,
     /// Whether it must be applied and then passed to [`LocalMember::confirm_command`]. The author of a losing
     /// command receives the winning one by gossip, and applies it itself.

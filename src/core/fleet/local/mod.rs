@@ -107,9 +107,7 @@ pub enum FleetAction {
     InstallCertificate(Base64Bytes),
     /// Record a node's load, which a peer received or probed.
     RecordLoad {
-        /// The cluster's key.
         cluster: Arc<str>,
-        /// The node's key.
         node: Arc<str>,
         /// The fraction of its capacity in use.
         used: f64,
@@ -121,11 +119,9 @@ pub enum FleetAction {
 /// A value of this member that has yet to be signed.
 #[derive(Debug)]
 pub struct StampedValue {
-    /// The gossip key.
     pub key: String,
     /// Higher than the stamps of all earlier values.
     pub stamp: u64,
-    /// The value.
     pub value: String,
     /// How urgently the peers need the value.
     pub priority: GossipPriority,
@@ -202,7 +198,6 @@ impl LocalMember {
         std::mem::take(&mut self.actions)
     }
 
-    /// Returns what is known about the other members.
     pub fn peers(&self) -> &MemberTable {
         &self.peers
     }
@@ -227,7 +222,6 @@ impl LocalMember {
         peer.is_alive(now) || self.is_discovering(now) && self.is_connected(name)
     }
 
-    /// Publishes this server's region.
     pub fn publish_region(&mut self, time: CurrentTime) {
         let region = Arc::clone(&self.settings.region);
         self.publish(REGION_KEY, &region, GossipPriority::Normal, time);

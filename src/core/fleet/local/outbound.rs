@@ -21,9 +21,7 @@ const DIRECT_SEND_MAX_AGE: Duration = Duration::from_secs(60);
 /// Who issues a command and why, and the credentials to sign it with.
 #[derive(Clone, Copy)]
 pub struct CommandIssuer<'a> {
-    /// The operator's name.
     pub who: &'a str,
-    /// The operator's reason.
     pub reason: &'a str,
     /// This server's key.
     pub signer: &'a dyn MemberSigner,

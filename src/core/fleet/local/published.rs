@@ -23,26 +23,22 @@ const TOMBSTONE: &str = "";
 pub(super) struct PublishedValues(BTreeMap<String, Option<String>>);
 
 impl PublishedValues {
-    /// Creates the record of this server's gossiped values from the keys that the previous run published, so
-    /// that outdated ones can still be retracted. Their values are unknown.
+    /// The values are unknown, but the `keys` can still be retracted.
     pub(super) fn from_previous_run(keys: BTreeSet<String>) -> PublishedValues {
         PublishedValues(keys.into_iter().map(|key| (key, None)).collect())
     }
 
-    /// Returns the published gossip keys that must be retracted once what they describe, such as a cluster,
-    /// is gone. They are persisted, because that may happen after a restart.
+    /// These keys are persisted, because their subjects may disappear after a restart.
     pub(super) fn retractable_keys(&self) -> BTreeSet<String> {
         RETRACTABLE_PREFIXES.iter().flat_map(|prefix| self.stale_keys(prefix, |_| false)).collect()
     }
 
-    /// Records `value` as the latest one gossiped under `key`, and returns whether it differs from the
-    /// previous one.
+    /// Returns whether `value` differs from the previous one.
     fn record(&mut self, key: &str, value: &str) -> bool {
         self.0.insert(key.to_owned(), Some(value.to_owned())).flatten().as_deref() != Some(value)
     }
 
-    /// Returns the published gossip keys that start with `prefix` and describe something that is gone, such
-    /// as a removed cluster. `exists` is called with the rest of each key to decide that.
+    /// Returns the published keys that start with `prefix`, unless `exists` accepts the rest of the key.
     fn stale_keys(&self, prefix: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
         let active = self.0.iter().filter(|(_, value)| value.as_deref() != Some(TOMBSTONE));
         let is_stale = |key: &&String| key.strip_prefix(prefix).is_some_and(|rest| !exists(rest));

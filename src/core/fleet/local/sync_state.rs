@@ -41,7 +41,6 @@ pub struct StoredFleetSync {
 /// What the sync state depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncInputs<'a> {
-    /// The current snapshot.
     pub snapshot: &'a Snapshot,
     /// The DNSSEC keys on disk, which must have been published already.
     pub key_names: &'a [String],

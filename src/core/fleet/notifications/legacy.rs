@@ -19,8 +19,7 @@ const INCIDENTS_KEY: &str = "incidents";
 /// The maximum number of alerts in the value of [`DELIVERED_KEY`], and in that of [`INCIDENTS_KEY`].
 const MAX_PUBLISHED_ALERTS: usize = 400;
 
-/// Returns the ID by which servers of the previous release gossip about an alert sent through `notifier`: a
-/// digest of the notifier's name, the alert's key and the event.
+/// Returns the previous release's ID: a digest of the notifier's name, the alert's key and the event.
 fn legacy_alert_id(notifier: &str, alert: &Alert, event: Option<AlertEvent>) -> u64 {
     stable_digest([format!("{notifier} {event:?} {}", alert.identity.digest_text()).as_bytes()])
 }
@@ -62,8 +61,6 @@ pub(super) struct LegacyDeliveries {
 }
 
 impl LegacyDeliveries {
-    /// Adds the IDs of the alerts that `member`, a peer on the previous release, reports as delivered, and
-    /// the incident keys that it sent them under.
     pub(super) fn add_member(&mut self, member: &FleetMember) {
         let delivered_ids =
             member.raw_value(DELIVERED_KEY).into_iter().flat_map(|delivered_ids| delivered_ids.split(' '));
@@ -73,8 +70,8 @@ impl LegacyDeliveries {
         self.incidents.extend(incidents.unwrap_or_default());
     }
 
-    /// Returns the incident key (which ties related notifications together at the alert receiver) under which
-    /// a server of the previous release delivered `notification` through `notifier`, or `None` if none did.
+    /// Returns the incident under which a legacy server delivered `notification` through `notifier`, if any
+    /// did.
     pub(super) fn find_incident(&self, notifier: &str, notification: &Notification) -> Option<Arc<str>> {
         let ids =
             |event| notification.alerts.iter().map(move |alert| legacy_alert_id(notifier, alert, event));

@@ -53,14 +53,12 @@ pub struct DeliveryProgress {
     pub sending: BTreeSet<u32>,
 }
 
-/// Hashes the name of an alert destination into the ID by which all fleet servers refer to it in their shared
-/// log of sent notifications.
+/// Hashes a notifier's name into the ID that all fleet servers use for it.
 pub fn notifier_id(name: &str) -> u32 {
     stable_digest([name.as_bytes()]) as u32
 }
 
-/// Returns the IDs of the alerts listed in `notification`. Each is a hash of the alert's identity, so it is
-/// the same on all fleet servers.
+/// Each ID is a hash of the alert's identity, so it is the same on all fleet servers.
 pub fn listed_alert_ids(notification: &Notification) -> Vec<u64> {
     notification.alerts.iter().map(|alert| stable_digest([alert.identity.digest_text().as_bytes()])).collect()
 }
@@ -81,7 +79,6 @@ pub enum PeerDeliveryStatus {
 }
 
 impl PeerDeliveryStatus {
-    /// Returns whether another fleet server is in the middle of a first attempt to deliver to the receiver.
     fn is_sending(&self) -> bool {
         matches!(self, PeerDeliveryStatus::Sending(..))
     }
@@ -93,9 +90,7 @@ pub type NotificationRecords = BTreeMap<String, Arc<NotificationRecord>>;
 /// The notification log of one other server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNotificationLog {
-    /// The server's name.
     pub server: Arc<str>,
-    /// The server's delivery progress.
     pub progress: DeliveryProgress,
     /// The server's notification records. They are shared, so that unchanged ones compare in constant time.
     pub records: Arc<NotificationRecords>,
@@ -113,9 +108,8 @@ pub struct PeerNotificationIndex {
 }
 
 impl PeerNotificationIndex {
-    /// Replaces the logs of the notifications that other fleet servers have sent, and returns whether they
-    /// have changed. Indexes them again only if their records have changed, and not just their delivery
-    /// progress. Skips records from before a server's last restart.
+    /// Returns whether the logs have changed. Indexes them again only if their records have changed, and not
+    /// just their progress. Skips records from before a server's last restart.
     pub fn update(&mut self, logs: Vec<PeerNotificationLog>) -> bool {
         let has_same_records = |(old, new): (&PeerNotificationLog, &PeerNotificationLog)| {
             old.progress.from == new.progress.from && old.records == new.records
@@ -128,8 +122,7 @@ impl PeerNotificationIndex {
         has_changed
     }
 
-    /// Finds what other fleet servers have logged about the alerts of `notification`, whose IDs are
-    /// `alert_ids`. The result answers for every alert destination whether a peer has delivered them.
+    /// `alert_ids` are the IDs of the alerts in `notification`.
     pub fn find_coverage(&self, notification: &Notification, alert_ids: &[u64]) -> PeerCoverage<'_> {
         let records = alert_ids.iter().map(|alert| self.by_alert.get(alert).map_or(&[][..], Vec::as_slice));
         let records: Vec<&[IndexedRecord]> = records.collect();
@@ -141,8 +134,6 @@ impl PeerNotificationIndex {
     }
 }
 
-/// Returns the records of each server's current run in `logs` by the IDs of the alerts that they list,
-/// ordered by log and then from newest to oldest.
 fn index_by_alert(logs: &[PeerNotificationLog]) -> HashMap<u64, Vec<IndexedRecord>> {
     let mut by_alert = HashMap::<_, Vec<_>>::new();
     for (index, PeerNotificationLog { progress, records, .. }) in logs.iter().enumerate() {
@@ -170,8 +161,6 @@ pub struct PeerCoverage<'i> {
 }
 
 impl PeerCoverage<'_> {
-    /// Determines whether another fleet server has delivered, or is delivering, an equivalent of the
-    /// notification to the alert destination with ID `notifier`.
     pub fn delivery_status(&self, notifier: u32) -> PeerDeliveryStatus {
         let (mut delivered, mut delivered_count) = (None, 0);
         let (mut pending, mut pending_count) = (None, 0);
@@ -196,9 +185,7 @@ impl PeerCoverage<'_> {
         status.unwrap_or(PeerDeliveryStatus::Unsent)
     }
 
-    /// Determines how far other fleet servers have got in delivering one alert to the alert destination with
-    /// ID `notifier`. `records` are their log entries that list the alert; each server's newest one for that
-    /// destination counts.
+    /// `records` are those that list one alert; each server's newest one for `notifier` counts.
     fn alert_status(&self, records: &[IndexedRecord], notifier: u32) -> PeerDeliveryStatus {
         let mut status = PeerDeliveryStatus::Unsent;
         for of_server in records.chunk_by(|(a, _), (b, _)| a == b) {
@@ -223,9 +210,9 @@ impl PeerCoverage<'_> {
     }
 }
 
-/// Returns whether an alert destination that was notified of `last` no longer needs a notification of `event`
-/// for the same alert. This is the case if they are equal, or if `last` is a reminder and `event` is the
-/// initial firing: a server that has just joined may see an alert fire after the others have repeated it.
+/// Returns whether a receiver that got `last` no longer needs `event`: they are equal, or `last` is a
+/// reminder and `event` the initial firing. A server that has just joined may see an alert fire after the
+/// others have repeated it.
 fn covers_event(last: AlertEvent, event: AlertEvent) -> bool {
     last == event || (last, event) == (AlertEvent::Repeated, AlertEvent::Fired)
 }
@@ -237,7 +224,6 @@ mod tests {
     use super::*;
     use crate::observability::alert::message::test_notifications;
 
-    /// Builds the index of `logs`.
     fn index_of(logs: Vec<PeerNotificationLog>) -> PeerNotificationIndex {
         let mut index = PeerNotificationIndex::default();
         index.update(logs);

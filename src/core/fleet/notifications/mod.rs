@@ -53,7 +53,6 @@ pub trait NotifierQueues {
     /// Read this before the queues, because deliveries continue in the meantime.
     fn queue_revisions(&self) -> QueueRevisions;
 
-    /// Returns the contents of the queues.
     fn undelivered(&self) -> QueuedNotifications;
 }
 

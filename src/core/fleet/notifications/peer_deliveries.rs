@@ -58,9 +58,7 @@ impl PeerDeliveries {
         has_changed
     }
 
-    /// Looks up the alerts of `notification`, whose IDs are `alert_ids`, in the reports of fleet peers.
-    /// Returns a function that takes the name and ID of an alert destination, and says whether a peer has
-    /// delivered those alerts there or is delivering them.
+    /// Returns a function from a notifier's name and ID to the peers' delivery status of `notification`.
     pub(super) fn status_lookup(
         &self,
         notification: &Notification,

@@ -43,8 +43,7 @@ pub(super) struct SentNotification {
     pub(super) is_in_flight: bool,
 }
 
-/// Returns the gossip key under which this server tells peers about its alert notification with sequence
-/// number `number`. Keys are reused cyclically.
+/// Keys are reused cyclically.
 fn notice_key(number: u64) -> String {
     format!("{NOTIFICATION_KEY_PREFIX}{}", number % MAX_NOTICES)
 }
@@ -58,8 +57,8 @@ impl NotificationLog {
         NotificationLog { entries: VecDeque::new(), delivered, queue_revisions: None, unpublished }
     }
 
-    /// Records an alert notification that has just been queued with `notifiers` (name and ID of each), and
-    /// queues a gossip notice so that peers do not send it too. `alerts` has the IDs of its alerts.
+    /// Records a notification that has just been queued with `notifiers`, and queues a notice so that peers
+    /// do not send it too.
     pub(super) fn record_sent(
         &mut self,
         notification: Arc<Notification>,
@@ -91,8 +90,7 @@ impl NotificationLog {
         });
     }
 
-    /// Marks the alerts with the IDs in `ended` as resolved in the notifications that reported them firing,
-    /// so that those entries can be pruned later.
+    /// Marks the `ended` alerts as resolved, so that their notifications can be pruned later.
     pub(super) fn mark_resolved(&mut self, ended: &HashSet<u64>) {
         for SentNotification { notice, resolved, .. } in self.entries.iter_mut().filter(|_| !ended.is_empty())
         {
@@ -114,14 +112,11 @@ impl NotificationLog {
             })
     }
 
-    /// Returns whether any logged alert notification is still waiting for delivery to one of its
-    /// destinations.
     pub(super) fn has_in_flight(&self) -> bool {
         self.entries.iter().any(|entry| entry.is_in_flight)
     }
 
-    /// Cancels the alert notifications that this server has queued but could not deliver, once a fleet peer
-    /// has delivered them to the same destination, according to the reports in `peers`.
+    /// Cancels the undelivered notifications that a peer has delivered to the same receiver.
     pub(super) fn cancel_duplicates(
         &self,
         peers: &PeerDeliveries,
@@ -150,9 +145,8 @@ impl NotificationLog {
         }
     }
 
-    /// Updates the delivery progress from the queues of the alert destinations in `queues`, and returns the
-    /// gossip keys and values about sent notifications that have changed since the last call.
-    /// `has_legacy_peer` adds them in the previous release's format.
+    /// Updates the delivery progress from `queues`, and returns the gossip values that have changed since the
+    /// last call. `has_legacy_peer` adds them in the previous release's format.
     pub(super) fn take_gossip_updates(
         &mut self,
         queues: &dyn NotifierQueues,
@@ -179,8 +173,8 @@ impl NotificationLog {
         std::mem::take(&mut self.unpublished)
     }
 
-    /// Records which logged alert notifications are still waiting for delivery, and the first one that each
-    /// destination is waiting for. `undelivered` has the queued notifications by destination name.
+    /// Records which notifications are still undelivered, and the first one that each notifier is waiting
+    /// for.
     fn update_in_flight(&mut self, undelivered: &QueuedNotifications) {
         let in_flight = self.entries.iter_mut().filter(|entry| entry.is_in_flight);
         let mut by_pointer: HashMap<_, _> =
@@ -198,8 +192,8 @@ impl NotificationLog {
         }
     }
 
-    /// Drops the entries for sent notifications that no peer needs anymore, and queues their removal from
-    /// gossip. An entry stays while it is undelivered or recent, or one of its alerts is still firing.
+    /// Drops the entries that no peer needs, and queues their removal from gossip. An entry stays while it is
+    /// undelivered or recent, or one of its alerts is still firing.
     fn prune(&mut self, now: Instant) {
         let unpublished = &mut self.unpublished;
         self.entries.retain_mut(|SentNotification { queued_at, notice, resolved, is_in_flight, .. }| {
@@ -221,8 +215,6 @@ impl NotificationLog {
 }
 
 impl SentNotification {
-    /// Returns whether this alert notification was queued less than [`NOTICE_RETENTION`] ago, the time for
-    /// which it is remembered so that fleet peers do not send it again.
     pub(super) fn is_recent(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.queued_at) < NOTICE_RETENTION
     }

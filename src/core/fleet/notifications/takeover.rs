@@ -22,9 +22,7 @@ pub(super) struct TakeoverTimer {
 }
 
 impl TakeoverTimer {
-    /// Returns whether this server must still hold back an alert notification because another nameserver of
-    /// the fleet may deliver it. `status` is what the peers report about its delivery to the alert
-    /// destination with ID `notifier`.
+    /// Returns whether this server must still wait because a peer may deliver the notification.
     ///
     /// `attempt_seen` keeps the last time at which a peer was attempting that delivery. When the attempt
     /// fails, all waiting servers notice together, so each waits for its own `turn_delay` from that time.
@@ -52,8 +50,7 @@ impl TakeoverTimer {
         is_peer_active || attempt_seen.is_some_and(|seen| now < seen + turn_delay)
     }
 
-    /// Returns for how long `next` has been the sequence number of the next alert notification that the peer
-    /// `server` has to deliver to the destination with ID `notifier`.
+    /// Returns for how long `next` has been the next notice that `server` has to deliver to `notifier`.
     fn time_without_progress(
         &mut self,
         server: &Arc<str>,

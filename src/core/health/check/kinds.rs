@@ -36,17 +36,12 @@ pub struct HttpCheck {
 /// The value expected at a JSON pointer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExpectedJsonValue {
-    /// A string.
     String(String),
-    /// A number.
     Number(f64),
-    /// `true` or `false`.
     Boolean(bool),
 }
 
 impl ExpectedJsonValue {
-    /// Returns whether `value`, taken from the JSON response to a health probe, equals this expected string,
-    /// number or Boolean.
     pub fn matches(&self, value: &serde_json::Value) -> bool {
         match self {
             ExpectedJsonValue::String(text) => value.as_str() == Some(text),
@@ -57,8 +52,6 @@ impl ExpectedJsonValue {
 }
 
 impl fmt::Display for ExpectedJsonValue {
-    /// Writes the value that a health check expects in a JSON response: a quoted string, a number or a
-    /// Boolean.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ExpectedJsonValue::String(text) => write!(f, "\"{text}\""),
@@ -82,7 +75,6 @@ pub enum HttpVersion {
 /// The method of an HTTP probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HttpMethod {
-    /// `GET`.
     Get,
     /// `HEAD`: the response has no body.
     Head,
@@ -168,7 +160,6 @@ pub struct DnsCheck {
 /// The transport of a DNS query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsCheckTransport {
-    /// UDP.
     Udp,
     /// TCP, with a connection for each query.
     Tcp,

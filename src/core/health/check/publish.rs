@@ -34,18 +34,15 @@ pub struct StreamSuffix {
 }
 
 impl StreamSuffix {
-    /// Returns the name of the test media stream that a health probe publishes: the configured name
-    /// `publish`, with this suffix (a hex ID for the probed address and a probe number) inserted before its
-    /// query string, such as `probe-3fa9c1d27b-017?key=…`.
+    /// Inserts this suffix into `publish` before its query string, such as `probe-3fa9c1d27b-017?key=…`.
     pub fn stream_name(&self, publish: &str) -> String {
         let (name, query) = publish.split_at(publish.find('?').unwrap_or(publish.len()));
         let target = encode_hex(self.target);
         format!("{name}-{target}-{:03}{query}", self.probe % STREAM_NAMES_PER_TARGET)
     }
 
-    /// Returns the SRT stream ID with which a health probe publishes a test stream: the check's `streamid`
-    /// template, filled in with the stream name `publish` plus this suffix. The default template uses the
-    /// syntax of SRT's access control guidelines.
+    /// Fills the stream name into the check's `streamid`. The default template uses the syntax of SRT's
+    /// access control guidelines.
     pub fn srt_stream_id(&self, srt: &SrtCheck, publish: &str) -> String {
         let streamid = srt.streamid.as_deref().unwrap_or("#!::r=${STREAM},m=publish");
         streamid.replace(STREAM_PLACEHOLDER, &self.stream_name(publish))

@@ -21,21 +21,19 @@ pub struct CheckSecrets {
 }
 
 impl CheckSecrets {
-    /// Returns a health check's `setting` with [`KEY_PLACEHOLDER`] replaced by the secret from its
-    /// `key_file`. If there is no key, the placeholder is left as ordinary text.
+    /// Replaces [`KEY_PLACEHOLDER`] in `setting`. Without a key, the placeholder is left as ordinary text.
     pub fn substitute_key(&self, setting: &str) -> String {
         self.key.as_ref().map_or_else(|| setting.into(), |key| setting.replace(KEY_PLACEHOLDER, key))
     }
 
-    /// Returns `message`, from a probed server, with the health check's secret key replaced by
-    /// [`KEY_PLACEHOLDER`]. Servers echo the name of a stream that they reject, which may contain the key.
+    /// Replaces the key with [`KEY_PLACEHOLDER`]. Servers echo the name of a stream that they reject, which
+    /// may contain the key.
     pub fn redact_key(&self, message: &str) -> String {
         self.key.as_ref().map_or_else(|| message.into(), |key| message.replace(&**key, KEY_PLACEHOLDER))
     }
 }
 
 impl fmt::Debug for CheckSecrets {
-    /// Writes a fixed word instead of the secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("secrets")
     }

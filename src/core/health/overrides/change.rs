@@ -26,7 +26,6 @@ pub enum ClearScope {
 /// The properties that identify an override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OverrideIdentity<'o> {
-    /// The override's nodes.
     pub target: &'o NodeSelector,
     /// Whether the override applies to all nameservers of the fleet.
     pub is_fleet_wide: bool,
@@ -35,7 +34,6 @@ pub struct OverrideIdentity<'o> {
 }
 
 impl OverrideChange {
-    /// Returns the selector of the nodes whose override this request sets or clears.
     pub fn target(&self) -> &NodeSelector {
         match self {
             OverrideChange::Set(runtime) => &runtime.target,
@@ -43,8 +41,6 @@ impl OverrideChange {
         }
     }
 
-    /// Returns whether this request to set or clear an operator override replaces or removes the existing
-    /// override with `identity`.
     pub(crate) fn removes_override(&self, identity: OverrideIdentity<'_>) -> bool {
         match self {
             OverrideChange::Set(runtime) => runtime.identity() == identity,
@@ -54,9 +50,7 @@ impl OverrideChange {
 }
 
 impl ClearScope {
-    /// Returns whether a request to clear operator overrides (forced node states) covers the one with
-    /// `identity`. This scope covers either those local to this nameserver, the fleet-wide one with a given
-    /// start time, or all. Does not compare which nodes they select.
+    /// Does not compare which nodes the overrides select.
     pub fn includes(self, identity: OverrideIdentity<'_>) -> bool {
         match self {
             ClearScope::Local => !identity.is_fleet_wide,

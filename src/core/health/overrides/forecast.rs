@@ -19,8 +19,8 @@ pub(crate) enum OverrideTransition {
 }
 
 impl OverrideTransition {
-    /// Ranks this start or expiry of an operator override by how likely it is to remove a node from rotation,
-    /// lowest key first: the start of `drain` or `down`, then the expiry of `up`, then the rest.
+    /// Sorts first what is most likely to remove a node from rotation: the start of `drain` or `down`, then
+    /// the expiry of `up`.
     fn sort_key(self) -> u8 {
         match self {
             OverrideTransition::Start(OverrideKind::Drain | OverrideKind::Down) => 0,
@@ -33,7 +33,6 @@ impl OverrideTransition {
 /// The overrides of a cluster's nodes from a future instant on.
 #[derive(Clone, Debug)]
 pub(crate) struct OverrideForecast {
-    /// When the overrides change.
     pub instant: Instant,
     /// Why the overrides change.
     pub transition: OverrideTransition,
@@ -58,10 +57,8 @@ impl OverrideStore {
         transitions
     }
 
-    /// Predicts which state operator overrides will force on each node of `cluster` after each of
-    /// `transitions`, the upcoming starts and expiries. These must be a prefix of
-    /// [`OverrideStore::upcoming_transitions`]. After [`FORECASTS_MAX`] transitions, one final forecast
-    /// assumes that all nodes are down.
+    /// `transitions` must be a prefix of [`OverrideStore::upcoming_transitions`]. After [`FORECASTS_MAX`] of
+    /// them, one final forecast assumes that all nodes are down.
     pub(crate) fn forecast_overrides(
         &self,
         cluster: &Cluster,

@@ -9,9 +9,7 @@ use super::RuntimeOverride;
 /// An override's transition to a new stage.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OverrideEvent {
-    /// The override.
     pub runtime: Arc<RuntimeOverride>,
-    /// The override's new stage.
     pub stage: OverrideStage,
 }
 
@@ -27,15 +25,12 @@ pub enum OverrideStage {
     /// The override will expire soon.
     #[serde(rename = "ending")]
     Expiring,
-    /// The override has expired.
     Expired,
     /// An operator cleared the override or replaced it with one for the same target, or its machine is gone.
     Cleared,
 }
 
 impl OverrideStage {
-    /// Returns the name of this stage in an operator override's life, such as `scheduled` or `expired`, for
-    /// logs and events.
     pub fn as_str(self) -> &'static str {
         match self {
             OverrideStage::Scheduled => "scheduled",

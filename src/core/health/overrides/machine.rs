@@ -23,7 +23,6 @@ pub(super) struct MachineAbsence {
 }
 
 impl RuntimeOverride {
-    /// Returns whether the override applies to `node` of `cluster`.
     pub fn matches_node(&self, cluster: &Cluster, node: &Node) -> bool {
         match self.addresses.is_empty() {
             true => self.target.matches_node(cluster, node),
@@ -31,7 +30,6 @@ impl RuntimeOverride {
         }
     }
 
-    /// Returns whether the override applies to any node of `cluster`.
     pub fn matches_cluster(&self, cluster: &Cluster) -> bool {
         match self.addresses.is_empty() {
             true => self.target.matches_cluster(cluster),

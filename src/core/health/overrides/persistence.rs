@@ -13,7 +13,6 @@ const CLOCK_EXPIRED_RETENTION: Duration = Duration::from_secs(86_400);
 /// A runtime override and its lifecycle state.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OverrideEntry {
-    /// The override.
     pub runtime: Arc<RuntimeOverride>,
     /// The last stage that the override reached before it ended: scheduled, active or expiring.
     pub stage: OverrideStage,
@@ -28,8 +27,7 @@ pub struct OverrideEntry {
 }
 
 impl OverrideEntry {
-    /// Wraps an operator override that is being set now for storage. It starts out as scheduled if it has a
-    /// start time, and as active otherwise.
+    /// The entry is scheduled if it has a start time, and active otherwise.
     pub(super) fn new(runtime: RuntimeOverride) -> OverrideEntry {
         let (stage, clock_lag) = match runtime.scheduled_start {
             Some(_) => (OverrideStage::Scheduled, Some(Duration::ZERO)),
@@ -38,14 +36,12 @@ impl OverrideEntry {
         OverrideEntry { runtime: Arc::new(runtime), stage, is_expiry_reported: false, clock_lag }
     }
 
-    /// Returns whether this operator override is or was active, as opposed to scheduled for later.
     pub(super) fn has_started(&self) -> bool {
         self.stage != OverrideStage::Scheduled
     }
 
-    /// Returns whether this operator override sorts before `other` in the list of overrides, in which the one
-    /// that started last wins. The nameservers of a fleet receive overrides in different orders, but must
-    /// sort them identically.
+    /// The override that started last wins. The nameservers of a fleet receive overrides in different orders,
+    /// but must sort them identically.
     pub(super) fn sorts_before(&self, other: &OverrideEntry) -> bool {
         match (self.has_started(), other.has_started(), self.runtime.fleet_sort_key()) {
             (true, true, Some(sort_key)) => other.runtime.fleet_sort_key() > Some(sort_key),
@@ -54,8 +50,7 @@ impl OverrideEntry {
         }
     }
 
-    /// Shifts an operator override's start and end after the wall clock was set forward or back by `step`, if
-    /// they depend on that clock.
+    /// Shifts the start and end, if they depend on the wall clock.
     fn apply_clock_step(&mut self, step: ClockStep) {
         let Some(clock_lag) = self.clock_lag else { return };
         let shift = |time: Instant| match step {
@@ -73,9 +68,8 @@ impl OverrideEntry {
         }
     }
 
-    /// Moves the scheduled start of an operator override back to at most `now` if the override had already
-    /// started before a restart. This keeps it active although the wall clock may be behind until the first
-    /// NTP response.
+    /// Keeps an override that had started before a restart active, although the wall clock may be behind
+    /// until the first NTP response.
     fn clamp_start_to(mut self, now: Instant) -> OverrideEntry {
         if self.has_started()
             && let Some(scheduled_start) = &mut Arc::make_mut(&mut self.runtime).scheduled_start
@@ -87,8 +81,7 @@ impl OverrideEntry {
 }
 
 impl OverrideStore {
-    /// Returns the operator overrides (forced node states) to save in the state file: the active and
-    /// scheduled ones, and those that expired by the wall clock within the last day, in case that clock was
+    /// Also includes the overrides that expired by the wall clock within the last day, in case that clock was
     /// ahead.
     pub fn to_stored(&self, now: Instant) -> Vec<OverrideEntry> {
         let is_recent = |entry: &&OverrideEntry| {
@@ -104,9 +97,8 @@ impl OverrideStore {
         self.current.iter().map(with_flag(false)).chain(clock_expired).collect()
     }
 
-    /// Adjusts the operator overrides after the wall clock was set forward or back by `step`. Overrides
-    /// restored from the state file expire by the corrected clock, and scheduled ones start and expire by it.
-    /// An override that had expired only because the clock was ahead is reactivated.
+    /// Restored overrides expire by the corrected clock, and scheduled ones start and expire by it. An
+    /// override that had expired only because the clock was ahead is reactivated.
     pub fn apply_clock_step(&mut self, step: ClockStep, now: Instant, events: &mut Vec<OverrideEvent>) {
         self.current.iter_mut().chain(&mut self.clock_expired).for_each(|entry| entry.apply_clock_step(step));
         // These started or expired because the clock was ahead.
@@ -125,8 +117,8 @@ impl OverrideStore {
         self.save_clock_expired(now);
     }
 
-    /// Restores the operator overrides from the state file after a restart. Those that have expired in the
-    /// meantime are removed and reported by the next [`advance_time`](OverrideStore::advance_time).
+    /// Overrides that have expired in the meantime are removed and reported by the next
+    /// [`advance_time`](OverrideStore::advance_time).
     pub fn restore(&mut self, stored: impl IntoIterator<Item = OverrideEntry>, now: Instant) {
         let stored = stored.into_iter().take(2 * MAX_OVERRIDES).map(|stored| stored.clamp_start_to(now));
         (self.clock_expired, self.current) =

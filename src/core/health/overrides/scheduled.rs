@@ -14,8 +14,7 @@ pub struct ScheduledStart {
 }
 
 impl ScheduledStart {
-    /// Creates the start time of a scheduled operator override from the Unix time `unix_ms`, given that the
-    /// wall clock shows `unix_now` at `now`.
+    /// The wall clock shows `unix_now` at `now`.
     pub fn new(unix_ms: u64, unix_now: Duration, now: Instant) -> ScheduledStart {
         ScheduledStart {
             unix_ms,

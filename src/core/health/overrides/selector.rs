@@ -29,9 +29,6 @@ pub enum NodeSelector {
 impl NodeSelector {
     /// Parses `cluster`, `cluster/node` or `region:name`, in which `*` matches any characters, or an IP
     /// address.
-    ///
-    /// # Errors
-    /// Returns a message that lists the valid forms.
     pub fn parse(text: &str) -> Result<NodeSelector, String> {
         if let Ok(address) = text.parse() {
             return Ok(NodeSelector::Address(address));
@@ -56,8 +53,7 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether this selector (a pattern such as `cluster/node` or `region:name`) matches any node of
-    /// `cluster`. An IP address selector never matches; it must be resolved to a node name first.
+    /// Returns whether the selector matches any node of `cluster`. An unresolved address never matches.
     pub fn matches_cluster(&self, cluster: &Cluster) -> bool {
         match self {
             NodeSelector::Nodes { cluster: pattern, node } => {
@@ -71,8 +67,7 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether this selector (a pattern such as `cluster/node` or `region:name`) matches `node` of
-    /// `cluster`. An IP address selector never matches; it must be resolved to a node name first.
+    /// An unresolved address never matches.
     pub fn matches_node(&self, cluster: &Cluster, node: &Node) -> bool {
         match self {
             NodeSelector::Nodes { cluster: pattern, node: node_pattern } => {
@@ -82,9 +77,8 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether this selector (a pattern such as `cluster/node` or `region:name`) matches the node named
-    /// `node`, or without one the cluster itself. This is for display, where only names are available. An IP
-    /// address selector never matches.
+    /// Matches `node`, or without one the cluster itself, for display where only names are available. An
+    /// unresolved address never matches.
     pub fn matches_names(&self, cluster: &str, region: Option<&str>, node: Option<&str>) -> bool {
         match self {
             NodeSelector::Nodes { cluster: pattern, node: node_pattern } => {
@@ -95,8 +89,6 @@ impl NodeSelector {
         }
     }
 
-    /// Returns whether the selector matches the node that `target` (an address under a health check) belongs
-    /// to.
     pub fn matches_target(&self, inventory: &Inventory, target: &ProbeTarget) -> bool {
         let cluster = inventory.cluster(target.cluster);
         cluster.nodes.get(usize::from(target.node)).is_some_and(|node| self.matches_node(cluster, node))
@@ -131,7 +123,6 @@ impl NodeSelector {
         inventory.clusters.iter().filter(may_gain_nodes).any(is_selected)
     }
 
-    /// Returns the number of nodes that the selector matches.
     pub fn count_matching_nodes(&self, inventory: &Inventory) -> usize {
         let count_in =
             |cluster: &Cluster| cluster.nodes.iter().filter(|node| self.matches_node(cluster, node)).count();
@@ -140,8 +131,6 @@ impl NodeSelector {
 }
 
 impl fmt::Display for NodeSelector {
-    /// Writes the selector as an operator types it: `cluster`, `cluster/node`, `region:name` or an IP
-    /// address.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             NodeSelector::Nodes { cluster, node } if &**node == "*" => f.write_str(cluster),
@@ -152,15 +141,13 @@ impl fmt::Display for NodeSelector {
     }
 }
 
-/// Returns whether the glob `pattern` matches a cluster's name. Some clusters are generated from addresses
-/// that a configured cluster registered by DNS UPDATE; these also match by that configured cluster's name.
+/// A cluster that was generated for dynamic addresses also matches by its writer's name.
 fn matches_cluster_name(pattern: &str, cluster: &Cluster) -> bool {
     glob_match(pattern, &cluster.key)
         || cluster.writer.as_ref().is_some_and(|writer| glob_match(pattern, writer))
 }
 
-/// Returns whether the glob `pattern` matches a node's name. A machine that registered its address by DNS
-/// UPDATE for just one DNS name is named `<machine>_<name>`, and also matches by `<machine>` alone.
+/// A dynamic node named `<machine>_<name>` also matches by `<machine>`.
 fn matches_node_name(pattern: &str, node: &Node) -> bool {
     glob_match(pattern, &node.key)
         || node.key.split_once(HOST_SEPARATOR).is_some_and(|(machine, _)| glob_match(pattern, machine))

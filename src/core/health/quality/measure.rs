@@ -54,8 +54,6 @@ pub struct PathQuality {
     pub rise_ms: f32,
 }
 
-/// Computes the latency and loss of the network path from this server to each of `clusters`, by address
-/// family, from the `recent` probe statistics of their addresses.
 pub fn compute_path_quality(
     recent: &[(Arc<ProbeSpec>, RecentPathStats)],
     clusters: &[Arc<str>],
@@ -89,8 +87,7 @@ pub fn compute_path_quality(
 }
 
 impl PathQuality {
-    /// Combines the latency and loss statistics of a cluster's probed addresses in one address family. The
-    /// increase that all clusters share is not yet subtracted. Returns `None` if `targets` is empty.
+    /// Does not subtract the common increase yet. Returns `None` if `targets` is empty.
     fn from_targets(targets: &[&RecentPathStats]) -> Option<PathQuality> {
         let mut times: Vec<(f32, f32)> =
             targets.iter().map(|target| (target.median_latency_ms(), target.baseline.latency_ms)).collect();

@@ -27,9 +27,8 @@ pub enum IsolationLevel {
 }
 
 impl ProbeScheduler {
-    /// Returns, for IPv4 and IPv6 node addresses, how likely it is that their probes fail because this server
-    /// has lost its own connectivity. Takes into account that an address may be probed over the other family
-    /// (the `probe` setting).
+    /// Indexed by the family of the node addresses, which may be probed over the other family (the `probe`
+    /// setting).
     pub(super) fn isolation_levels(&self) -> [IsolationLevel; 2] {
         let by_probe_family = IpFamily::ALL.map(|family| self.family_isolation_level(family));
         let mut by_address_family = [IsolationLevel::None; 2];
@@ -44,8 +43,7 @@ impl ProbeScheduler {
         by_address_family
     }
 
-    /// Returns how likely it is that this server has lost its own connectivity in `family`, judging by the
-    /// probes sent over that family.
+    /// Judges by the probes sent over `family`.
     fn family_isolation_level(&self, family: IpFamily) -> IsolationLevel {
         if self.detectors[family as usize].since.is_some() {
             return IsolationLevel::Confirmed;
@@ -87,8 +85,7 @@ impl ProbeScheduler {
 }
 
 impl ScheduledTarget {
-    /// Returns the health verdict from this server's probes of the address, ignoring any verdict that was
-    /// frozen while the server was cut off from the network.
+    /// Returns the verdict from probes, ignoring any frozen one.
     fn tracked_verdict(&self) -> Verdict {
         self.timer.tracker().verdict()
     }

@@ -13,15 +13,12 @@ use crate::health::verdict::Verdict;
 use crate::topology::cluster::IpFamily;
 
 impl ProbeScheduler {
-    /// Returns whether this server may be cut off by its own network: that has been detected, or any canary
-    /// (a reference address that tests connectivity) is not up.
+    /// Returns whether isolation has been detected, or any canary is not up.
     pub(super) fn may_be_isolated(&self) -> bool {
         let is_up = |serial: &u64| self.targets[serial].timer.tracker().verdict() == Verdict::Up;
         self.detectors.iter().any(|detector| detector.since.is_some()) || !self.canaries.iter().all(is_up)
     }
 
-    /// Evaluates whether health probes fail because of the nodes or because of this server's own network.
-    /// Freezes the nodes' health verdicts while this server is cut off, and releases them afterward.
     pub(super) fn evaluate_isolation(&mut self, now: Instant) {
         if !self.has_unsent_probes && !self.may_be_isolated() {
             return;
@@ -35,9 +32,7 @@ impl ProbeScheduler {
         self.evaluate_family_isolation(IpFamily::V6, with_fallback(v6, v4), now);
     }
 
-    /// Evaluates whether this server has lost its own connectivity in `family`, freezes or releases that
-    /// family's health verdicts accordingly, and reports when the isolation begins or ends.
-    /// `failing_canaries` counts the reference addresses that do not respond.
+    /// Freezes or thaws the verdicts of `family`, and reports when the isolation begins or ends.
     fn evaluate_family_isolation(
         &mut self,
         family: IpFamily,
@@ -79,9 +74,8 @@ impl ProbeScheduler {
         }
     }
 
-    /// Counts the addresses in `family` to which this server cannot send health probes, which suggests that
-    /// its own network has failed. Probes that fail for lack of a local resource, such as file descriptors,
-    /// count only if no probe can be sent at all, since otherwise some get through.
+    /// Counts the targets whose probes cannot be sent. Probes that lack a local resource, such as file
+    /// descriptors, count only if no probe can be sent at all, since otherwise some get through.
     fn count_unsent(&self, family: IpFamily, now: Instant) -> TargetFraction {
         // Targets that this server has never reached, or not within `MAX_VERDICT_AGE`, count only if it
         // reaches no other target either.
@@ -108,8 +102,7 @@ impl ProbeScheduler {
         TargetFraction { count: if unsent == total { total } else { unroutable }, total }
     }
 
-    /// Returns why this server cannot send health probes, or `None` unless it considers itself cut off from
-    /// the network for that reason.
+    /// Returns `None` unless this server is isolated because probes cannot be sent.
     pub(super) fn connectivity_loss(&self) -> Option<Arc<ConnectivityLoss>> {
         let is_cut_off = |family: IpFamily| {
             let detector = &self.detectors[family as usize];
@@ -125,9 +118,8 @@ impl ProbeScheduler {
         Some(Arc::new(ConnectivityLoss { only_family: other_family_works.then_some(family), last_error }))
     }
 
-    /// Clears the recorded send errors of all probed addresses in one family, after the address with the
-    /// serial number `serial` had its first success following probes that could not be sent. An address that
-    /// still cannot be probed is marked again by its next probe.
+    /// Clears the send errors in the family of target `serial`, after its first success. A target that still
+    /// cannot be probed is marked again by its next probe.
     pub(super) fn clear_send_errors(&mut self, serial: u64) {
         let Some(family) =
             self.targets.get(&serial).map(|scheduled| IpFamily::from_address(scheduled.spec.probe_addr.ip()))
@@ -138,8 +130,7 @@ impl ProbeScheduler {
         others.for_each(|scheduled| scheduled.send_error = None);
     }
 
-    /// Counts the canaries (reference addresses that test this server's connectivity) of an address family
-    /// that are down or suspect, out of those with a known verdict.
+    /// Counts the canaries that are down or suspect, out of those with a known verdict.
     fn count_failing_canaries(&self, family: IpFamily) -> TargetFraction {
         let canaries = self.canaries.iter().map(|serial| &self.targets[serial]);
         let canaries = canaries.filter(|scheduled| scheduled.is_probed_over(family));
@@ -151,16 +142,14 @@ impl ProbeScheduler {
         }
     }
 
-    /// Iterates over the node addresses that are probed over `family`, excluding canaries (reference
-    /// addresses that only test this server's connectivity).
+    /// Iterates over the targets that are probed over `family`, excluding canaries.
     fn family_targets(&self, family: IpFamily) -> impl Iterator<Item = &ScheduledTarget> {
         self.targets
             .values()
             .filter(move |scheduled| !scheduled.is_canary && scheduled.is_probed_over(family))
     }
 
-    /// Counts the probed addresses in `family` that are suspect (failing, but not yet declared down) or went
-    /// down recently, out of those that were up before.
+    /// Counts the targets that are suspect or went down recently, out of those that were up before.
     pub(super) fn count_recently_failed(&self, family: IpFamily, now: Instant) -> TargetFraction {
         let mut recently_failed = TargetFraction::default();
         for scheduled in self.family_targets(family) {
@@ -176,10 +165,9 @@ impl ProbeScheduler {
         recently_failed
     }
 
-    /// Counts how many of the addresses in `family` that count as up, or did until recently, are failing
-    /// their probes. An address can be both up and failing because health verdicts are frozen while this
-    /// server seems cut off from the network. Addresses that respond again are part of the total: once most
-    /// do, a few failed ones do not indicate that it is cut off.
+    /// Counts the targets that fail their probes although they count as up, or did until recently, because
+    /// verdicts are frozen. Targets that respond again are part of the total: once most do, a few failed ones
+    /// do not indicate isolation.
     pub(super) fn count_masked_failures(&self, family: IpFamily, now: Instant) -> TargetFraction {
         let up = self.family_targets(family).filter(|scheduled| match scheduled.effective_verdict() {
             Verdict::Up | Verdict::Suspect { .. } => true,
@@ -237,10 +225,7 @@ impl ProbeScheduler {
         }
     }
 
-    /// Releases the health verdicts of `family` that were frozen while this server was cut off, for addresses
-    /// that respond or have had enough time to. `recovering_for` is the time since the canaries (reference
-    /// addresses), or nearly all probed addresses, started to respond again. Returns whether any verdicts
-    /// remain frozen.
+    /// Thaws the targets that respond or have had enough time to. Returns whether any verdicts remain frozen.
     pub(super) fn thaw_verdicts(&mut self, family: IpFamily, recovering_for: Duration) -> bool {
         // Probes that could not be sent did not fail, so no target needs time to recover.
         let is_certain = self.detectors[family as usize].is_certain;
@@ -275,14 +260,12 @@ impl ProbeScheduler {
 }
 
 impl ScheduledTarget {
-    /// Returns whether the probed address belongs to this address family.
     pub(super) fn is_probed_over(&self, family: IpFamily) -> bool {
         IpFamily::from_address(self.spec.probe_addr.ip()) == family
     }
 
-    /// Returns whether this probed address went down recently enough to share a cause, such as a local
-    /// network fault, with current failures. This allows for each address being probed only once per
-    /// interval.
+    /// Returns whether the target went down recently enough to share a cause with current failures, allowing
+    /// for one probe interval.
     fn has_failed_recently(&self, now: Instant) -> bool {
         let window = FAILURE_WINDOW + self.spec.check.interval;
         self.timer

@@ -45,7 +45,6 @@ const EXPENSIVE_PROBE_CPU_TIME: Duration = Duration::from_millis(1);
 /// The targets to probe, and the settings for isolation detection.
 #[derive(Clone, Debug, Default)]
 pub struct ProbeList {
-    /// The targets.
     pub targets: Vec<ProbeListEntry>,
     /// The settings for isolation detection: the canaries (addresses that always respond), and the fraction
     /// of targets that must fail at once.
@@ -99,7 +98,6 @@ pub struct ProbeId {
 pub enum SchedulerAction {
     /// Start a probe now. It must produce a [`ProbeResult`] within `timeout`.
     Start {
-        /// The probe's ID.
         probe: ProbeId,
         /// The target, and how to probe it.
         spec: Arc<ProbeSpec>,
@@ -153,7 +151,6 @@ pub struct ProbeScheduler {
 }
 
 impl ProbeScheduler {
-    /// Creates a scheduler of health probes that has no addresses to probe yet.
     pub fn new(now: Instant) -> ProbeScheduler {
         ProbeScheduler {
             targets: HashMap::new(),
@@ -174,9 +171,8 @@ impl ProbeScheduler {
         }
     }
 
-    /// Replaces the set of addresses to probe with `list`, and appends the resulting work, such as probes to
-    /// cancel, to `actions`. An address that is probed the same way as before (`ProbeSpec::has_same_probe`)
-    /// keeps its state and its probes in flight, even if it was renamed.
+    /// A target that is probed the same way as before (`ProbeSpec::has_same_probe`) keeps its state and its
+    /// probes in flight, even if it was renamed.
     pub fn set_targets(&mut self, list: &ProbeList, now: Instant, actions: &mut Vec<SchedulerAction>) {
         self.isolation_config = list.isolation_config.clone();
         let canary = |target: ProbeTarget| ProbeListEntry {
@@ -222,13 +218,11 @@ impl ProbeScheduler {
         }
     }
 
-    /// Returns whether the address with the serial number `target` is still being probed.
     pub fn has_target(&self, target: u64) -> bool {
         self.targets.contains_key(&target)
     }
 
-    /// Returns the health state machine of the address that `spec` probes, or `None` if it is not being
-    /// probed.
+    /// Returns `None` if `spec` is not being probed.
     pub fn tracker(&self, spec: &ProbeSpec) -> Option<&VerdictTracker> {
         Some(self.targets.get(self.by_key.get(&spec.key)?)?.timer.tracker())
     }
@@ -241,8 +235,7 @@ impl ProbeScheduler {
         [first, sweep].into_iter().flatten().min()
     }
 
-    /// Runs the probe timers that are due at `now` and expires stale health verdicts. Appends the work for
-    /// the caller, such as probes to start or cancel, to `actions`.
+    /// Runs the timers that are due, and expires stale verdicts.
     pub fn tick(&mut self, now: Instant, actions: &mut Vec<SchedulerAction>) {
         self.expire_stale_verdicts(now);
         while let Some(&(time, serial)) = self.wakeups.first()
@@ -275,8 +268,7 @@ impl ProbeScheduler {
         });
     }
 
-    /// Updates an address's health state from a previously recorded probe result, without running a probe.
-    /// Appends any resulting actions to `actions`.
+    /// Applies a recorded result without running a probe.
     pub fn replay_result(&mut self, recorded: &TargetResult, actions: &mut Vec<SchedulerAction>) {
         let Some(&serial) = self.by_key.get(&recorded.spec.key) else { return };
         self.drive_timer(serial, actions, |timer, budget, timer_actions| {
@@ -284,8 +276,7 @@ impl ProbeScheduler {
         });
     }
 
-    /// Returns what has changed since the last call in the health of the probed addresses and in this
-    /// server's own connectivity, or `None` if nothing has.
+    /// Returns what has changed since the last call, or `None` if nothing has.
     pub fn take_report(&mut self, now: Instant) -> Option<HealthReport> {
         self.expire_stale_verdicts(now);
         let check_isolation = std::mem::take(&mut self.needs_isolation_check);
@@ -341,9 +332,8 @@ impl ProbeScheduler {
         self.next_sweep = now + if self.may_be_isolated() { FAST_SWEEP_INTERVAL } else { SWEEP_INTERVAL };
     }
 
-    /// Runs `operation` on the probe timer of the address with the serial number `serial`. Records any
-    /// changes in its health verdict, and appends the timer's actions, such as starting a probe, to
-    /// `actions`.
+    /// Runs `operation` on the timer of target `serial`, records any verdict change, and appends the timer's
+    /// actions to `actions`.
     fn drive_timer(
         &mut self,
         serial: u64,
@@ -388,8 +378,7 @@ impl ProbeScheduler {
         next_scheduled_start(self.grid_origin, START_GRID, previous)
     }
 
-    /// Adds an address to probe, and returns the serial number that identifies it in this scheduler.
-    /// `is_canary` marks a reference address that only tests this server's own connectivity.
+    /// Returns the target's serial number.
     fn add_target(&mut self, entry: &ProbeListEntry, is_canary: bool, now: Instant) -> u64 {
         let serial = self.next_serial;
         self.next_serial += 1;
@@ -414,8 +403,6 @@ impl ProbeScheduler {
         serial
     }
 
-    /// Stops probing the address with the serial number `serial`, and appends the cancellations of its probes
-    /// in flight to `actions`.
     fn remove_target(&mut self, serial: u64, actions: &mut Vec<SchedulerAction>) {
         let Some(scheduled) = self.targets.remove(&serial) else { return };
         if let Some(time) = scheduled.wakeup {
@@ -431,8 +418,7 @@ impl ProbeScheduler {
     }
 }
 
-/// Moves a probed address's entry in `wakeups`, a queue of (due time, serial number), to the time at which
-/// its probe timer is next due.
+/// Moves the target's entry in `wakeups` to the time at which its timer is next due.
 fn reschedule_wakeup(wakeups: &mut BTreeSet<(Instant, u64)>, serial: u64, scheduled: &mut ScheduledTarget) {
     let next = scheduled.timer.next_wakeup();
     if next != scheduled.wakeup {
@@ -444,8 +430,6 @@ fn reschedule_wakeup(wakeups: &mut BTreeSet<(Instant, u64)>, serial: u64, schedu
     }
 }
 
-/// Converts an action of one probed address's timer (start, cancel or report a probe) to a scheduler action,
-/// by adding the address's serial number `target` or its `spec` as needed.
 fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAction) -> SchedulerAction {
     match timer_action {
         TimerAction::Start { probe, timeout } => {

@@ -37,11 +37,8 @@ pub struct HealthReport {
 /// A change of a target's verdict.
 #[derive(Clone, Debug)]
 pub struct VerdictChange {
-    /// The target.
     pub spec: Arc<ProbeSpec>,
-    /// The old verdict.
     pub from: Verdict,
-    /// The new verdict.
     pub to: Verdict,
     /// The last failure.
     pub cause: Option<FailureCause>,
@@ -53,8 +50,7 @@ pub struct VerdictChange {
 }
 
 impl VerdictChange {
-    /// Returns the names of the old and new health status for operators. A node that was discovered from an
-    /// external inventory and has never been up is `starting` rather than `down`.
+    /// Returns the names of the old and new verdict. A booting node is `starting` rather than `down`.
     pub fn display_names(&self) -> [&'static str; 2] {
         [self.from, self.to].map(|verdict| match verdict {
             Verdict::Down if self.was_starting => "starting",
@@ -66,7 +62,6 @@ impl VerdictChange {
 /// The beginning or end of this server's isolation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsolationEvent {
-    /// The address family.
     pub family: IpFamily,
     /// Whether the isolation began rather than ended.
     pub began: bool,
@@ -79,8 +74,6 @@ pub struct IsolationEvent {
 }
 
 impl HealthReport {
-    /// Returns whether the report has no status updates, verdict changes, isolation events or deferred
-    /// failures.
     pub(super) fn is_empty(&self) -> bool {
         self.statuses.is_empty()
             && self.verdict_changes.is_empty()
@@ -88,8 +81,7 @@ impl HealthReport {
             && self.deferred_failures.is_empty()
     }
 
-    /// Adds a change in a probed address's health verdict to the report, unless the address stays suspect
-    /// (failing, but not yet declared down) and only the deadline for that decision changed.
+    /// Skips a change in which only the deadline of a suspect verdict moved.
     pub(super) fn add_change(
         &mut self,
         spec: &Arc<ProbeSpec>,

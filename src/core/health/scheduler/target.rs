@@ -41,8 +41,7 @@ pub(super) struct ProbeSendError {
 }
 
 impl ScheduledTarget {
-    /// Records whether this server is able to send probes to the address, based on a probe result. Returns
-    /// whether the result is a success after probes that could not be sent.
+    /// Returns whether `timed` is a success after probes that could not be sent.
     pub(super) fn update_send_error(&mut self, timed: &TimedProbeResult) -> bool {
         let (message, is_network_error) = match &timed.result {
             ProbeResult::Unsent(message) => (message, true),
@@ -66,9 +65,8 @@ impl ScheduledTarget {
         !matches!(self.spec.check.kind, CheckKind::Exec(_))
     }
 
-    /// Returns the health verdict that DNS responses use. This is up if probes say so; otherwise the verdict
-    /// frozen while this server is cut off, a provisional one until the first probe result, or else the
-    /// verdict from probes.
+    /// Returns up if probes say so; otherwise the frozen verdict, the provisional one, or else the one from
+    /// probes.
     pub(super) fn effective_verdict(&self) -> Verdict {
         match (self.timer.tracker().verdict(), self.frozen, self.provisional) {
             (Verdict::Up, ..) => Verdict::Up,
@@ -85,9 +83,7 @@ impl ScheduledTarget {
         min.max(check.interval * (check.rise + 1) + check.timeout)
     }
 
-    /// Expires this address's stale health verdicts: a provisional one that stood in until the first probe
-    /// result, a suspect one (an unconfirmed failure) well past its deadline, or any without recent probe
-    /// results.
+    /// Expires a provisional verdict, a suspect one well past its deadline, or any without recent results.
     pub(super) fn expire_stale_state(&mut self, now: Instant, budget: &mut ReprobeBudget) {
         self.provisional = self.provisional.filter(|(_, until)| now < *until);
         if self.frozen.is_some() {

@@ -17,11 +17,9 @@ use crate::health::verdict::{FAILURE_LAYERS, FailureCause, Verdict};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LiveVerdict {
-    /// Probes succeed.
     Up,
     /// A failure is being confirmed. Counts as up.
     Suspect,
-    /// Probes fail.
     Down,
     /// There is no recent probe result.
     #[default]
@@ -34,13 +32,10 @@ pub enum LiveVerdict {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LiveTargetHealth {
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The node's key.
     pub node: Arc<str>,
     /// The address, or the name by which clients reach the node.
     pub address: String,
-    /// The health check's key.
     pub check: Arc<str>,
     /// The status that responses use.
     pub status: LiveVerdict,
@@ -64,14 +59,13 @@ pub struct LiveTargetHealth {
     pub cause: Option<String>,
 }
 
-/// Returns the whole milliseconds from `earlier` to `later`, or 0 if `later` comes first.
+/// Returns 0 if `later` comes first.
 pub(crate) fn millis_between(earlier: Instant, later: Instant) -> u64 {
     u64::try_from(later.saturating_duration_since(earlier).as_millis()).unwrap_or(u64::MAX)
 }
 
 impl HealthTable {
-    /// Returns the health of every probed address in a form that another process can read. `regions` has the
-    /// names of the configured probe regions, in order.
+    /// `regions` has the names of the configured probe regions, in order.
     pub(crate) fn export_health(&self, regions: &[Arc<str>], now: Instant) -> Vec<LiveTargetHealth> {
         let export_verdict = |verdict: Verdict| match verdict {
             Verdict::Up => LiveVerdict::Up,
@@ -136,10 +130,8 @@ impl HealthTable {
 }
 
 impl LiveTargetHealth {
-    /// Scores how well this health record, exported by a running server, matches the probed address `key`,
-    /// which has the same IP address but possibly other names. Returns `[same health check, same cluster,
-    /// same node, record is up]`. The lexicographically greatest array is the best match, so, as in a reload,
-    /// being up only breaks ties.
+    /// Returns `[same check, same cluster, same node, record is up]` for a target with the same address. The
+    /// lexicographically greatest array is the best match, so, as in a reload, being up only breaks ties.
     fn similarity_to(&self, key: &TargetKey) -> [bool; 4] {
         [
             self.check == key.check,
@@ -149,9 +141,7 @@ impl LiveTargetHealth {
         ]
     }
 
-    /// Overwrites `entry`, the stored health of a probed address, with this health record, which a running
-    /// server exported. `regions` has the names of the configured probe regions (where nameservers probe
-    /// from), in order.
+    /// `regions` has the names of the configured probe regions, in order.
     fn apply_to(&self, entry: &mut HealthTableEntry, regions: &[Arc<str>], now: Instant) {
         let ago = |age: Duration| now.checked_sub(age).unwrap_or(now);
         let import_verdict = |verdict: LiveVerdict| match verdict {

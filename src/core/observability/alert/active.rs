@@ -60,43 +60,34 @@ counters! {
 pub type ReceiverCounters = [Counter; NotificationCount::LEN];
 
 impl ActiveAlerts {
-    /// Replaces the active alerts, each with its stage: pending, inhibited, firing or ending.
     pub fn set_stages(&self, stages: Vec<(Alert, AlertStage)>) {
         let by_key = stages.into_iter().map(|(alert, stage)| (alert.identity.clone(), (alert, stage)));
         let stages = Arc::new(by_key.collect());
         *lock_ignore_poison(&self.stages) = stages;
     }
 
-    /// Returns the notification counters of the named alert receiver (a destination such as a webhook),
-    /// creating them if necessary.
     pub fn receiver_counters(&self, name: &Arc<str>) -> Arc<ReceiverCounters> {
         Arc::clone(lock_ignore_poison(&self.receivers).entry(Arc::clone(name)).or_default())
     }
 
-    /// Returns the active alerts, each with its stage: pending, inhibited, firing or ending.
     pub fn stages(&self) -> Arc<AlertStages> {
         Arc::clone(&lock_ignore_poison(&self.stages))
     }
 
-    /// Replaces the server-wide alert conditions, which cannot be derived from a snapshot of the
-    /// configuration and node health.
     pub fn set_external_conditions(&self, conditions: Vec<AlertCondition>) {
         *lock_ignore_poison(&self.external_conditions) = conditions;
     }
 
-    /// Replaces each cluster's share of traffic, and the destinations of failed clusters' traffic.
     pub fn set_cluster_shares(&self, shares: ClusterShares) {
         *lock_ignore_poison(&self.cluster_shares) = Arc::new(shares);
     }
 
-    /// Returns each cluster's share of traffic, and the destinations of failed clusters' traffic.
     pub fn cluster_shares(&self) -> Arc<ClusterShares> {
         Arc::clone(&lock_ignore_poison(&self.cluster_shares))
     }
 
-    /// Derives the alert conditions from node health in `snapshot`, reusing those about the nodes of unchanged
-    /// clusters. Returns `None` while the first probes after startup are still running. `now` and `unix_time`
-    /// must be the same moment.
+    /// Returns `None` while the first probes after startup are still running. `now` and `unix_time` must be
+    /// the same moment.
     pub fn health_conditions(
         &self,
         snapshot: &Snapshot,
@@ -106,7 +97,7 @@ impl ActiveAlerts {
         evaluate_health(snapshot, &mut lock_ignore_poison(&self.node_conditions), now, unix_time)
     }
 
-    /// Summarizes all current problems. `now` and `unix_time` must be the same moment.
+    /// `now` and `unix_time` must be the same moment.
     pub fn summarize_problems(
         &self,
         snapshot: &Snapshot,
@@ -117,8 +108,8 @@ impl ActiveAlerts {
         ProblemSummary::new(snapshot, health.in_reporting_order().into_iter().chain(&others), &self.stages())
     }
 
-    /// Returns one line that summarizes all current problems, or `None` if all of them are informational.
-    /// Reuses the last result if nothing has changed. `now` and `unix_time` must be the same moment.
+    /// Returns `None` if all problems are informational. The result is cached. `now` and `unix_time` must be
+    /// the same moment.
     pub fn problem_line(
         &self,
         snapshot: &Arc<Snapshot>,
@@ -144,8 +135,7 @@ impl ActiveAlerts {
         line
     }
 
-    /// Returns all active alert conditions: those that are derived from node health in `snapshot`, and the
-    /// others. `now` and `unix_time` must be the same moment.
+    /// Returns the health conditions and the external ones. `now` and `unix_time` must be the same moment.
     fn collect_conditions(
         &self,
         snapshot: &Snapshot,
@@ -159,7 +149,6 @@ impl ActiveAlerts {
         (health, others)
     }
 
-    /// Writes the firing-alert gauges and the notification counters.
     pub fn write_metrics(&self, exposition: &mut Exposition) {
         let mut counts = BTreeMap::new();
         for (alert, stage) in self.stages().values() {

@@ -35,9 +35,7 @@ pub struct NodeConditionCache {
 }
 
 impl NodeConditionCache {
-    /// Returns the alert conditions about the nodes of `pool` (a cluster's nodes in one address family under
-    /// one check). Calls `derive` for them only if the configuration or the cluster's state in `snapshot` has
-    /// changed since the last call.
+    /// Calls `derive` only if the configuration or the cluster's state has changed since the last call.
     pub(super) fn get_or_derive(
         &mut self,
         snapshot: &Snapshot,

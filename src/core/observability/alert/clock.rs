@@ -10,8 +10,6 @@ const MAX_AHEAD_SECS: i64 = 86_400;
 /// How far the clock may safely run behind: signatures are renewed five days before they expire.
 const MAX_BEHIND_SECS: i64 = 5 * 86_400;
 
-/// Returns a condition if this machine's clock is wrong.
-///
 /// `nodes_ahead_secs` is how far the clocks of most nodes are ahead of this machine's (negative if behind),
 /// or `None` if the difference is small. `behind_state_dir` is how far this machine's clock is behind the
 /// newest file in the state directory; signing compensates for that.

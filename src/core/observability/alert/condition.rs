@@ -11,7 +11,6 @@ use crate::base::text::to_single_line;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertSeverity {
-    /// Informational only.
     #[default]
     Info,
     /// Needs attention during working hours: viewers are served, but with less redundancy.
@@ -113,7 +112,6 @@ alert_kinds! {
     CertificateExpiring: Warning, Fleet;
     /// An override will soon expire.
     OverrideExpiring: Info, Fleet;
-    /// An override has expired.
     OverrideExpired: Info, Fleet;
     /// A reload was rejected because of configuration errors. The last good configuration stays active.
     ReloadRefused: Warning, Server;
@@ -198,9 +196,9 @@ alert_kinds! {
 }
 
 impl AlertKind {
-    /// Returns whether alerts of this kind fire at once, without first having to persist for the `hold`
-    /// delay. If all clusters of a service are down or its name was removed, end users get unreachable
-    /// addresses or none at all. The expiry of an operator's override cannot be transient.
+    /// Returns whether alerts fire without the `hold` delay. If all clusters of a service are down or its
+    /// name was removed, viewers get unreachable addresses or none at all. The expiry of an override cannot
+    /// be transient.
     pub(crate) fn is_urgent(self) -> bool {
         matches!(self, AlertKind::AllDown | AlertKind::AnswersRemoved) || self.is_scheduled()
     }
@@ -212,14 +210,13 @@ impl AlertKind {
         self == AlertKind::SegmentsDiffer
     }
 
-    /// Returns whether alerts of this kind concern a single nameserver or what only it has observed, such as
-    /// a failed reload, so that no other nameserver in the fleet can report them.
+    /// Returns whether only this nameserver can report alerts of this kind, such as a failed reload.
     pub fn is_server_local(self) -> bool {
         self.scope() == AlertScope::Server
     }
 
-    /// Returns whether alerts of this kind result from the scheduled expiry of an operator's override, such
-    /// as a drain. Such alerts do not flap, and each occurrence is a new alert.
+    /// Returns whether alerts result from an override's scheduled expiry. They do not flap, and each
+    /// occurrence is a new alert.
     pub(crate) fn is_scheduled(self) -> bool {
         matches!(self, AlertKind::OverrideExpiring | AlertKind::OverrideExpired)
     }
@@ -233,25 +230,20 @@ pub enum AlertLabel {
     Service,
     /// `ipv4` or `ipv6`.
     Family,
-    /// A cluster's key.
     Cluster,
-    /// A node's key.
     Node,
     /// An address that is returned in DNS responses.
     Address,
-    /// A check's key.
     Check,
     /// A GeoIP database, by its configured name.
     Database,
     /// A third-party file, by its configured name, or a file in the state directory.
     File,
-    /// A zone.
     Zone,
     /// The target of an override.
     Target,
     /// What an override sets: `drain`, `down` or `up`.
     Verdict,
-    /// A nameserver of the fleet.
     Nameserver,
     /// What differs between nameservers: `files`, `databases` or `verdicts`.
     Difference,
@@ -293,7 +285,6 @@ impl AlertLabel {
 /// Identifies an alert condition. It is stable across reloads and restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AlertKey {
-    /// The kind of problem.
     pub kind: AlertKind,
     /// What is affected. Each label occurs at most once, the most general first.
     pub labels: Vec<(AlertLabel, Arc<str>)>,
@@ -306,7 +297,6 @@ impl AlertKey {
         format!("Identity {{ kind: {:?}, labels: {:?} }}", self.kind, self.labels)
     }
 
-    /// Returns the value of a label, if present.
     pub fn label(&self, label: AlertLabel) -> Option<&Arc<str>> {
         self.labels.iter().find(|(other, _)| *other == label).map(|(_, value)| value)
     }
@@ -315,18 +305,14 @@ impl AlertKey {
 /// The cluster that a condition affects, with the sizes used to group and count alerts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AffectedCluster {
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The number of nodes in the cluster.
     pub nodes: usize,
-    /// The cluster's region, if any.
     pub region: Option<AffectedRegion>,
 }
 
 /// The region of an affected cluster, and its size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AffectedRegion {
-    /// The region's key.
     pub key: Arc<str>,
     /// The number of clusters in the region.
     pub clusters: usize,
@@ -337,7 +323,6 @@ pub struct AffectedRegion {
 /// A problem that exists right now.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AlertCondition {
-    /// The kind of problem, and what it affects.
     pub identity: AlertKey,
     /// A one-line description for operators.
     pub summary: String,
@@ -352,8 +337,7 @@ pub struct AlertCondition {
 }
 
 impl AlertCondition {
-    /// Creates an alert condition that applies to this server as a whole, and so has no labels such as
-    /// cluster or node. `since` is the Unix time at which the problem began.
+    /// Creates a condition without labels. `since` is Unix time.
     pub(super) fn server_wide(kind: AlertKind, summary: String, since: Duration) -> AlertCondition {
         AlertCondition {
             identity: AlertKey { kind, labels: Vec::new() },
@@ -364,14 +348,11 @@ impl AlertCondition {
         }
     }
 
-    /// Returns the region of the cluster that this alert condition concerns, or `None` if there is no such
-    /// cluster or it has no region.
     pub(crate) fn region(&self) -> Option<&AffectedRegion> {
         self.place.as_ref()?.region.as_ref()
     }
 }
 
-/// The maximum length of a summary, in characters.
 const MAX_SUMMARY_CHARS: usize = 300;
 
 /// Truncates `text` and replaces its control characters with spaces, which yields one short line. The text

@@ -59,13 +59,11 @@ impl DisplayState {
         (DisplayState::Unknown, "unknown"),
     ];
 
-    /// Returns the human-readable name of this node or cluster state, for status output.
     pub fn display_name(self) -> &'static str {
         DisplayState::ALL[self as usize].1
     }
 
     /// Derives a node's state from the states of its addresses under each check that services use.
-    /// `is_draining` says whether the node itself has requested no new clients.
     pub(crate) fn from_address_states(
         addresses: &[DisplayState],
         override_kind: Option<OverrideKind>,
@@ -88,9 +86,8 @@ impl DisplayState {
         }
     }
 
-    /// Combines the states of a cluster's nodes into the state that operators see for the cluster: the nodes'
-    /// common state if they all agree, or else a summary such as "partly down". Nodes that are starting count
-    /// only if there are no others.
+    /// Returns the nodes' common state, or else a summary such as "partly down". Starting nodes count only if
+    /// there are no others.
     pub fn from_node_states(nodes: &[DisplayState]) -> DisplayState {
         let started: Vec<DisplayState> =
             nodes.iter().copied().filter(|state| *state != DisplayState::Starting).collect();
@@ -122,7 +119,6 @@ impl DisplayState {
 }
 
 impl From<Verdict> for DisplayState {
-    /// Converts a probed address's health verdict to the state of the same name in status output.
     fn from(verdict: Verdict) -> DisplayState {
         match verdict {
             Verdict::Up => DisplayState::Up,
@@ -133,7 +129,6 @@ impl From<Verdict> for DisplayState {
     }
 }
 
-/// The states of the nodes of a cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterNodeStates {
     /// Whether any service uses the cluster.
@@ -142,8 +137,7 @@ pub struct ClusterNodeStates {
     pub states: Vec<DisplayState>,
 }
 
-/// Returns the state that operators see (such as up, down or drained) for every node, with one entry per
-/// cluster, indexed by cluster ID.
+/// The result is indexed by cluster ID.
 pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let (mut is_used, mut addresses) =

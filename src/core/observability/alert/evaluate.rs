@@ -29,10 +29,8 @@ use crate::steering::choose::PoolStatus;
 use crate::steering::rules::RttTableDate;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
 
-/// A GeoIP database in use, and its build date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseBuildDate {
-    /// The configured name of the database.
     pub name: Arc<str>,
     /// When the database was built, as Unix time.
     pub built_at: Duration,
@@ -43,9 +41,7 @@ pub struct DatabaseBuildDate {
 pub struct ConfigErrorSummary {
     /// When the first error occurred, as Unix time.
     pub since: Duration,
-    /// The first error.
     pub first_error: String,
-    /// The number of additional errors.
     pub other_error_count: usize,
 }
 
@@ -59,7 +55,7 @@ pub struct HealthConditions {
 }
 
 impl HealthConditions {
-    /// Returns all these alert conditions in the order in which they are reported, which is by kind.
+    /// Returns all conditions, ordered by kind.
     pub(super) fn in_reporting_order(&self) -> Vec<&AlertCondition> {
         let nodes = self.nodes.iter().flat_map(|batch| batch.iter());
         let mut conditions: Vec<_> = self.broad.iter().chain(nodes).collect();
@@ -68,8 +64,7 @@ impl HealthConditions {
     }
 }
 
-/// Returns the alert conditions derived from node health in a snapshot, such as nodes or clusters that are
-/// down, or `None` while the first probes after startup are still running. `now` and `unix_time` must be the
+/// Returns `None` while the first probes after startup are still running. `now` and `unix_time` must be the
 /// same moment.
 pub fn health_conditions(
     snapshot: &Snapshot,
@@ -80,9 +75,7 @@ pub fn health_conditions(
     Some(conditions.in_reporting_order().into_iter().cloned().collect())
 }
 
-/// Derives the alert conditions from node health in a snapshot, or returns `None` while the first probes after
-/// startup are still running. The conditions about the nodes of unchanged clusters come from `cache`. `now`
-/// and `unix_time` must be the same moment.
+/// Like [`health_conditions`], but takes the conditions about the nodes of unchanged clusters from `cache`.
 pub fn evaluate_health(
     snapshot: &Snapshot,
     cache: &mut NodeConditionCache,
@@ -158,7 +151,6 @@ pub fn evaluate_health(
     Some(HealthConditions { broad: conditions, nodes })
 }
 
-/// Returns a condition for each GeoIP database that is older than `max_age`.
 pub fn stale_database_conditions(
     databases: &[DatabaseBuildDate],
     max_age: Duration,
@@ -183,8 +175,8 @@ pub fn stale_database_conditions(
     stale.map(condition).collect()
 }
 
-/// Returns an alert condition for each RTT table (measured RTTs from clients to clusters) in the compiled
-/// configuration `plan` whose newest measurement is older than `max_age`. Tables without a date are skipped.
+/// Returns a condition for each RTT table whose newest measurement is older than `max_age`. Skips tables
+/// without a date.
 pub fn stale_measurement_conditions(
     plan: &Plan,
     max_age: Duration,
@@ -209,8 +201,7 @@ pub fn stale_measurement_conditions(
     stale.into_iter().map(condition).collect()
 }
 
-/// Returns an alert condition if health probes and their verdicts are running `lag` late, or `None` if the
-/// delay is small enough that a failed node is still removed within one TTL.
+/// Returns `None` if `lag` is small enough that a failed node is still removed within one TTL.
 pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCondition> {
     let summary = format!(
         "health checks are running {:.1}s late; failed nodes may stay in rotation for longer than one TTL",
@@ -221,8 +212,6 @@ pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCo
         .then(|| AlertCondition::server_wide(AlertKind::ProbesBehind, sanitize_line(&summary), since))
 }
 
-/// Builds the alert condition which says that a reload failed with `errors`, so the previous configuration is
-/// still running.
 pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition {
     config_error_condition(
         AlertKind::ReloadRefused,
@@ -231,8 +220,6 @@ pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition 
     )
 }
 
-/// Builds the alert condition for expectations (the operator's assertions about answers) that the active
-/// configuration violates.
 pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertCondition {
     config_error_condition(
         AlertKind::ExpectationBroken,
@@ -241,8 +228,6 @@ pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertConditi
     )
 }
 
-/// Builds a server-wide alert condition for configuration errors. Its summary is `prefix`, the first error,
-/// and the number of other errors.
 fn config_error_condition(
     kind: AlertKind,
     prefix: &str,
@@ -252,11 +237,10 @@ fn config_error_condition(
     AlertCondition::server_wide(kind, sanitize_line(&format!("{prefix}: {first_error}{more}")), *since)
 }
 
-/// The maximum number of clusters that a summary names.
 const MAX_NAMED_CLUSTERS: usize = 5;
 
-/// Returns an alert condition if the clients' estimated demand exceeds the capacity of the clusters available
-/// to them. Returns `None` if no cluster reports its load.
+/// Returns a condition if estimated demand exceeds the available capacity, and `None` if no cluster reports
+/// its load.
 fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<AlertCondition> {
     let reranking = &snapshot.rank_adjustments;
     // Without any reported load, demand is only an estimate and does not justify an alert.
@@ -293,8 +277,7 @@ struct ClusterOutage {
     since: Option<Instant>,
 }
 
-/// Describes the outage of a pool (a cluster's nodes in one address family under one check) that is down or
-/// has fewer than `min_nodes` up. Returns `None` if there is nothing to alert on.
+/// Returns `None` unless the pool is down or has fewer than `min_nodes` up, and that needs an alert.
 fn detect_cluster_outage(
     snapshot: &Snapshot,
     pool: &PoolEvaluation<'_>,
@@ -371,8 +354,7 @@ fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluat
     Some(format!("{cause}{others}"))
 }
 
-/// Returns a suffix for an alert summary that says what happens to the traffic of `pool`, a cluster's nodes
-/// that have an outage, such as "; traffic has failed over to ams".
+/// Returns a summary suffix such as "; traffic has failed over to ams".
 fn failover_note(
     snapshot: &Snapshot,
     pool: &PoolEvaluation<'_>,
@@ -403,8 +385,6 @@ fn failover_note(
     }
 }
 
-/// Returns the clusters that can answer for a group of services, each with the health check and address
-/// family under which it is evaluated.
 fn candidate_keys<'s>(
     snapshot: &'s Snapshot,
     group: &'s ServiceGroup,
@@ -417,16 +397,13 @@ fn candidate_keys<'s>(
         .filter_map(|id| Some((*id, kind.effective_check(inventory.cluster(*id))?, kind.family)))
 }
 
-/// Returns whether an `AllDown` alert already covers this pool (a cluster's nodes in one address family under
-/// one check), because it is used by services that have no healthy node in any cluster.
+/// Returns whether the pool is used by services that have no healthy node in any cluster, so that `AllDown`
+/// covers it.
 fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> bool {
     let mut down = snapshot.plan.groups.iter().zip(&snapshot.all_down).filter(|(_, down)| **down);
     down.any(|(group, _)| candidate_keys(snapshot, group).any(|key| key == pool.key()))
 }
 
-/// Builds the `AllDown` alert condition for a group of services that has no healthy node in any cluster.
-/// `pools` holds the node health for every cluster, check and address family in use, and `impact` is the
-/// effect on the services' end users.
 fn all_down_condition(
     snapshot: &Snapshot,
     group: &ServiceGroup,
@@ -473,10 +450,8 @@ fn all_down_condition(
     }
 }
 
-/// Builds the alert condition of `kind` for the node address `member`, which is down or fails intermittently.
-/// `pool` holds the health of its cluster's nodes under the check that services use, and `analyzer` finds the
-/// names in dynamic zones that can no longer use the cluster. The caller fills in the affected cluster and
-/// the start time.
+/// Builds the condition for an address that is down or fails intermittently. The caller fills in the cluster
+/// and the start time.
 fn node_condition(
     kind: AlertKind,
     pool: &PoolEvaluation<'_>,
@@ -557,8 +532,7 @@ fn describe_probe(spec: &ProbeSpec) -> String {
     }
 }
 
-/// Returns what alerts need to know about every cluster: its name, node count and region. The result is
-/// indexed by cluster ID.
+/// The result is indexed by cluster ID.
 pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
     let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
     for cluster in &inventory.clusters {
@@ -582,8 +556,8 @@ pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
     inventory.clusters.iter().map(describe).collect()
 }
 
-/// Returns "; this is a drill" for an alert summary if any probed address of `family` is down because of a
-/// drill (a simulated outage), or else an empty string.
+/// Returns "; this is a drill" if any address of `family` is down because of a drill, or else an empty
+/// string.
 fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
     let in_drill = |state: &TargetState| {
         state.target.family() == family

@@ -15,16 +15,14 @@ use crate::topology::cluster::ClusterId;
 /// A certificate that expires within this time is worth paging someone.
 const CRITICAL_EXPIRY_WINDOW: Duration = Duration::from_secs(2 * 86_400);
 
-/// Returns the alert conditions for nodes' TLS certificates that expire soon, and for operator overrides
-/// (such as drains) that are expiring or have expired. `now` and `unix_time` must be the same moment.
+/// `now` and `unix_time` must be the same moment.
 pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
     let mut conditions = certificate_expiry_conditions(snapshot, now, unix_time);
     conditions.extend(override_expiry_conditions(snapshot, now, unix_time));
     conditions
 }
 
-/// Returns the alert conditions for nodes' TLS certificates that expire soon. `now` and `unix_time` must be
-/// the same moment.
+/// `now` and `unix_time` must be the same moment.
 pub fn certificate_expiry_conditions(
     snapshot: &Snapshot,
     now: Instant,
@@ -49,7 +47,6 @@ pub fn certificate_expiry_conditions(
     conditions
 }
 
-/// Returns the alert conditions for operator overrides (such as drains) that are expiring or have expired.
 /// `now` and `unix_time` must be the same moment.
 pub fn override_expiry_conditions(
     snapshot: &Snapshot,
@@ -83,8 +80,7 @@ pub fn override_expiry_conditions(
     conditions
 }
 
-/// Returns the alert conditions for a probed node's TLS certificate that expires soon: a warning, plus a
-/// critical one in its last days.
+/// Returns a warning, plus a critical condition in the certificate's last days.
 fn certificate_conditions(
     state: &TargetState,
     certificate: CertificateExpiry,
@@ -126,8 +122,7 @@ fn certificate_conditions(
     critical.into_iter().chain([condition(AlertKind::CertificateExpiring, within, is_critical)])
 }
 
-/// Builds the alert condition for `live`, an operator's override (such as a drain) that is expiring or has
-/// expired. `status` is a phrase such as "has expired".
+/// `status` is a phrase such as "has expired".
 fn override_condition(
     live: &RuntimeOverride,
     kind: AlertKind,
@@ -150,7 +145,7 @@ fn override_condition(
     }
 }
 
-/// Returns the time until an operator's override (such as a drain) expires, or zero if it has no expiry.
+/// Returns zero if the override has no expiry.
 fn time_remaining(live: &RuntimeOverride, now: Instant) -> Duration {
     live.until.map(|until| until.saturating_duration_since(now)).unwrap_or_default()
 }

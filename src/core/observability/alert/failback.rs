@@ -7,8 +7,7 @@ use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, Ale
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
 use crate::steering::choose::PoolStatus;
 
-/// Returns an alert condition for each cluster that has recovered but is waiting for an operator to return
-/// its traffic (a manual failback). `all_clusters` is indexed by cluster ID.
+/// `all_clusters` is indexed by cluster ID.
 pub(super) fn pending_failback_conditions(
     snapshot: &Snapshot,
     all_clusters: &[AffectedCluster],

@@ -15,8 +15,6 @@ pub(super) struct FailoverTargets {
 }
 
 impl FailoverTargets {
-    /// Computes which clusters take over the clients of each cluster that is down in `snapshot`, in one pass
-    /// over the cluster preference lists.
     pub(super) fn new(snapshot: &Snapshot) -> FailoverTargets {
         let mut weights: HashMap<_, BTreeMap<_, _>> = HashMap::new();
         for (group_index, group) in snapshot.plan.groups.iter().enumerate() {
@@ -39,8 +37,8 @@ impl FailoverTargets {
         FailoverTargets { weights }
     }
 
-    /// Returns the clusters that took over clients from `failed`, starting with the one that took the most.
-    /// Counts only the clients of the groups of services with the indices `group_indices`.
+    /// Returns the clusters that took over clients of these service groups from `failed`, starting with the
+    /// one that took the most.
     pub(super) fn ranked(&self, failed: ClusterId, group_indices: &[usize]) -> Vec<ClusterId> {
         let mut totals: BTreeMap<ClusterId, f64> = BTreeMap::new();
         let by_group = group_indices.iter().filter_map(|index| self.weights.get(&(failed, *index)));

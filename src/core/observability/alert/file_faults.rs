@@ -13,12 +13,10 @@ pub struct FileFault {
     pub file: Arc<str>,
     /// When the fault started, as Unix time.
     pub since: Duration,
-    /// A sentence that describes the cause.
     pub reason: Arc<str>,
 }
 
-/// Returns a single alert condition for all state files that cannot be written, because they share a cause,
-/// or `None` if `faults` is empty.
+/// Returns a single condition for all files, because they share a cause.
 pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition> {
     let first = faults.iter().min_by_key(|fault| fault.since)?;
     let names: Vec<&str> = faults.iter().map(|fault| &*fault.file).collect();
@@ -30,7 +28,6 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
     Some(AlertCondition::server_wide(AlertKind::StateUnwritten, summary, first.since))
 }
 
-/// Returns a condition for each state file that was found corrupt at startup, describing what was lost.
 pub fn lost_state_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
         identity: AlertKey {
@@ -50,8 +47,8 @@ const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// days and are renewed halfway through.
 const CERTIFICATE_LIFETIME_DIVISOR: u32 = 4;
 
-/// Returns an alert condition if this server's own `[https]` certificate expires soon. `remaining` is the
-/// time until it expires, and `lifetime` is its total validity period.
+/// `remaining` is the time until this server's `[https]` certificate expires, and `lifetime` is its total
+/// validity period.
 pub fn listener_certificate_condition(
     remaining: Duration,
     lifetime: Duration,
@@ -74,8 +71,6 @@ pub fn listener_certificate_condition(
     Some(AlertCondition::server_wide(AlertKind::ListenerCertificate, summary, now.saturating_sub(overdue)))
 }
 
-/// Returns an alert condition for each unusable GeoIP database, geofeed or RTT table. Its last good contents
-/// stay in use.
 pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
         identity: AlertKey {

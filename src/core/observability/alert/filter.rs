@@ -9,7 +9,6 @@ use super::notification::Alert;
 /// alert that is not [advisory](AlertKind::is_advisory).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertFilter {
-    /// The minimum severity.
     pub min_severity: AlertSeverity,
     /// The accepted kinds; empty means all except advisory ones.
     pub kinds: Vec<AlertKind>,
@@ -19,8 +18,6 @@ pub struct AlertFilter {
 }
 
 impl AlertFilter {
-    /// Returns whether an alert has the minimum severity, and one of the kinds and regions, that this filter
-    /// selects for a notification destination.
     pub fn matches(&self, alert: &Alert) -> bool {
         let kind = alert.identity.kind;
         let is_in_region = match &alert.region {

@@ -45,8 +45,7 @@ struct FlappingCluster {
 }
 
 impl FlapMonitor {
-    /// Creates a monitor that alerts on flapping clusters (those that go down repeatedly), and resumes the
-    /// flapping alerts among those `reported` before a restart. Each such cluster is assumed to have last
+    /// Resumes the flapping alerts among those `reported` before a restart, assuming that each cluster last
     /// failed at `now`.
     pub fn from_stored(reported: &[StoredAlert], now: Instant) -> FlapMonitor {
         let restore = |stored: &StoredAlert| {
@@ -58,9 +57,8 @@ impl FlapMonitor {
         FlapMonitor { clusters: reported.iter().filter_map(restore).collect(), ..FlapMonitor::default() }
     }
 
-    /// Records the cluster outages among the alert `conditions` derived from `snapshot`, and returns an alert
-    /// condition for each cluster that is flapping (going down repeatedly). `now` and `unix_time` must be the
-    /// same moment.
+    /// Records the outages among `conditions`, and returns a condition per flapping cluster. `now` and
+    /// `unix_time` must be the same moment.
     pub fn update(
         &mut self,
         snapshot: &Snapshot,
@@ -114,8 +112,6 @@ impl FlapMonitor {
     }
 }
 
-/// Builds the alert condition for a flapping cluster, which went down `failure_count` times within 30
-/// minutes. `last_outage` is the condition for its latest outage.
 fn flapping_condition(
     cluster: &Arc<str>,
     failure_count: usize,
@@ -137,15 +133,11 @@ fn flapping_condition(
     }
 }
 
-/// Returns the current health state of the nodes in the cluster named `cluster`, or `None` if it is no longer
-/// configured.
 fn find_cluster_pools<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s ClusterPools> {
     let index = snapshot.plan.inventory.clusters.iter().position(|other| *other.key == *cluster)?;
     snapshot.pools.get(index).map(|pools| &**pools)
 }
 
-/// Returns whether any address of the cluster is failing its health check because of a drill (a simulated
-/// outage).
 fn is_in_drill(pools: &ClusterPools) -> bool {
     pools
         .targets
@@ -153,7 +145,6 @@ fn is_in_drill(pools: &ClusterPools) -> bool {
         .any(|state| state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
 }
 
-/// Returns whether operator overrides (`drain` or `down`) keep all nodes of a cluster out of DNS responses.
 fn is_withdrawn_by_override(pools: &ClusterPools) -> bool {
     let is_out = |kind| matches!(kind, OverrideKind::Drain | OverrideKind::Down);
     !pools.overrides.is_empty()

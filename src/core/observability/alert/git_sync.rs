@@ -12,19 +12,15 @@ const FETCH_FAILURE_THRESHOLD: u32 = 3;
 /// The sync state of the tracked git repository. Times are Unix time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GitSyncState {
-    /// The tracked branch.
     pub branch: Arc<str>,
-    /// The ID of the active commit.
     pub active_commit: Arc<str>,
     /// The newest fetched commit of the branch.
     pub newest_commit: Option<Arc<str>>,
     /// When the last fetch succeeded.
     pub fetched_at: Option<Duration>,
-    /// The ongoing fetch failure, if any.
     pub fetch_failure: Option<FetchFailure>,
     /// The last rejected commit, unless a good one followed it.
     pub rejected: Option<RejectedCommit>,
-    /// The commit that an operator has pinned.
     pub pin: Option<CommitPin>,
     /// Previously active commits, newest first.
     pub good_commits: Vec<Arc<str>>,
@@ -44,13 +40,10 @@ pub struct FetchFailure {
 /// A commit that the server did not load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedCommit {
-    /// The ID of the commit.
     pub id: Arc<str>,
     /// When the server started rejecting commits.
     pub since: Duration,
-    /// The first error.
     pub first_error: Arc<str>,
-    /// The number of additional errors.
     pub other_error_count: usize,
     /// Whether the commit's configuration has errors, in which case the server does not retry it.
     pub has_config_errors: bool,
@@ -59,13 +52,9 @@ pub struct RejectedCommit {
 /// A pinned commit, which stays active regardless of the branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitPin {
-    /// The ID of the commit.
     pub id: Arc<str>,
-    /// The operator's name.
     pub operator: Arc<str>,
-    /// The operator's reason.
     pub reason: Arc<str>,
-    /// When the operator pinned the commit.
     pub since: Duration,
 }
 
@@ -74,8 +63,6 @@ pub fn short_commit_id(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }
 
-/// Returns the alert conditions for the Git repository that the configuration is pulled from: a rejected
-/// commit, an unreachable repository and a pinned commit, as far as they apply.
 pub fn repository_conditions(state: &GitSyncState) -> Vec<AlertCondition> {
     let GitSyncState { branch, active_commit, .. } = state;
     let condition =

@@ -16,12 +16,10 @@ pub type OpenIncidents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<str>>>;
 pub struct IncidentKeys(Arc<OpenIncidents>);
 
 impl IncidentKeys {
-    /// Continues with the incidents that the previous run saved.
     pub fn from_stored(open: Arc<OpenIncidents>) -> IncidentKeys {
         IncidentKeys(open)
     }
 
-    /// Returns the state to persist.
     pub fn to_stored(&self) -> Arc<OpenIncidents> {
         Arc::clone(&self.0)
     }

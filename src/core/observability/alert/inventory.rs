@@ -7,8 +7,7 @@ use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize
 use crate::authority::snapshot::Snapshot;
 use crate::topology::cluster::NodeOrigin;
 
-/// Returns the alert condition for a `cluster` whose external inventory did not provide a fully usable list
-/// of nodes. `problem` says why, and `since` is the Unix time of the first fetch that had a problem.
+/// `since` is the Unix time of the first fetch that had a problem.
 pub fn unusable_inventory_condition(cluster: &Arc<str>, problem: &str, since: Duration) -> AlertCondition {
     AlertCondition {
         identity: AlertKey {

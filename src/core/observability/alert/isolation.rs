@@ -10,8 +10,7 @@ use crate::health::quorum::VoteStatus;
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::IpFamily;
 
-/// Returns an alert condition if this server considers itself cut off from the network, or cannot determine
-/// whether its own network or all nodes failed. `now` and `unix_time` must be the same moment.
+/// `now` and `unix_time` must be the same moment.
 pub(super) fn isolation_condition(
     snapshot: &Snapshot,
     now: Instant,
@@ -25,16 +24,12 @@ pub(super) fn isolation_condition(
     Some(AlertCondition::server_wide(AlertKind::VantageInDoubt, sanitize_line(&summary), since))
 }
 
-/// Returns whether this server is, or may be, cut off from the network, in which case [`isolation_condition`]
-/// raises an alert.
 pub(crate) fn may_be_isolated(snapshot: &Snapshot) -> bool {
     snapshot.isolated_since.is_some()
         || detect_ambiguous_outage(snapshot).is_some()
         || detect_isolated_family(snapshot).is_some()
 }
 
-/// Describes for an alert why this server considers itself cut off from the network, and that DNS responses
-/// keep using the health verdicts from before.
 fn describe_isolation(snapshot: &Snapshot) -> String {
     let effect = "DNS responses use the last known health status";
     if let Some(reason) = &snapshot.connectivity_loss {
@@ -52,9 +47,8 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
     )
 }
 
-/// Returns an alert summary and start time if this server reaches no node, most nodes failed at once, and
-/// there are no canaries (reference addresses) or other nameservers to show whether the nodes or the local
-/// network failed. The failed nodes still count as down in that case.
+/// Returns a summary and start time if no node is reachable, most failed at once, and no canary or other
+/// nameserver shows whether the nodes or the local network failed. The failed nodes still count as down.
 fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     if !snapshot.plan.isolation.canaries.is_empty() || !snapshot.quorum.peers.is_empty() {
         return None;
@@ -93,8 +87,7 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     Some((summary, last))
 }
 
-/// Returns an alert summary and start time if no node responds over one address family (IPv4 or IPv6), and
-/// the fault may be in this server's own network.
+/// Returns a summary and start time if no node responds over one address family, and the fault may be local.
 fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let family = IpFamily::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
     let down = all_targets(snapshot)
@@ -114,7 +107,6 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     Some((summary, since))
 }
 
-/// Iterates over the health state of every probed node address under each of its checks, in all clusters.
 /// Skips nodes from an inventory that are still booting, because their failures say nothing about the
 /// network.
 fn all_targets(snapshot: &Snapshot) -> impl Iterator<Item = &TargetState> {

@@ -17,7 +17,6 @@ pub struct LargeRemoval {
 }
 
 impl LargeRemoval {
-    /// Returns the command that restores the previous configuration.
     pub(crate) fn rollback_command(&self) -> &'static str {
         match self.is_from_repository {
             true => "steerdns rollback --reason \"unintended removals\"",
@@ -25,8 +24,6 @@ impl LargeRemoval {
         }
     }
 
-    /// Formats a one-line warning for the reload response and the log that says what a destructive
-    /// configuration change removed, and how to roll it back or confirm it.
     pub fn format_warning(&self) -> String {
         let rollback = self.rollback_command();
         format!(
@@ -37,12 +34,10 @@ impl LargeRemoval {
     }
 }
 
-/// The command that confirms that removals are intended.
 pub const CONFIRM_COMMAND: &str = "steerdns reload --accept-losses";
 
-/// Returns the alert conditions for a configuration change that removes many answers: one for a change that
-/// was `applied`, and one for a change that is `pending` confirmation. Each summary starts with the commands
-/// to confirm or roll it back, because a long summary is truncated.
+/// Each summary starts with the commands to confirm or roll back the change, because a long summary is
+/// truncated.
 pub fn removal_conditions(
     applied: Option<&LargeRemoval>,
     pending: Option<&LargeRemoval>,

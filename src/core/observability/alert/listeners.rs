@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKind, sanitize_line};
 
-/// Returns a condition if any listener could not be opened at startup. `errors` has one sentence per failed
-/// address, and `since` is Unix time.
+/// `errors` has one sentence per failed address, and `since` is Unix time.
 pub fn closed_listener_condition(errors: &[Arc<str>], since: Duration) -> Option<AlertCondition> {
     let summary = || sanitize_line(&format!("one or more listeners failed to start: {}", errors.join("; ")));
     (!errors.is_empty()).then(|| AlertCondition::server_wide(AlertKind::ListenerClosed, summary(), since))
 }
 
-/// Returns a condition if the server listens on addresses that the machine does not have. `missing` holds
-/// each such address, with the Unix time since which it has been missing.
+/// `missing` holds each listen address that the machine lacks, with the Unix time since which it has been
+/// missing.
 pub fn missing_address_condition(missing: &[(SocketAddr, Duration)]) -> Option<AlertCondition> {
     let since = missing.iter().map(|(_, since)| *since).min()?;
     let addresses: Vec<String> = missing.iter().map(|(address, _)| format!("`{address}`")).collect();
@@ -24,8 +23,7 @@ pub fn missing_address_condition(missing: &[(SocketAddr, Duration)]) -> Option<A
     Some(AlertCondition::server_wide(AlertKind::AddressMissing, sanitize_line(&summary), since))
 }
 
-/// Returns an alert condition if a reload has changed `settings` of steerdns.toml, such as `listen`, that
-/// take effect only after a restart. `since` is the Unix time of the first such reload.
+/// `since` is the Unix time of the first reload that changed such `settings`.
 pub fn pending_restart_condition(settings: &[&str], since: Duration) -> Option<AlertCondition> {
     let summary = || format!("restart required to apply changes to {}", settings.join(", "));
     (!settings.is_empty()).then(|| AlertCondition::server_wide(AlertKind::RestartRequired, summary(), since))

@@ -41,16 +41,13 @@ pub struct AlertManager {
     update_count: u64,
     /// The current conditions, if they came from [`AlertManager::update_batches`].
     batches: Option<Vec<ConditionBatch>>,
-    /// The time of the last call.
     last_call: Option<Duration>,
-    /// The time of the last tick.
     last_tick: Duration,
     /// No notification is due before this time, unless the conditions or the timing change.
     quiet_until: Duration,
     revision: u64,
 }
 
-/// A condition and its phase.
 #[derive(Clone, Debug)]
 struct TrackedAlert {
     condition: AlertCondition,
@@ -113,7 +110,6 @@ pub type AlertStages = BTreeMap<AlertKey, (Alert, AlertStage)>;
 /// A reported alert, as stored in the state file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StoredAlert {
-    /// The condition.
     pub condition: AlertCondition,
     /// The group in which the alert was reported.
     pub group: Arc<AlertGroup>,
@@ -122,13 +118,10 @@ pub struct StoredAlert {
 }
 
 impl AlertManager {
-    /// Creates a manager that turns detected problems into notifications when alerts fire, repeat and
-    /// resolve, after the delays in `timing`. It starts with no alerts.
     pub fn new(timing: AlertTiming) -> AlertManager {
         AlertManager { timing, ..AlertManager::default() }
     }
 
-    /// Replaces the delays after which alerts fire, resolve, are grouped and are repeated.
     pub fn set_timing(&mut self, timing: AlertTiming) {
         if timing != self.timing {
             (self.timing, self.quiet_until) = (timing, Duration::ZERO);
@@ -141,8 +134,8 @@ impl AlertManager {
         self.revision
     }
 
-    /// Restores the alerts that were firing before a restart. No new notification is sent for them, and they
-    /// resolve after the `resolve_after` delay unless their problems are detected again.
+    /// Sends no new notification for the restored alerts. They resolve after `resolve_after` unless they are
+    /// detected again.
     pub fn restore(&mut self, stored: Vec<StoredAlert>, now: Duration) {
         self.advance_clock(now);
         self.batches = None;
@@ -155,9 +148,8 @@ impl AlertManager {
         self.record_change();
     }
 
-    /// Gives the alert manager all problems (alert conditions) that are `active` at `now`, like
-    /// [`AlertManager::update_conditions`], but in shared batches. Does nothing if they are the same as in the
-    /// last call, which costs little to determine if the large batches are reused.
+    /// Like [`AlertManager::update_conditions`]. Does nothing if the conditions are unchanged, which is cheap
+    /// to detect for reused batches.
     pub fn update_batches(&mut self, active: Vec<ConditionBatch>, now: Duration) {
         if !self.batches.as_ref().is_some_and(|last| are_batches_equivalent(last, &active)) {
             self.update_conditions(active.concat(), now);
@@ -165,8 +157,8 @@ impl AlertManager {
         self.batches = Some(active);
     }
 
-    /// Gives the alert manager the complete list of problems (alert conditions) that are `active` at `now`.
-    /// Any other condition is considered cleared. The list applies until the next call.
+    /// `active` is the complete list, and applies until the next call. Any other condition is considered
+    /// cleared.
     pub fn update_conditions(&mut self, active: Vec<AlertCondition>, now: Duration) {
         self.advance_clock(now);
         self.record_change();
@@ -231,8 +223,6 @@ impl AlertManager {
         reported.map(|alert| Alert::from_condition(&alert.condition)).collect()
     }
 
-    /// Returns all tracked alerts, reported or not, each with its stage: pending, inhibited, firing or
-    /// ending.
     pub fn stages(&self) -> Vec<(Alert, AlertStage)> {
         let stage = |alert: &TrackedAlert| match alert.phase {
             AlertPhase::Reported { cleared_at: None, .. } => AlertStage::Firing,
@@ -243,8 +233,6 @@ impl AlertManager {
         self.alerts.values().map(|alert| (Alert::from_condition(&alert.condition), stage(alert))).collect()
     }
 
-    /// Returns the alerts that have fired and not yet resolved, in the form that the state file keeps across
-    /// a restart.
     pub fn alerts_to_store(&self) -> Vec<StoredAlert> {
         let reported = self.alerts.values().filter_map(|alert| match &alert.phase {
             AlertPhase::Reported { group, reported_at, .. } => Some(StoredAlert {
@@ -297,9 +285,8 @@ impl AlertManager {
         repeatable.map(|(group, (last, _))| (group, last.saturating_add(self.timing.repeat))).collect()
     }
 
-    /// Records the current Unix time. If the clock was set back or has jumped ahead since the last call,
-    /// shifts the times stored with all alerts by the same amount, so that the jump does not fire or resolve
-    /// any.
+    /// If the clock was set back or jumped ahead, shifts all stored times by the same amount, so that no
+    /// alert fires or resolves.
     fn advance_clock(&mut self, now: Duration) {
         let Some(last) = self.last_call.replace(now) else { return };
         if now >= last && now - last < CLOCK_JUMP_THRESHOLD {
@@ -323,8 +310,7 @@ impl AlertManager {
         }
     }
 
-    /// Fires the pending alerts whose problems have persisted long enough, marking them as reported. Returns
-    /// one notification for each group of alerts with the same kind and the same cluster or region.
+    /// Returns one notification for each group of alerts with the same kind and the same cluster or region.
     fn fire_due_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let timing = self.timing;
         let due_time = |alert: &TrackedAlert| match alert.phase {
@@ -397,8 +383,7 @@ impl AlertManager {
             .collect()
     }
 
-    /// Removes the firing alerts whose problems have been gone long enough, and returns one "resolved"
-    /// notification for each group of alerts that were reported together.
+    /// Returns one notification for each group of alerts that were reported together.
     fn resolve_cleared_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let timing = self.timing;
         let mut groups: BTreeMap<Arc<AlertGroup>, DueAlerts> = BTreeMap::new();
@@ -431,8 +416,6 @@ impl AlertManager {
         notifications
     }
 
-    /// Returns a reminder for each group of alerts that is still firing when the configured `repeat` interval
-    /// has passed since its last notification.
     fn repeat_firing_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let due = self.reminder_times().into_iter().filter(|(_, due_time)| *due_time <= now);
         let mut groups: BTreeMap<Arc<AlertGroup>, Vec<AlertKey>> =
@@ -462,9 +445,6 @@ impl AlertManager {
         notifications
     }
 
-    /// Computes the figures for notification summaries such as "2 of 8 nodes down". Counts the reported
-    /// alerts in each group of alerts that are notified together and, by alert kind, the affected nodes or
-    /// clusters in each cluster and region.
     fn compute_summary_counts(&self) -> SummaryCounts {
         let mut counts = SummaryCounts::default();
         let mut counted = BTreeSet::new();
@@ -493,9 +473,7 @@ impl AlertManager {
         counts
     }
 
-    /// Builds the notification that the alerts in `members` have fired, are still firing or have resolved, as
-    /// `event` says. They must be a non-empty subset of `group`, the alerts that are reported together.
-    /// `counts` gives the totals for the summary line.
+    /// `members` must be a non-empty subset of `group`.
     fn build_notification(
         &self,
         event: AlertEvent,
@@ -527,8 +505,8 @@ impl AlertManager {
     }
 }
 
-/// Returns what an alert is grouped by in notifications: its cluster's region if `regional_outages` lists
-/// that region with the same alert kind, otherwise its cluster. Returns `None` if it concerns no cluster.
+/// Returns the alert's region if `regional_outages` lists it with the same kind, otherwise its cluster, if
+/// any.
 fn grouping_scope(
     condition: &AlertCondition,
     regional_outages: &BTreeSet<(AlertKind, Arc<str>)>,
@@ -555,7 +533,7 @@ mod tests {
         repeat: Duration::from_secs(25),
     };
 
-    /// Returns the condition that the node with `number` is down. Each cluster has four nodes.
+    /// Each cluster has four nodes.
     fn node_down(number: usize, is_inhibited: bool) -> AlertCondition {
         let labels = vec![(AlertLabel::Node, number.to_string().into())];
         AlertCondition {

@@ -30,9 +30,8 @@ struct ZoneScan {
 }
 
 impl MaskedNameMonitor {
-    /// Scans the dynamic zones that changed, and returns an alert condition for each masked name: one that a
-    /// wildcard no longer matches because there are records below it. `now` and `unix_time` must be the same
-    /// moment.
+    /// Scans the zones that changed, and returns a condition per masked name. `now` and `unix_time` must be
+    /// the same moment.
     pub fn update(&mut self, snapshot: &Snapshot, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
         for zone in snapshot.dynamic.iter() {
             let last = self.0.get(zone.origin());
@@ -51,8 +50,7 @@ impl MaskedNameMonitor {
     }
 }
 
-/// Returns an alert condition for each name in `zone` that a wildcard no longer matches because there are
-/// records below it, up to `MAX_ALERTS_PER_ZONE`. Names from the `last` scan keep their start time.
+/// Returns at most `MAX_ALERTS_PER_ZONE` conditions. Names from the `last` scan keep their start time.
 fn scan_zone(
     zone: &DynamicZone,
     last: Option<&ZoneScan>,

@@ -36,7 +36,6 @@ pub const TOKEN_PLACEHOLDER: &str = "token";
 /// The placeholders whose value is itself JSON, each with an example.
 pub const RAW_JSON_PLACEHOLDERS: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("count", "1"), ("firing", "1")];
 
-/// The default body for webhooks.
 pub const WEBHOOK_BODY: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
 /// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a failed node
 /// cannot mention a whole channel.
@@ -58,15 +57,11 @@ const ALERTMANAGER_TIMEOUT: Duration = Duration::from_secs(240);
 /// What every message includes in addition to its alerts.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageContext<'a> {
-    /// The name of this nameserver.
     pub server: &'a str,
-    /// The runbook that messages link to.
     pub runbook: &'a RunbookLink,
 }
 
-/// Returns the text that replaces the placeholder `name`, such as `{{summary}}`, in the message template for
-/// an alert notification. Returns `None` if the name is unknown, or if it refers to the secret `token` and
-/// there is none.
+/// Returns `None` if `name` is unknown, or if it is `token` and there is none.
 pub fn placeholder_value(
     name: &str,
     notification: &Notification,
@@ -105,13 +100,10 @@ pub fn placeholder_value(
     }
 }
 
-/// Returns the text that replaces `{{status}}` in an alert's message template: `firing` or `resolved`.
 fn status_name(notification: &Notification) -> &'static str {
     if notification.event == AlertEvent::Resolved { "resolved" } else { "firing" }
 }
 
-/// Returns the text that replaces `{{event}}` in an alert's message template: `fired`, `repeated` or
-/// `resolved`.
 fn event_name(notification: &Notification) -> &'static str {
     match notification.event {
         AlertEvent::Fired => "fired",
@@ -134,8 +126,7 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
     })
 }
 
-/// Formats the body of an alert notification: one line per alert with its summary and start time, up to the
-/// length limit, followed by the number of omitted alerts.
+/// Formats one line per alert up to the length limit, followed by the number of omitted alerts.
 fn format_details(notification: &Notification) -> String {
     if notification.alerts.is_empty() {
         return "details omitted (too long for this receiver); run `steerdns status` to see them".into();
@@ -195,9 +186,8 @@ fn format_speech_text(notification: &Notification) -> String {
     notification.summary.replace(['<', '>', '&', '"', '\'', '`'], " ")
 }
 
-/// Formats an alert notification as a chat bot message of at most `max_bytes` bytes that lists as many alerts
-/// as fit. `context` supplies this nameserver's name and the runbook link. The message starts with
-/// `steerdns`, which can serve as the keyword that a bot requires.
+/// Lists as many alerts as fit in `max_bytes`. The message starts with `steerdns`, which can serve as the
+/// keyword that a bot requires.
 pub fn format_bot_message(
     notification: &Notification,
     context: MessageContext<'_>,
@@ -217,8 +207,8 @@ pub fn format_bot_message(
     }
 }
 
-/// Returns a shorter form of an alert notification that its destination (such as a webhook) rejected: first
-/// only the summary, then a truncated summary. Returns `None` if it is already short.
+/// Shortens a rejected notification: first to only the summary, then to a truncated summary. Returns `None`
+/// if it is already short.
 pub fn shorten_notification(notification: &Notification) -> Option<Notification> {
     let mut summary = notification.summary.clone();
     if notification.alerts.len() < 2 {
@@ -228,8 +218,7 @@ pub fn shorten_notification(notification: &Notification) -> Option<Notification>
     Some(Notification { summary, alerts: Vec::new(), ..notification.clone() })
 }
 
-/// Returns the subject and the body of the email for an alert notification. They name the nameserver `server`
-/// that sends it, and link to the alert's entry in `runbook`.
+/// Returns the subject and the body.
 pub fn format_email(
     notification: &Notification,
     MessageContext { server, runbook }: MessageContext<'_>,
@@ -252,9 +241,8 @@ pub fn format_email(
     (subject, text)
 }
 
-/// Converts an alert for Alertmanager (`POST /api/v2/alerts`). `context` supplies this nameserver's name and
-/// the runbook link. `resolved_at` and `now` are Unix times, and `resolved_at` is `None` while the alert is
-/// firing.
+/// Converts an alert for `POST /api/v2/alerts`. Times are Unix times, and `resolved_at` is `None` while the
+/// alert is firing.
 pub fn to_alertmanager_json(
     alert: &Alert,
     context: MessageContext<'_>,
@@ -289,8 +277,7 @@ pub fn to_alertmanager_json(
     })
 }
 
-/// Returns the two notifications that `steerdns alert test` sends to test an alert receiver: one firing and
-/// one resolved.
+/// Returns what `steerdns alert test` sends: one firing and one resolved notification.
 pub fn test_notifications(now: Duration) -> [Notification; 2] {
     use super::condition::{AlertKey, AlertKind};
     use super::notification::AlertGroup;
@@ -322,7 +309,7 @@ pub fn format_rfc3339(unix_time: Duration) -> String {
     format!("{:.3}", to_timestamp(unix_time))
 }
 
-/// Parses the output of [`format_rfc3339`] into a Unix time. Returns `None` if the text is invalid.
+/// Parses the output of [`format_rfc3339`] into a Unix time.
 pub fn parse_rfc3339(text: &str) -> Option<Duration> {
     let time: Timestamp = text.parse().ok()?;
     u64::try_from(time.as_millisecond()).ok().map(Duration::from_millis)

@@ -116,8 +116,7 @@ pub(super) fn incomplete_ipv6_conditions(
     by_zone.into_iter().map(condition).collect()
 }
 
-/// Formats the domain names in `groups` as the subject of an alert's sentence, such as "app.example.com and 2
-/// other names". Also returns the matching verb, "has" or "have".
+/// Returns a subject such as "app.example.com and 2 other names", and the matching verb, "has" or "have".
 pub(super) fn format_names_subject<'g>(
     groups: impl IntoIterator<Item = &'g NameGroup>,
 ) -> (String, &'static str) {
@@ -125,8 +124,7 @@ pub(super) fn format_names_subject<'g>(
     format_name_and_others(first, others)
 }
 
-/// Formats the domain name `first` and the number of `others` as the subject of an alert's sentence, such as
-/// "app.example.com and 2 other names". Also returns the matching verb, "has" or "have".
+/// Returns a subject such as "app.example.com and 2 other names", and the matching verb, "has" or "have".
 pub(super) fn format_name_and_others(first: &Name, others: usize) -> (String, &'static str) {
     let first = first.to_string();
     (format_and_others(first.trim_end_matches('.'), others, "name"), if others == 0 { "has" } else { "have" })

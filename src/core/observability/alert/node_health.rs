@@ -49,21 +49,17 @@ pub(super) struct PoolMember<'s> {
     /// The node's index in its cluster.
     pub(super) node_index: usize,
     pub(super) address: IpAddr,
-    /// The active override of the node.
     pub(super) active_override: Option<&'s EffectiveOverride>,
     index: u8,
 }
 
 impl PoolMember<'_> {
-    /// Returns whether an operator's `drain` or `down` override keeps this address's node out of DNS
-    /// responses.
+    /// Returns whether the node has a `drain` or `down` override.
     pub(super) fn is_withdrawn(&self) -> bool {
         self.active_override
             .is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns whether an operator's `up` override keeps this address's node in DNS responses regardless of
-    /// its health.
     pub(super) fn is_forced_up(&self) -> bool {
         self.active_override.is_some_and(|effective| effective.kind == OverrideKind::Up)
     }
@@ -75,9 +71,8 @@ pub(super) type UnavailableNode<'s> = (Option<Instant>, &'s Node);
 /// A cluster, with the check and the family under which it is evaluated.
 pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
 
-/// Returns the clusters that services choose among in the compiled configuration `plan`, including fallbacks,
-/// each with its health check and address family. Names that always point to a single cluster (the `expose`
-/// setting) make no choice and are not included.
+/// Returns the pools that services choose among, including fallbacks. Names from `expose` make no choice and
+/// are not included.
 fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
     let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
     let steering = plan.distinct_routes().filter(|route| route.is_steering());
@@ -90,8 +85,6 @@ fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
 }
 
 impl<'s> PoolEvaluation<'s> {
-    /// Returns a view of the nodes' health for each combination of cluster, health check and address family
-    /// in `snapshot`, from which alerts are derived.
     pub(super) fn evaluate_all(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
         let plan = &*snapshot.plan;
         let (used, mut evaluations) = (used_pool_keys(plan), Vec::new());
@@ -130,39 +123,33 @@ impl<'s> PoolEvaluation<'s> {
         evaluations
     }
 
-    /// Returns the cluster, health check and address family whose node health this value describes.
     pub(super) fn key(&self) -> EvaluationKey {
         (self.id, self.check, self.family)
     }
 
-    /// Returns the configured name of the health check under which this cluster's nodes are evaluated.
     pub(super) fn check_key(&self) -> &'s Arc<str> {
         &self.plan.checks[usize::from(self.check.0)].key
     }
 
-    /// Returns the cluster's node addresses in the evaluated address family, in configuration order, each
-    /// with its node and any operator override. Omits addresses that service discovery has added and that
-    /// have never been up.
+    /// Returns the addresses in configuration order, without discovered ones that have never been up.
     pub(super) fn members(&self) -> impl Iterator<Item = PoolMember<'s>> {
         self.all_members().filter(|member| !self.is_starting(member))
     }
 
-    /// Returns whether the node address `member` was discovered from an external inventory and has never
-    /// passed this health check, so that it is assumed to be booting.
+    /// Returns whether `member` comes from an inventory and has never passed this check, so that it is
+    /// assumed to be booting.
     pub(super) fn is_starting(&self, member: &PoolMember<'_>) -> bool {
         self.starting.checked_shr(member.index.into()).unwrap_or(0) & 1 == 1
     }
 
-    /// Returns whether the cluster has fewer than `min_nodes` nodes only because nodes that its external
-    /// inventory has added are still booting: all the others are available.
+    /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.
     pub(super) fn is_scaling_up(&self) -> bool {
         self.starting != 0
             && self.node_count() < usize::from(self.cluster.min_nodes)
             && self.unavailable_nodes().is_empty()
     }
 
-    /// Returns all of the cluster's node addresses in the evaluated address family, including those that are
-    /// still booting, in configuration order, each with its node and any operator override.
+    /// Returns the addresses in configuration order, including those that are still booting.
     pub(super) fn all_members(&self) -> impl Iterator<Item = PoolMember<'s>> {
         let (family, pools) = (self.family, self.pools);
         let nodes = self.cluster.nodes.iter().enumerate();
@@ -177,39 +164,35 @@ impl<'s> PoolEvaluation<'s> {
         })
     }
 
-    /// Returns when the node address `member` went down, ignoring operator overrides, or `None` if it is not
-    /// down.
+    /// Ignores overrides. Returns `None` if `member` is not down.
     pub(super) fn down_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
         self.matching_since(self.check, member.index, &|state| state.effective_verdict == Verdict::Down)
     }
 
-    /// Returns when the node address `member` went down, or started to fail some of its probes while staying
-    /// in rotation. Returns `None` if neither applies.
+    /// Returns when `member` went down, or started to fail some of its probes while staying in rotation.
     pub(super) fn failing_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
         self.matching_since(self.check, member.index, &is_failing)
     }
 
-    /// Returns the state of each component of a composite health check under which the node address `member`
-    /// is down or partially failing, lowest protocol layer first. A simple check is its own only component.
+    /// Returns the component checks under which `member` is down or partially failing, lowest protocol layer
+    /// first. A simple check is its own only component.
     pub(super) fn failing_layers(&self, member: &PoolMember<'_>) -> impl Iterator<Item = &'s TargetState> {
         let layers = leaf_checks(&self.plan.checks, self.check).into_iter();
         let states = layers.filter_map(|layer| self.target_states.get(&(layer, member.index)).copied());
         states.filter(|states| is_failing(states))
     }
 
-    /// Returns whether an address passes this health check, but an operator's `drain` or `down` override
-    /// keeps it out of DNS responses.
     pub(super) fn has_healthy_withdrawn_node(&self) -> bool {
         self.members().any(|member| member.is_withdrawn() && self.verdict(&member) == Some(Verdict::Up))
     }
 
-    /// Returns the health check's verdict on the node address `member`, or `None` if nothing probes it.
+    /// Returns `None` if nothing probes `member`.
     pub(super) fn verdict(&self, member: &PoolMember<'_>) -> Option<Verdict> {
         self.combined_verdict(self.check, member.index)
     }
 
-    /// Returns the verdict of `check` on the node address with the index `member`, recursively combining the
-    /// components of a composite check. Returns `None` if any of them does not probe it.
+    /// Recursively combines the components of a composite check. Returns `None` if any of them does not probe
+    /// `member`.
     fn combined_verdict(&self, check: CheckId, member: u8) -> Option<Verdict> {
         let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
             return Some(self.target_states.get(&(check, member))?.effective_verdict);
@@ -219,13 +202,12 @@ impl<'s> PoolEvaluation<'s> {
         Some(combine_verdicts(several.min_up, layers?))
     }
 
-    /// Returns the health state of each of the cluster's addresses under each check, including checks and
-    /// families other than this evaluation's.
+    /// Includes checks and families other than this evaluation's.
     pub(super) fn targets(&self) -> &'s [TargetState] {
         &self.pools.targets
     }
 
-    /// Returns whether the health check under which these nodes are evaluated is a composite of other checks.
+    /// Returns whether the check is a composite of other checks.
     pub(super) fn is_layered(&self) -> bool {
         matches!(self.plan.checks[usize::from(self.check.0)].kind, CheckKind::Composite(_))
     }
@@ -247,8 +229,8 @@ impl<'s> PoolEvaluation<'s> {
         self.members().map(|member| member.node_index).collect::<BTreeSet<_>>().len()
     }
 
-    /// Takes all addresses of one node, and returns that node and since when it has been unavailable if every
-    /// address is down, unknown or removed by an override.
+    /// `members` are all addresses of one node. It is unavailable if each is down, unknown or removed by an
+    /// override.
     fn check_unavailable(&self, members: &[PoolMember<'s>]) -> Option<UnavailableNode<'s>> {
         let first = members.first()?;
         if first.is_withdrawn() {
@@ -265,9 +247,8 @@ impl<'s> PoolEvaluation<'s> {
         Some((since.into_iter().max(), first.node))
     }
 
-    /// Returns when the health of the node address with the index `member` under `check` started to satisfy
-    /// `predicate`, or `None` if it does not. For a composite check, this is when enough components satisfied
-    /// it to leave fewer than the required number.
+    /// Returns when the health of `member` started to satisfy `predicate`, or `None` if it does not. For a
+    /// composite check, this is when enough components satisfied it to leave fewer than the required number.
     fn matching_since(
         &self,
         check: CheckId,

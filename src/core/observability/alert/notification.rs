@@ -12,24 +12,19 @@ use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, Ale
 /// more.
 pub const MAX_LISTED_ALERTS: usize = 50;
 
-/// What happened to the alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertEvent {
-    /// The alerts started firing.
     Fired,
     /// A reminder that the alerts are still firing.
     Repeated,
-    /// The alerts resolved.
     Resolved,
 }
 
 /// One message about a group of related alerts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notification {
-    /// What happened to the alerts.
     pub event: AlertEvent,
-    /// The kind of the alerts.
     pub kind: AlertKind,
     /// The group in which the alerts were first reported.
     pub group: AlertGroup,
@@ -63,14 +58,12 @@ pub struct AlertGroup {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertScope {
-    /// A cluster.
     Cluster(Arc<str>),
     /// A region in which most clusters are affected.
     Region(Arc<str>),
 }
 
 impl AlertScope {
-    /// Returns the configured name of the cluster or region by which alerts are grouped.
     pub(crate) fn key(&self) -> &Arc<str> {
         match self {
             AlertScope::Cluster(key) | AlertScope::Region(key) => key,
@@ -81,7 +74,6 @@ impl AlertScope {
 /// An alert, as it appears in notifications and in the list of firing alerts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// The kind of problem, and what it affects.
     pub identity: AlertKey,
     /// A one-line description for operators.
     pub summary: String,
@@ -96,8 +88,6 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Creates the alert that is shown and sent for a detected problem, copying the `condition`'s kind,
-    /// labels, summary, start time and region.
     pub(crate) fn from_condition(condition: &AlertCondition) -> Alert {
         Alert {
             identity: condition.identity.clone(),
@@ -114,13 +104,10 @@ impl Alert {
 pub(super) struct AffectedCount {
     /// How many nodes or clusters are down now, regardless of when they were reported.
     pub(super) affected: usize,
-    /// The total number of nodes or clusters.
     pub(super) total: usize,
 }
 
-/// Formats the summary line of a notification that the alerts in `conditions`, all of the given `kind`, have
-/// fired, are still firing or have resolved, as `event` says. `scope` is the name of their cluster or region,
-/// and `counts` says how many of its nodes or clusters are affected.
+/// `conditions` are all of `kind`. `scope` is the name of their cluster or region.
 pub(super) fn format_summary(
     event: AlertEvent,
     kind: AlertKind,
@@ -146,9 +133,7 @@ pub(super) fn format_summary(
     sanitize_line(&format!("{prefix}{sentence}"))
 }
 
-/// Formats an alert notification's summary from the `counts` of affected nodes or clusters in the cluster or
-/// region named `scope`, such as "sin: 2 of 8 nodes down". `conditions` are the notification's alerts, all of
-/// the given `kind`. If `event` says that they resolved, the summary says how many recovered.
+/// Formats a summary such as "sin: 2 of 8 nodes down" or, for resolved alerts, how many recovered.
 fn format_count_summary(
     event: AlertEvent,
     kind: AlertKind,
@@ -181,18 +166,14 @@ fn format_count_summary(
     format!("{scope}: {affected} of {total} {plural_noun} {firing_state}{alert_count}")
 }
 
-/// The phrases that a summary uses to count nodes or clusters.
 struct CountPhrases {
     plural_noun: &'static str,
-    /// The state of the nodes or clusters while the alert is firing.
     firing_state: &'static str,
-    /// The state of the nodes or clusters after the alert has resolved.
     resolved_state: &'static str,
 }
 
 impl CountPhrases {
-    /// Returns the words for a summary that counts alerts of `kind`, such as "nodes", "down" and, once
-    /// resolved, "recovered". The default wording is for clusters that are down.
+    /// The default wording is for clusters that are down.
     fn for_kind(kind: AlertKind) -> CountPhrases {
         let [plural_noun, firing_state, resolved_state] = match kind {
             AlertKind::CertificateLastDays => ["nodes", "within 2 days of certificate expiry", "renewed"],
@@ -209,8 +190,6 @@ impl CountPhrases {
     }
 }
 
-/// Returns the name of the cluster that an alert condition concerns, and of the node if there is one, so that
-/// notification summaries can count them. Returns `None` if it concerns no cluster.
 pub(super) fn cluster_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {
     let AffectedCluster { cluster, .. } = condition.place.as_ref()?;
     Some((cluster, condition.identity.label(AlertLabel::Node)))

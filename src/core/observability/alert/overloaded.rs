@@ -11,8 +11,7 @@ use crate::steering::balance::output::BalanceRole;
 /// minute.
 const OVERLOAD_THRESHOLD: f64 = 1.2;
 
-/// Returns an alert condition for each cluster whose utilization (load over capacity) is at least
-/// [`OVERLOAD_THRESHOLD`]. `all_clusters` is indexed by cluster ID.
+/// `all_clusters` is indexed by cluster ID.
 pub(super) fn overload_conditions(
     snapshot: &Snapshot,
     all_clusters: &[AffectedCluster],
@@ -52,8 +51,7 @@ pub(super) fn overload_conditions(
     clusters.filter_map(condition).collect()
 }
 
-/// Returns the mean of the loads that a cluster's nodes report to health probes, where 1.0 is full, or `None`
-/// if none reports one.
+/// 1.0 is full. Returns `None` if no node reports a load.
 fn mean_reported_load(pools: &ClusterPools) -> Option<f64> {
     let loads: Vec<f64> = pools.targets.iter().filter_map(|state| state.self_report.load).collect();
     (!loads.is_empty()).then(|| loads.iter().sum::<f64>() / loads.len() as f64)

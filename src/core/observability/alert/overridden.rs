@@ -12,8 +12,7 @@ use crate::health::overrides::EffectiveOverride;
 use crate::steering::service::ServiceId;
 use crate::topology::cluster::OverrideKind;
 
-/// Returns the operator override (`drain`, `down` or `up`) of every node that can answer for a group of
-/// services, or `None` if any node has no override.
+/// Returns the override of every node that can answer for the group, or `None` if any node has none.
 fn overrides_covering_group<'s>(
     snapshot: &'s Snapshot,
     group: &ServiceGroup,
@@ -22,8 +21,8 @@ fn overrides_covering_group<'s>(
     pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect()
 }
 
-/// Returns the worst impact on viewers (end users) among the services whose nodes all have an operator
-/// override, at least one of which is `verdict` (`drain`, `down` or `up`).
+/// Returns the worst impact among the services whose nodes all have an override, at least one of which is
+/// `verdict`.
 pub(super) fn override_impact(
     analyzer: &ViewerImpactAnalyzer<'_>,
     snapshot: &Snapshot,
@@ -39,8 +38,8 @@ pub(super) fn override_impact(
     groups.filter_map(group_impact).max().unwrap_or_default()
 }
 
-/// Returns an alert condition for each set of operator overrides (`drain`, `down` or `up`) that covers every
-/// node of a service. A set that comes only from the configuration is not reported.
+/// Returns a condition for each set of overrides that covers every node of a service, unless the set is only
+/// from the configuration.
 pub(super) fn all_overridden_conditions(
     snapshot: &Snapshot,
     to_unix_time: impl Fn(Instant) -> Duration,
@@ -72,8 +71,6 @@ pub(super) fn all_overridden_conditions(
     by_key.into_iter().map(condition).collect()
 }
 
-/// Formats the alert summary for operator overrides that cover all nodes of `services`. `key` is the alert's
-/// key, whose labels say what is overridden and how.
 fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<ServiceId>) -> String {
     let label = |label| key.label(label).map_or("", |value| value);
     let (target, verdict) = (label(AlertLabel::Target), label(AlertLabel::Verdict));

@@ -53,7 +53,6 @@ impl NotificationQueue {
             .map(|fired| Arc::clone(&fired.group.name))
     }
 
-    /// Returns the next notification to deliver.
     pub fn peek(&self) -> Option<&Arc<Notification>> {
         self.pending.front()
     }
@@ -71,7 +70,6 @@ impl NotificationQueue {
         self.revision
     }
 
-    /// Returns all queued notifications.
     pub fn pending(&self) -> impl Iterator<Item = &Arc<Notification>> {
         self.pending.iter()
     }
@@ -115,7 +113,6 @@ mod tests {
         queue
     }
 
-    /// Pushes a new notification to a full queue, and returns what was dropped.
     fn push_and_collect_dropped(queue: &mut NotificationQueue) -> Vec<(AlertEvent, String)> {
         let dropped = queue.push(sample_notification(AlertEvent::Fired, "new"));
         dropped.iter().map(|dropped| (dropped.event, dropped.group.name.to_string())).collect()

@@ -12,41 +12,30 @@ use super::template::{BodyEscaping, MessageTemplate};
 use super::timing::AlertTiming;
 use crate::health::check::ExpectedJsonValue;
 
-/// The alerting configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertingConfig {
-    /// The timing of notifications.
     pub timing: AlertTiming,
     /// The maximum age of a GeoIP database; default 180 days.
     pub max_database_age: Duration,
     /// The maximum age of the newest measurement in an RTT table; default 3 days.
     pub max_measurement_age: Duration,
-    /// All receivers, by name.
     pub receivers: BTreeMap<Arc<str>, Arc<AlertReceiver>>,
 }
 
-/// A receiver of notifications.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlertReceiver {
-    /// The receiver's configured name.
     pub name: Arc<str>,
-    /// Selects the alerts that the receiver gets.
     pub filter: AlertFilter,
     /// Whether the receiver is also notified when alerts resolve. A phone need not ring for that.
     pub send_resolved: bool,
-    /// The runbook that its notifications link to.
     pub runbook: RunbookLink,
-    /// How the receiver is notified.
     pub delivery: DeliveryMethod,
 }
 
 impl AlertReceiver {
-    /// Returns whether an alert notification should be sent to this receiver (a destination such as a webhook
-    /// or mailbox), given its filter and delivery method.
-    ///
-    /// Alertmanager gets none; it is sent the list of firing alerts instead. A message template with
-    /// `{{action}}` opens and closes incidents. Its receiver is not notified when only some alerts of a group
-    /// resolve, because that would reopen an incident that someone has closed.
+    /// Alertmanager gets no notifications; it is sent the list of firing alerts instead. A template with
+    /// `{{action}}` opens and closes incidents, so its receiver is not notified when only some alerts of a
+    /// group resolve: that would reopen an incident that someone has closed.
     pub fn accepts_notification(&self, notification: &Notification) -> bool {
         let is_resolved = notification.event == AlertEvent::Resolved;
         let is_partial = is_resolved && notification.firing > 0;
@@ -83,11 +72,9 @@ pub enum DeliveryMethod {
 /// An endpoint that receives HTTP POST requests.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WebhookEndpoint {
-    /// Whether to use TLS.
     pub is_tls: bool,
     /// The host's name or address, without brackets.
     pub host: String,
-    /// The port.
     pub port: u16,
     /// Path and query. Some services put a secret there.
     pub path: SecretString,
@@ -109,7 +96,6 @@ pub struct WebhookEndpoint {
 pub struct HttpProxy {
     /// The proxy's name or address, without brackets.
     pub host: String,
-    /// The proxy's port.
     pub port: u16,
     /// User and password for Basic authentication, if the proxy requires them.
     pub login: Option<(String, SecretString)>,
@@ -129,7 +115,6 @@ pub struct DeliveryCriteria {
 /// The settings of a bot that posts to a group chat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChatBotConfig {
-    /// The chat service that hosts the group.
     pub platform: ChatPlatform,
     /// The key for signing requests, if the bot requires it.
     pub secret: Option<SecretString>,
@@ -169,15 +154,12 @@ pub struct ExecReceiverConfig {
 pub struct EmailConfig {
     /// The server's name or address, without brackets.
     pub host: String,
-    /// The server's port.
     pub port: u16,
-    /// How TLS is used.
     pub tls: MailTls,
     /// Trusted root certificates in PEM, or `None` for the built-in ones.
     pub root_certs: Option<Arc<[u8]>>,
     /// User and password, if the server requires them.
     pub login: Option<(String, SecretString)>,
-    /// The sender's address.
     pub from: String,
     /// The recipients' mailboxes; at least one.
     pub to: Vec<String>,
@@ -190,7 +172,6 @@ pub enum MailTls {
     StartTls,
     /// Implicit TLS, from the first byte (RFC 8314).
     Tls,
-    /// No TLS.
     None,
 }
 
@@ -199,8 +180,6 @@ impl MailTls {
     pub const ALL: [(&str, MailTls); 3] =
         [("starttls", MailTls::StartTls), ("tls", MailTls::Tls), ("none", MailTls::None)];
 
-    /// Returns the standard SMTP port for this mode: 587 for STARTTLS, 465 for implicit TLS, and 25 without
-    /// TLS.
     pub fn default_port(self) -> u16 {
         match self {
             MailTls::StartTls => 587,
@@ -215,7 +194,6 @@ impl MailTls {
 pub struct SecretString(pub String);
 
 impl fmt::Debug for SecretString {
-    /// Writes `<redacted>` instead of the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<redacted>")
     }
@@ -223,7 +201,6 @@ impl fmt::Debug for SecretString {
 
 /// Test fixture, also for the tests of other crates.
 impl WebhookEndpoint {
-    /// Returns a webhook endpoint for `http://127.0.0.1/`, without a token or headers.
     pub fn localhost() -> WebhookEndpoint {
         let (host, path) = ("127.0.0.1".into(), SecretString("/".into()));
         WebhookEndpoint {
@@ -242,7 +219,6 @@ impl WebhookEndpoint {
 
 /// Test fixture, also for the tests of other crates.
 impl AlertReceiver {
-    /// Creates an alert receiver (a destination for notifications) that gets all alerts through `delivery`.
     pub fn unfiltered(delivery: DeliveryMethod) -> AlertReceiver {
         let (filter, runbook) = Default::default();
         AlertReceiver { name: "oncall".into(), filter, send_resolved: true, runbook, delivery }

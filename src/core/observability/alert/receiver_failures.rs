@@ -43,20 +43,19 @@ impl ReceiverFailureMonitor {
         });
     }
 
-    /// Records that an alert notification was delivered, which ends any failure.
     pub fn record_success(&mut self) {
         self.0 = None;
     }
 
-    /// Records that an attempt to deliver an alert notification failed with `error` and will be retried.
+    /// Records a failed attempt that will be retried.
     pub fn record_failure(&mut self, error: &str, now: Duration) {
         let failures = self.0.get_or_insert_with(|| ConsecutiveFailures { since: now, ..Default::default() });
         failures.count += 1;
         failures.last_error = sanitize_line(error);
     }
 
-    /// Records that an alert notification was rejected with `error` and dropped. PagerDuty, for example,
-    /// rejects an invalid routing key this way.
+    /// Records that a notification was rejected and dropped. PagerDuty, for example, rejects an invalid
+    /// routing key this way.
     pub fn record_drop(&mut self, error: &str, now: Duration) {
         self.record_failure(error, now);
         if let Some(failures) = &mut self.0 {
@@ -64,16 +63,14 @@ impl ReceiverFailureMonitor {
         }
     }
 
-    /// Records that no alert notification is waiting for this destination (such as a webhook), for example
-    /// because another nameserver has delivered it. The destination then no longer counts as failing, unless
-    /// a notification to it was dropped recently.
+    /// Ends the failure, unless a notification was dropped recently. The queue can empty because another
+    /// nameserver delivered it.
     pub fn record_empty_queue(&mut self, now: Duration) {
         let is_recent = |dropped_at: Duration| now.saturating_sub(dropped_at) < DROP_REPORT_TIME;
         self.0 = self.0.take().filter(|failures| failures.dropped_at.is_some_and(is_recent));
     }
 
-    /// Returns an alert condition if notifications to `destination`, an alert receiver or one of its email
-    /// recipients, keep failing or one was dropped.
+    /// `destination` is a receiver or one of its email recipients.
     pub fn condition(&self, destination: &Arc<str>, now: Duration) -> Option<AlertCondition> {
         let ConsecutiveFailures { since, count, last_error, dropped_at } = self.0.as_ref()?;
         let is_failing = dropped_at.is_some()

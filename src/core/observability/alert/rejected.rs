@@ -79,16 +79,15 @@ impl RejectionMonitor {
         self.0.insert(source, streak);
     }
 
-    /// Records an accepted UPDATE of `names`. It ends the sender's streak of rejected UPDATEs, unless it is
-    /// an unrelated batch from a client that keeps retrying the rejected one.
+    /// Ends the sender's streak of rejections, unless `names` is an unrelated batch from a client that keeps
+    /// retrying the rejected one.
     pub fn record_accepted(&mut self, source: &UpdateSource, names: &BTreeSet<Name>) {
         if let Some(streak) = self.0.get_mut(source) {
             streak.is_resolved |= !streak.is_interleaved || !streak.names.is_disjoint(names);
         }
     }
 
-    /// Returns an alert condition for each TSIG key whose UPDATEs are still being rejected repeatedly, and
-    /// forgets keys that have had no rejection for a long time.
+    /// Also discards keys that have had no rejection for a long time.
     pub fn conditions(&mut self, now: Instant) -> Vec<AlertCondition> {
         let quiet = |streak: &RejectionStreak| now.saturating_duration_since(streak.last_rejected);
         self.0.retain(|_, streak| quiet(streak) < MAX_QUIET_PERIOD);
@@ -101,8 +100,6 @@ impl RejectionMonitor {
     }
 }
 
-/// Builds the alert condition for a sender (a TSIG key) whose dynamic UPDATEs to a zone are being rejected
-/// repeatedly.
 fn rejection_condition(
     UpdateSource { zone, key, cluster }: &UpdateSource,
     streak: &RejectionStreak,

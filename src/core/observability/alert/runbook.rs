@@ -16,8 +16,6 @@ pub const ALERT_PLACEHOLDER: &str = "alert";
 pub struct RunbookLink(pub Arc<MessageTemplate>);
 
 impl Default for RunbookLink {
-    /// Returns the link that alerts carry unless another is configured: the default path of the operations
-    /// runbook.
     fn default() -> RunbookLink {
         RunbookLink(Arc::new(
             MessageTemplate::parse(DEFAULT_RUNBOOK_PATH, &[])
@@ -37,7 +35,6 @@ impl RunbookLink {
         }
     }
 
-    /// Returns the link for an alert kind if it is an HTTP or HTTPS URL.
     pub(crate) fn http_url_for(&self, kind: AlertKind) -> Option<String> {
         Some(self.link_for(kind)).filter(|page| page.starts_with("https://") || page.starts_with("http://"))
     }

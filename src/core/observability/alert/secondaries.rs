@@ -58,8 +58,7 @@ pub fn old_tls_conditions(
     by_address.into_iter().map(to_condition)
 }
 
-/// Builds an alert condition of `kind` for the secondary nameserver at `address`. `description` states the
-/// problem with the first affected zone, and `other_zones` counts the rest.
+/// `description` states the problem with the first affected zone, and `other_zones` counts the rest.
 fn secondary_condition(
     kind: AlertKind,
     address: &impl ToString,
@@ -93,8 +92,6 @@ pub struct RestoredSecondaryAlerts {
 }
 
 impl RestoredSecondaryAlerts {
-    /// Creates the set of alerts about secondary nameservers that stay active for a while after a restart at
-    /// `now`. Takes them from `reported`, the alerts that were firing before the restart.
     pub fn from_stored(reported: &[StoredAlert], now: Instant) -> RestoredSecondaryAlerts {
         let conditions = reported.iter().map(|stored| &stored.condition);
         let matching =
@@ -102,8 +99,8 @@ impl RestoredSecondaryAlerts {
         RestoredSecondaryAlerts { conditions: matching.cloned().collect(), started_at: now }
     }
 
-    /// Returns the alert conditions about secondary nameservers that were restored after a restart and are
-    /// not also in `current`. First discards those that have timed out or no longer apply.
+    /// Returns the restored conditions that are not in `current`, after discarding those that have timed out
+    /// or no longer apply.
     pub fn active_conditions(
         &mut self,
         snapshot: &Snapshot,

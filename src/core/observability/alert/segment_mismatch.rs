@@ -21,7 +21,6 @@ const MAX_MISMATCH_CONDITIONS: usize = 20;
 /// The nodes whose HLS segments differ from those of nodes that the same client can get.
 #[derive(Debug, Default)]
 pub struct SegmentMismatches {
-    /// The summary of each condition.
     summaries: BTreeMap<AlertKey, String>,
     /// The warning for each target that differs.
     warnings: HashMap<TargetKey, String>,
@@ -31,9 +30,7 @@ pub struct SegmentMismatches {
 type ListedSegments<'s> = (&'s ProbeTarget, &'s SegmentWindow);
 
 impl SegmentMismatches {
-    /// Finds the nodes whose HLS playlists list different segments although a service can send the same
-    /// client to both, in one answer or in successive ones. `windows` holds the segments of each probed
-    /// address whose playlist is steady enough to compare.
+    /// `windows` holds the segments of each target whose playlist is steady enough to compare.
     pub fn new(snapshot: &Snapshot, windows: &HashMap<TargetKey, SegmentWindow>) -> SegmentMismatches {
         let mut mismatches = SegmentMismatches::default();
         if windows.is_empty() {
@@ -62,8 +59,6 @@ impl SegmentMismatches {
         mismatches
     }
 
-    /// Returns an alert condition for each group of services and each health check whose nodes list different
-    /// HLS segments, up to `MAX_MISMATCH_CONDITIONS`.
     pub fn conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let condition = |(identity, summary): (&AlertKey, &String)| AlertCondition {
             identity: identity.clone(),
@@ -75,14 +70,10 @@ impl SegmentMismatches {
         self.summaries.iter().take(MAX_MISMATCH_CONDITIONS).map(condition).collect()
     }
 
-    /// Returns the warning to show for a probed address if its HLS playlist lists different segments than
-    /// those of other nodes.
     pub fn warning_for(&self, target: &TargetKey) -> Option<&str> {
         self.warnings.get(target).map(String::as_str)
     }
 
-    /// Records an alert summary and a warning that the nodes `target` and `peer` list different HLS segments.
-    /// `service`, and `other_services` more, can send a client to both.
     fn add_mismatch(
         &mut self,
         service: &Service,
@@ -113,15 +104,12 @@ impl SegmentMismatches {
     }
 }
 
-/// Returns whether the service that `route` answers for is in a dynamic zone, one that accepts RFC 2136
-/// updates.
 fn is_dynamic(snapshot: &Snapshot, route: &ServiceRoute) -> bool {
     snapshot.plan.served_zones[route.zone as usize].dynamic.is_some()
 }
 
-/// Returns the probed addresses of `route`'s service whose HLS segments differ from those of at least half of
-/// the nodes that the same client can be sent to, each paired with one such node. `by_cluster` holds the
-/// probed playlists.
+/// Returns the targets whose segments differ from those of at least half of the nodes that the same client
+/// can get, each paired with one such node.
 fn find_differing_targets<'s>(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -155,8 +143,7 @@ fn find_differing_targets<'s>(
     differing
 }
 
-/// Filters `by_cluster`, the probed HLS playlists, to those of the nodes that are in DNS responses for
-/// `route` (one service in one address family), under its health check. Omits clusters that have none.
+/// Filters `by_cluster` to the nodes that are in rotation for `route`. Omits clusters that have none.
 fn playlists_in_rotation<'s>(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -185,9 +172,8 @@ fn playlists_in_rotation<'s>(
     members
 }
 
-/// Maps each cluster of `route` (one service in one address family) to the clusters whose nodes a client can
-/// get together with one of its nodes. That includes the cluster itself, unless each client always gets the
-/// same single node of it.
+/// Maps each cluster of `route` to the clusters whose nodes a client can get together with one of its nodes.
+/// That includes the cluster itself, unless each client always gets the same single node of it.
 fn clusters_returned_together(
     snapshot: &Snapshot,
     route: &ServiceRoute,

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 
-/// A problem with a signed zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SigningFault {
-    /// The zone.
     pub zone: Arc<str>,
     /// [`AlertKind::ZoneUntrusted`] or [`AlertKind::KeysUnusable`].
     pub kind: AlertKind,
@@ -18,7 +16,6 @@ pub struct SigningFault {
     pub description: Arc<str>,
 }
 
-/// Returns an alert condition for each DNSSEC signing problem in `faults`, labeled with its zone.
 pub fn signing_conditions(faults: &[SigningFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
         identity: AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },

@@ -8,7 +8,6 @@ use super::condition::{AlertCondition, AlertKind};
 /// The slow path has recovered once it has rejected nothing for this long.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(5);
 
-/// Monitors whether the slow path is rejecting queries.
 #[derive(Debug, Default)]
 pub struct SlowPathMonitor {
     /// The count at the last call to [`SlowPathMonitor::update`]. It is `None` before the first call, because
@@ -19,8 +18,7 @@ pub struct SlowPathMonitor {
 }
 
 impl SlowPathMonitor {
-    /// Records how many queries the slow path (on-demand signing, explanations and UPDATEs) has rejected
-    /// since startup because of overload. Returns an alert condition until that count has not grown for 5 s.
+    /// `rejected` is the total since startup. Returns a condition until that count has not grown for 5 s.
     pub fn update(&mut self, rejected: u64, now: Instant, unix_time: Duration) -> Option<AlertCondition> {
         if self.last_rejected.replace(rejected).is_some_and(|before| rejected > before) {
             self.overload = Some((self.overload.map_or(unix_time, |(since, _)| since), now));

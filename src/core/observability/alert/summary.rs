@@ -27,15 +27,12 @@ use crate::topology::cluster::{IpFamily, OverrideKind};
 pub struct ActiveProblem {
     /// The alert name; see [`AlertKind::name`].
     pub alert: Cow<'static, str>,
-    /// The severity of the alert.
     pub severity: AlertSeverity,
     /// The alert's labels by name, which identify what is affected.
     pub labels: BTreeMap<Cow<'static, str>, Arc<str>>,
-    /// The region of the affected cluster, if it has one.
     pub region: Option<Arc<str>>,
     /// The summary of the first condition.
     pub summary: String,
-    /// The impact on viewers.
     pub viewers: ViewerImpact,
     /// When the earliest condition started (RFC 3339).
     pub since: String,
@@ -47,8 +44,6 @@ pub struct ActiveProblem {
 }
 
 impl ActiveProblem {
-    /// Creates an entry for the server's status summary from a single alert. `stage` says whether the alert
-    /// is pending or firing, for example, and `viewers` is its effect on end users.
     pub fn from_alert(alert: &Alert, stage: AlertStage, viewers: ViewerImpact) -> ActiveProblem {
         let Alert { identity: AlertKey { kind, labels }, summary, since, region, .. } = alert;
         ActiveProblem {
@@ -64,14 +59,12 @@ impl ActiveProblem {
         }
     }
 
-    /// Returns the value of one of this problem's alert labels, such as its cluster or node name, or an empty
-    /// string if the label is absent.
+    /// Returns an empty string if the label is absent.
     pub fn label(&self, label: AlertLabel) -> &str {
         self.labels.get(label.name()).map_or("", |value| value)
     }
 
-    /// Merges in `other`, an alert about the same problem for another address, family or check. Keeps the
-    /// worse impact on end users, the earlier start time and both summaries, and is firing if either is.
+    /// Keeps the worse impact, the earlier start time and both summaries, and is firing if either is.
     fn merge(&mut self, other: ActiveProblem) {
         self.viewers = self.viewers.max(other.viewers);
         if other.since < self.since {
@@ -84,15 +77,13 @@ impl ActiveProblem {
     }
 }
 
-/// Returns the alert key without its family, address and check labels, so that alerts that differ only in
-/// those are summarized as one problem.
+/// Removes the family, address and check labels, so that alerts that differ only in those are one problem.
 fn problem_key(key: &AlertKey) -> AlertKey {
     let is_common = |label| !matches!(label, AlertLabel::Family | AlertLabel::Address | AlertLabel::Check);
     let labels = key.labels.iter().filter(|(label, _)| is_common(*label)).cloned();
     AlertKey { kind: key.kind, labels: labels.collect() }
 }
 
-/// A summary of all current problems.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProblemSummary {
@@ -109,9 +100,8 @@ pub struct ProblemSummary {
 const WARM_UP_MESSAGE: &str = "Starting up; waiting for the first health check results";
 
 impl ProblemSummary {
-    /// Builds the server's status summary, merging alert conditions that concern the same problem.
-    /// `conditions` must be all active ones. `stages` holds the stage (such as pending or firing) and start
-    /// time of those that the alert manager tracks.
+    /// `conditions` must be all active ones. `stages` holds the stage and start time of those that the alert
+    /// manager tracks.
     pub fn new<'c>(
         snapshot: &Snapshot,
         conditions: impl IntoIterator<Item = &'c AlertCondition>,
@@ -148,14 +138,11 @@ impl ProblemSummary {
         ProblemSummary { viewers, headline, problems }
     }
 
-    /// Joins the sentence about whether clients are being served and the headline about the most severe
-    /// problem into one status line.
     pub fn one_line_summary(&self) -> String {
         let sentences = [&*self.viewers, &*self.headline];
         sentences.into_iter().filter(|sentence| !sentence.is_empty()).collect::<Vec<_>>().join(". ")
     }
 
-    /// Returns whether all viewers (end users) get DNS answers that point to healthy nodes.
     pub fn are_viewers_served(&self) -> bool {
         self.problems.iter().all(|problem| problem.viewers.are_viewers_served())
     }
@@ -166,20 +153,17 @@ impl ProblemSummary {
     }
 }
 
-/// Returns whether this entry of the status summary is about an operator's `down` override that takes all
-/// nodes of a service out of DNS responses.
+/// Returns whether `problem` is a `down` override that covers all nodes of a service.
 fn is_all_forced_down(problem: &ActiveProblem) -> bool {
     problem.alert == AlertKind::AllOverridden.name()
         && problem.label(AlertLabel::Verdict) == OverrideKind::Down.keyword()
 }
 
-/// Converts the first letter of a sentence to uppercase.
 fn capitalize(sentence: &str) -> String {
     let mut letters = sentence.chars();
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }
 
-/// Returns the problems that are more severe than informational.
 fn warnings_and_above(problems: &[ActiveProblem]) -> impl Iterator<Item = &ActiveProblem> {
     problems.iter().filter(|problem| problem.severity != AlertSeverity::Info)
 }
@@ -193,8 +177,6 @@ struct SummaryContext<'s> {
 }
 
 impl SummaryContext<'_> {
-    /// Returns the status summary's sentence on end users: that clients are being served, or which names
-    /// leave them without a healthy node. During startup, it says that the server is warming up.
     fn format_viewer_status(&self) -> String {
         if self.snapshot.is_warming_up {
             return WARM_UP_MESSAGE.into();
@@ -246,9 +228,7 @@ impl SummaryContext<'_> {
         format!("Clients{qualifier} {}", worst.description())
     }
 
-    /// Returns the names of the services with no healthy node, each with its address family if only one is
-    /// down. Considers only the service groups (services that are always down together) whose index
-    /// `include_group` accepts.
+    /// Returns the services with no healthy node, in the service groups whose index `include_group` accepts.
     fn down_services(&self, include_group: impl Fn(usize) -> bool) -> BTreeSet<AffectedName> {
         let plan = &self.snapshot.plan;
         let mut families: BTreeMap<u32, [Option<bool>; 2]> = BTreeMap::new();
@@ -272,8 +252,6 @@ impl SummaryContext<'_> {
         families.into_iter().filter_map(affected_name).collect()
     }
 
-    /// Returns the headline of the server's status summary: a sentence that names the most severe problem and
-    /// counts the others, or says that there are none.
     fn format_headline(&self) -> String {
         let Some(first) = warnings_and_above(self.problems).next() else {
             return match self.problems {
@@ -313,8 +291,7 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline of the server's status summary when services have no healthy node. It names the
-    /// cause if an operator's override removed all nodes, or if this server may be cut off from the network.
+    /// Names the cause if an override removed all nodes, or if this server may be isolated.
     fn format_all_down(&self) -> String {
         let down = self.down_services(|_| true);
         let services = match down.first() {
@@ -335,8 +312,6 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline of the server's status summary when there are no problems: the number of nodes,
-    /// how many of them operators have drained or forced down, and how many are still booting.
     fn format_all_healthy(&self) -> String {
         let nodes = || self.node_states.iter().filter(|nodes| nodes.is_used).flat_map(|nodes| &nodes.states);
         let out =
@@ -353,9 +328,7 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Returns the headline of the server's status summary for a cluster with no healthy node in rotation,
-    /// including why its health checks fail. Returns `None` if the cluster is down only for one address
-    /// family or some services.
+    /// Returns `None` if the cluster is down only for one address family or some services.
     fn format_cluster_down(&self, problem: &ActiveProblem) -> Option<String> {
         let key = problem.label(AlertLabel::Cluster);
         let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
@@ -389,7 +362,6 @@ impl SummaryContext<'_> {
         Some(format!("Cluster {key} is down: {healthy}/{started} nodes healthy{exclusion}{cause}"))
     }
 
-    /// Returns the headline of the server's status summary when `problem` is a single failing node.
     fn format_node_down(&self, problem: &ActiveProblem) -> String {
         let [cluster, node] = [AlertLabel::Cluster, AlertLabel::Node].map(|label| problem.label(label));
         let targets = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);
@@ -424,15 +396,12 @@ struct AffectedName {
 }
 
 impl AffectedName {
-    /// Creates an entry for a service or zone that a status summary names as affected, not limited to one
-    /// address family.
     fn new(name: String) -> AffectedName {
         AffectedName { name, only_family: None }
     }
 }
 
 impl fmt::Display for AffectedName {
-    /// Writes the service or zone name, followed by "over" and the address family if only one is affected.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)?;
         self.only_family.map_or(Ok(()), |family| write!(f, " over {}", family.name()))

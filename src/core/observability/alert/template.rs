@@ -26,22 +26,18 @@ pub enum BodyEscaping {
     Form,
 }
 
-/// Why a template is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemplateError {
     /// `{{` without `}}`.
     Unclosed,
-    /// An unknown placeholder.
     UnknownPlaceholder(String),
     /// The rendered text is not valid JSON. Contains the parser's message.
     InvalidJson(String),
-    /// The rendered text is not a valid form.
     InvalidForm,
 }
 
 impl fmt::Display for TemplateError {
-    /// Describes the error in an alert message template. An unknown placeholder is not named, because it
-    /// might be a secret.
+    /// Does not name an unknown placeholder, because it might be a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             TemplateError::Unclosed => f.write_str("`{{` has no closing `}}`"),
@@ -75,7 +71,6 @@ impl MessageTemplate {
         Ok(MessageTemplate { parts })
     }
 
-    /// Returns whether the template contains the placeholder `name`.
     pub fn has_placeholder(&self, name: &str) -> bool {
         self.parts
             .iter()
@@ -100,7 +95,6 @@ impl MessageTemplate {
         })
     }
 
-    /// Replaces the placeholders with values escaped for form fields.
     pub fn render_form(&self, values: &PlaceholderLookup<'_>) -> String {
         self.render(&|name| Some(form_urlencoded::byte_serialize(values(name)?.as_bytes()).collect()))
     }

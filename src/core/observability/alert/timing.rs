@@ -20,8 +20,6 @@ pub struct AlertTiming {
 }
 
 impl Default for AlertTiming {
-    /// Returns the default delays: alerts fire after 30 s, resolve after 60 s, wait 10 s for related alerts,
-    /// and repeat every 4 hours.
     fn default() -> AlertTiming {
         let [hold, resolve_after, group_wait, repeat] = [30, 60, 10, 4 * 3600].map(Duration::from_secs);
         AlertTiming { hold, resolve_after, group_wait, repeat }
@@ -32,18 +30,16 @@ impl Default for AlertTiming {
 const MAX_URGENT_GROUP_WAIT: Duration = Duration::from_secs(1);
 
 impl AlertTiming {
-    /// Returns how long a problem of this kind must persist before its alert fires; zero if it is urgent.
+    /// Returns zero for urgent kinds.
     pub(super) fn hold_for(&self, kind: AlertKind) -> Duration {
         if kind.is_urgent() { Duration::ZERO } else { self.hold }
     }
 
-    /// Returns how long a notification of this kind is delayed so that related alerts can be sent with it.
     /// The delay is capped for urgent kinds.
     pub(super) fn group_wait_for(&self, kind: AlertKind) -> Duration {
         if kind.is_urgent() { self.group_wait.min(MAX_URGENT_GROUP_WAIT) } else { self.group_wait }
     }
 
-    /// Returns how long a problem of this kind must be gone before its alert is reported as resolved.
     pub(super) fn resolve_delay_for(&self, kind: AlertKind) -> Duration {
         if kind.is_scheduled() { Duration::ZERO } else { self.resolve_after }
     }

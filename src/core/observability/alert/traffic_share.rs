@@ -9,10 +9,8 @@ pub(super) const FAILED_OVER_TO: &str = "; traffic has failed over to ";
 pub(super) const FAILS_OVER_WHERE_POSSIBLE: &str = "; traffic fails over where possible";
 pub(super) const SERVED_BY_OTHERS: &str = "; other clusters are serving all traffic";
 
-/// Adds traffic figures to the summary of each of the alert `conditions` about a cluster that is out of
-/// rotation in `snapshot`: the share of traffic that the cluster had, from `shares`, and which clusters get
-/// its queries now, once that is measured. Skips a cluster that still serves one address family or some
-/// services, because the share covers all of them.
+/// Skips a cluster that still serves one address family or some services, because the share covers all of
+/// them.
 pub fn add_traffic_shares(conditions: &mut [AlertCondition], snapshot: &Snapshot, shares: &ClusterShares) {
     for condition in conditions {
         let is_outage = matches!(condition.identity.kind, AlertKind::ClusterDown | AlertKind::ClusterShort);

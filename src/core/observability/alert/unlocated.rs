@@ -19,13 +19,11 @@ const END_SHARE: f64 = 0.4;
 /// Counts of steered answers since the server started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AnswerCounts {
-    /// All steered answers.
     pub steered: u64,
     /// The answers for which neither the client subnet nor the resolver had a known location.
     pub unlocated: u64,
 }
 
-/// Tracks the recent share of answers without a known location.
 #[derive(Debug, Default)]
 pub struct UnlocatedMonitor {
     /// The counts within the window, oldest first.
@@ -37,8 +35,7 @@ pub struct UnlocatedMonitor {
 }
 
 impl UnlocatedMonitor {
-    /// Records the running totals of steered answers and of those for clients with no known location. Returns
-    /// an alert condition while most recent answers were for such clients.
+    /// Records the running totals. Returns a condition while most recent answers had no known location.
     pub fn update(
         &mut self,
         counts: AnswerCounts,

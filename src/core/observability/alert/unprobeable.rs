@@ -71,7 +71,6 @@ pub(super) fn unprobeable_check_conditions(
     checks.into_iter().filter_map(condition).collect()
 }
 
-/// The targets of one check whose verdict is unknown.
 struct UnknownTargets<'s> {
     unknown: usize,
     total: usize,

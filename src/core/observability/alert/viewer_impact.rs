@@ -115,8 +115,7 @@ impl ViewerImpact {
         }
     }
 
-    /// Returns the impact on end users when all addresses in `family` are down and the other address family
-    /// works: `Ipv6Only` if IPv4 is down, and vice versa.
+    /// Returns `Ipv6Only` if IPv4 is down, and vice versa.
     fn for_family_outage(family: IpFamily) -> ViewerImpact {
         match family {
             IpFamily::V4 => ViewerImpact::Ipv6Only,
@@ -124,28 +123,25 @@ impl ViewerImpact {
         }
     }
 
-    /// Returns whether healthy clusters exist, but a steering policy rule keeps the affected viewers (end
-    /// users) away from them.
+    /// Returns whether healthy clusters exist, but a policy rule keeps the affected viewers away from them.
     pub(super) fn is_caused_by_rule(self) -> bool {
         matches!(self, ViewerImpact::SomeDownNodes | ViewerImpact::SomeUnanswered)
     }
 
-    /// Returns whether, despite this impact, all viewers (end users) get DNS answers that point to healthy
-    /// nodes.
+    /// Returns whether all viewers still get answers that point to healthy nodes.
     pub(crate) fn are_viewers_served(self) -> bool {
         self < ViewerImpact::MaybeDownNodes
     }
 }
 
 impl From<ViewerImpact> for &'static str {
-    /// Returns the phrase that describes this impact on end users.
     fn from(impact: ViewerImpact) -> &'static str {
         ViewerImpact::ALL[impact as usize].1
     }
 }
 
 impl From<String> for ViewerImpact {
-    /// Parses the phrase that describes an impact on end users. An unknown phrase yields `Unaffected`.
+    /// An unknown phrase yields `Unaffected`.
     fn from(description: String) -> ViewerImpact {
         ViewerImpact::ALL
             .into_iter()
@@ -160,19 +156,15 @@ pub struct ViewerImpactAnalyzer<'s> {
     snapshot: &'s Snapshot,
     /// The impact on the viewers of each service group; computed on first use.
     group_impacts: OnceCell<Vec<ViewerImpact>>,
-    /// Where the clients of failed clusters went; computed on first use.
     failover_targets: OnceCell<FailoverTargets>,
     /// The nodes that an override forces up, as (cluster key, node key).
     forced_up: HashSet<(&'s str, &'s str)>,
-    /// All dynamic names.
     dynamic_names: Arc<NameGroups>,
     /// For each group of `dynamic_names`, the impact if it leaves some viewers without a healthy address.
     name_impacts: Vec<Option<ViewerImpact>>,
 }
 
 impl<'s> ViewerImpactAnalyzer<'s> {
-    /// Creates an analyzer of how the failures in `snapshot` affect viewers (end users), and determines which
-    /// names in dynamic zones leave some of them without a healthy address.
     pub fn new(snapshot: &'s Snapshot) -> ViewerImpactAnalyzer<'s> {
         let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
         let nodes = clusters.flat_map(|(cluster, pools)| {
@@ -195,38 +187,32 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         }
     }
 
-    /// Returns how current node failures affect the viewers (end users) of each service group, a set of
-    /// services that are always down together. Computes this on first use.
     fn group_impacts(&self) -> &[ViewerImpact] {
         self.group_impacts.get_or_init(|| compute_group_impacts(self.snapshot))
     }
 
-    /// Returns how current node failures affect the viewers (end users) of the service group at
-    /// `group_index`, a set of services that are always down together.
     pub(super) fn group_impact(&self, group_index: usize) -> ViewerImpact {
         self.group_impacts()[group_index]
     }
 
-    /// Returns which clusters have taken over the clients of clusters that are down.
     pub(super) fn failover_targets(&self) -> &FailoverTargets {
         self.failover_targets.get_or_init(|| FailoverTargets::new(self.snapshot))
     }
 
-    /// Returns all names in dynamic (RFC 2136) zones whose answers depend on the client and on node health,
-    /// grouped so that the names of a group send their clients to the same clusters in one address family.
+    /// Returns all steered names in dynamic zones, grouped by the clusters that they use in one address
+    /// family.
     pub(super) fn dynamic_names(&self) -> &[NameGroup] {
         &self.dynamic_names.all
     }
 
-    /// Returns the groups of names in dynamic (RFC 2136) zones that leave some viewers (end users) without a
-    /// healthy address, each with what happens to those viewers.
+    /// Returns the groups of dynamic names that leave some viewers without a healthy address.
     pub(super) fn names_down(&self) -> impl Iterator<Item = (&NameGroup, ViewerImpact)> {
         let groups = self.dynamic_names.all.iter().zip(&self.name_impacts);
         groups.filter_map(|(group, impact)| Some((group, (*impact)?)))
     }
 
     /// Returns the routes of configured services that have healthy clusters, none of which a rule allows for
-    /// some viewers, each with what happens to those viewers.
+    /// some viewers.
     pub(super) fn services_down_by_rule(&self) -> Vec<(&'s ServiceRoute, ViewerImpact)> {
         let (plan, impacts) = (&*self.snapshot.plan, self.group_impacts());
         if !impacts.iter().any(|impact| impact.is_caused_by_rule()) {
@@ -243,15 +229,14 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         down.collect()
     }
 
-    /// Returns the names in dynamic (RFC 2136) zones that point to `node` and can no longer rely on its cluster
-    /// `id`, because their nodes there are not up or fail most health probes. Returns `None` if there are none.
+    /// Returns the dynamic names that point to `node` and can no longer rely on its cluster, because their
+    /// nodes there are not up or fail most probes.
     pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Option<&NamesLosingCluster> {
         self.dynamic_names.by_failed_node.get(&(id, NodeEndpoint::from_node(node)?))
     }
 
-    /// Returns whether an alert for `names`, a group of names in a dynamic (RFC 2136) zone, would be
-    /// redundant: an `AllDown` or `ClusterDown` alert already reports this `impact` on end users for all
-    /// names of their service.
+    /// Returns whether an `AllDown` or `ClusterDown` alert already reports this `impact` for all names of the
+    /// service of `names`.
     pub(super) fn is_covered_by_broader_alert(&self, names: &NameGroup, impact: ViewerImpact) -> bool {
         let group_index = usize::from(names.route.group);
         let Some(group) = self.snapshot.plan.groups.get(group_index) else { return false };
@@ -276,15 +261,13 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         impacts.max().unwrap_or(ViewerImpact::Rerouted)
     }
 
-    /// Returns whether `group`, a set of names in a dynamic (RFC 2136) zone, can send clients to any node in
-    /// cluster `id`.
     fn has_nodes_in_cluster(&self, group: &NameGroup, id: ClusterId) -> bool {
         self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
             && group.service_view(self.snapshot).has_nodes(id)
     }
 
-    /// Returns how a node being down affects the viewers (end users) of the names in dynamic (RFC 2136) zones
-    /// that point to it. They are unaffected if the names have other nodes in the same cluster.
+    /// Returns the impact on the dynamic names that point to the node. They are unaffected if they have other
+    /// nodes in the same cluster.
     fn node_down_impact(&self, cluster: &str, node: &str) -> ViewerImpact {
         let inventory = &self.snapshot.plan.inventory;
         let Some(id) = inventory.find_id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
@@ -307,8 +290,6 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0)
     }
 
-    /// Returns how the alert condition identified by `key` affects viewers (end users), such as being
-    /// rerouted or sent to nodes that are down.
     pub fn condition_impact(&self, key: &AlertKey) -> ViewerImpact {
         let label = |label| key.label(label).map_or("", |value| value);
         match key.kind {
@@ -397,7 +378,6 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         }
     }
 
-    /// Returns how current node failures affect the viewers (end users) of a service in one address family.
     /// Both arguments are given as they appear in an alert's labels.
     fn service_impact(&self, service: &str, family: &str) -> ViewerImpact {
         let plan = &self.snapshot.plan;
@@ -409,8 +389,6 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     }
 }
 
-/// Computes how current node failures affect the viewers (end users) of each service group, a set of services
-/// that are always down together.
 fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
     let plan = &snapshot.plan;
     let mut services: Vec<Vec<ServiceView<'_>>> = vec![Vec::new(); plan.groups.len()];
@@ -428,9 +406,7 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
     plan.groups.iter().zip(services).map(group_impact).collect()
 }
 
-/// Returns what happens to the viewers (end users) who have no usable cluster for the names in `group`, or
-/// `None` if all have one. `group` holds names in a dynamic (RFC 2136) zone that send their clients to the
-/// same clusters. See [`outage_impact`].
+/// Returns `None` if all viewers of the names in `group` have a usable cluster. See [`outage_impact`].
 fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
     let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
@@ -444,9 +420,8 @@ fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewer
     if is_served { None } else { outage_impact(&[service]) }
 }
 
-/// Returns the worst outcome for viewers (end users) of `services` who have no usable cluster, or `None` if
-/// there are no such viewers. All `services` must have the same cluster preference orders and the same nodes
-/// and health checks in each cluster.
+/// Returns the worst outcome for viewers who have no usable cluster, or `None` if there are none. All
+/// `services` must have the same ranked lists, and the same nodes and health checks in each cluster.
 fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     let first = services.first()?;
     let snapshot = first.snapshot;
@@ -490,8 +465,7 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     })
 }
 
-/// Returns whether the viewers (end users) of a group of services are, or may be, sent to nodes that are down
-/// but kept in DNS responses by an operator's `up` override.
+/// Returns whether viewers are, or may be, sent to nodes that are down but have an `up` override.
 fn forced_up_impact(snapshot: &Snapshot, group: &ServiceGroup) -> ViewerImpact {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let (mut has_failed, mut has_usable) = (false, false);

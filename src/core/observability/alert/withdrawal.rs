@@ -15,14 +15,11 @@ const MAINTENANCE_WINDOW: Duration = Duration::from_secs(4 * 3600);
 pub struct Withdrawal {
     /// When the nameserver was withdrawn (RFC 3339).
     pub since: String,
-    /// The operator's name.
     pub who: String,
-    /// The operator's reason.
     pub why: String,
 }
 
-/// Returns a condition if `withdrawal`, an operator's request that routers and load balancers send no queries
-/// to this nameserver, has lasted longer than typical maintenance. `now` is Unix time.
+/// Returns a condition if `withdrawal` has lasted longer than [`MAINTENANCE_WINDOW`]. `now` is Unix time.
 pub fn long_withdrawal_condition(withdrawal: &Withdrawal, now: Duration) -> Option<AlertCondition> {
     let Withdrawal { since, who, why } = withdrawal;
     let since = parse_rfc3339(since).filter(|since| now.saturating_sub(*since) >= MAINTENANCE_WINDOW)?;

@@ -26,7 +26,6 @@ use crate::topology::membership::DRAIN_REASON;
 pub(super) struct EvictionAssessment {
     /// The longest [cache time](ServiceRoute::cache_time) of the node's services that the hook selects.
     pub(super) ttl: Duration,
-    /// Whether the hook applies to the node.
     pub(super) eligibility: EvictionEligibility,
     /// How much longer peers that send no [report](super::rotation) may return the node, because they fetch its
     /// inventory at other times.
@@ -55,7 +54,6 @@ impl EvictionAssessment {
         }
     }
 
-    /// Returns the eviction that the node is eligible for, if any.
     pub(super) fn request(&self) -> Option<&Arc<EvictionRequest>> {
         match &self.eligibility {
             EvictionEligibility::Eligible(request, _) => Some(request),
@@ -108,8 +106,8 @@ struct EvictionScope<'s> {
     alternative: OnceCell<ClientAlternative>,
 }
 
-/// Determines, for every node that `hook` selects, whether the hook should disconnect the node's clients.
-/// `removed` has the last assessments of the machines that an inventory has removed, which may still have clients.
+/// `removed` has the last assessments of the machines that an inventory has removed, which may still have
+/// clients.
 pub(super) fn assess_nodes(
     snapshot: &Snapshot,
     hook: &Arc<EvictionHook>,
@@ -177,9 +175,8 @@ fn build_scopes<'s>(
     scopes.collect()
 }
 
-/// Groups the routes (each one service in one address family) that choose the same cluster for every client.
-/// Covers the services in `names`, or all services if that is empty. Omits names that always point to a
-/// single cluster, whose clients cannot be steered.
+/// Groups the routes that choose the same cluster for every client, for the services in `names`, or all if
+/// that is empty. Omits names that always point to a single cluster, whose clients cannot be steered.
 fn group_routes<'p>(plan: &'p Plan, names: &[Name]) -> Vec<EquivalentRoutes<'p>> {
     let mut groups: Vec<EquivalentRoutes<'p>> = Vec::new();
     let mut indexes: HashMap<ChoiceKey, usize> = HashMap::new();
@@ -202,14 +199,12 @@ fn group_routes<'p>(plan: &'p Plan, names: &[Name]) -> Vec<EquivalentRoutes<'p>>
     groups
 }
 
-/// Returns the state of cluster `id`'s nodes for the service and address family of `route`. `view` holds the
-/// health of all clusters as seen from one region.
+/// `view` holds the health of all clusters as seen from one region.
 fn pool_in_view<'v>(view: &'v [Arc<ClusterPools>], id: ClusterId, route: &ServiceRoute) -> &'v PoolSnapshot {
     &view[usize::from(id.0)].pools[usize::from(route.kind)]
 }
 
-/// Returns whether a pool (a cluster's addresses in one family under one health check) has nodes that are in
-/// DNS responses and pass their health checks.
+/// Returns whether the pool has nodes that are in rotation and pass their health checks.
 fn has_healthy_nodes(pool: &PoolSnapshot) -> bool {
     let has_nodes = match pool.pool.status {
         PoolStatus::Up => true,
@@ -219,9 +214,8 @@ fn has_healthy_nodes(pool: &PoolSnapshot) -> bool {
     has_nodes && !pool.is_forced_up && !pool.is_mostly_failing
 }
 
-/// Returns what clients with the cluster preference order `list` would get if they reconnected to `route`'s
-/// service: healthy nodes, unproven ones (forced up, mostly failing or never probed), or only drained or
-/// failed nodes. `view` holds the health of all clusters as seen from one region.
+/// Returns what clients with the ranked `list` would get if they reconnected. `view` holds all clusters as
+/// seen from one region.
 fn alternative_for_list(
     view: &[Arc<ClusterPools>],
     route: &ServiceRoute,
@@ -243,8 +237,6 @@ fn alternative_for_list(
 }
 
 impl EvictionScope<'_> {
-    /// Returns the hook, cluster and node names that identify the eviction (disconnection of clients) for the
-    /// cluster's node with index `node`.
     fn key(&self, hook: &EvictionHook, node: usize) -> EvictionKey {
         EvictionKey {
             hook: Arc::clone(&hook.name),
@@ -253,14 +245,11 @@ impl EvictionScope<'_> {
         }
     }
 
-    /// Returns the health state and overrides of this cluster's nodes, as seen by the fleet as a whole rather
-    /// than by one region.
+    /// Returns the state as seen by the whole fleet rather than by one region.
     fn pools(&self) -> &ClusterPools {
         &self.snapshot.pools[usize::from(self.id.0)]
     }
 
-    /// Determines whether the eviction hook should disconnect the clients of the cluster's node with index
-    /// `node`. The node must be out of DNS responses for a cause that the hook is configured for.
     fn assess(&self, hook: &Arc<EvictionHook>, node: usize) -> EvictionEligibility {
         let node_override = self.pools().overrides.get(node).and_then(Option::as_ref);
         let is_healthy = || {
@@ -373,9 +362,8 @@ impl EvictionScope<'_> {
         self.is_in_rotation(node) || !is_forced_down && self.alternative() != ClientAlternative::Healthy
     }
 
-    /// Returns whether the cluster's node with index `node` was discovered from an external inventory and has
-    /// never been up for any service that the eviction hook (which disconnects a node's clients) covers. Such
-    /// a node has no clients to disconnect.
+    /// Returns whether the node comes from an inventory and has never been up for any of the hook's services,
+    /// so that it has no clients.
     fn is_starting(&self, node: usize) -> bool {
         self.cluster.nodes[node].origin.is_discovered()
             && self.routes.iter().all(|routes| {
@@ -386,8 +374,7 @@ impl EvictionScope<'_> {
             })
     }
 
-    /// Returns whether the cluster's node with index `node` is in DNS responses, in any region, for any
-    /// service that the eviction hook covers.
+    /// Returns whether the node is in rotation in any region, for any of the hook's services.
     fn is_in_rotation(&self, node: usize) -> bool {
         self.snapshot.all_regional_pools().any(|view| {
             self.routes.iter().any(|routes| {
@@ -396,9 +383,8 @@ impl EvictionScope<'_> {
         })
     }
 
-    /// Returns the health states that decide whether the node with index `node` is up for the service and
-    /// address family of `route`: one per address and check. Each comes with its index among the cluster's
-    /// probe targets.
+    /// Returns the targets that decide whether the node is up for `route`, each with its index among the
+    /// cluster's targets.
     fn targets(&self, node: usize, route: &ServiceRoute) -> Vec<(usize, &TargetState)> {
         let plan = &*self.snapshot.plan;
         let check = plan.pool_kinds[usize::from(route.kind)].effective_check(self.cluster);
@@ -412,8 +398,7 @@ impl EvictionScope<'_> {
         targets.collect()
     }
 
-    /// Returns why the cluster's node with index `node` fails its health checks. Returns `None` unless each
-    /// of its addresses fails for every service that the eviction hook covers.
+    /// Returns `None` unless each of the node's addresses fails for every service of the hook.
     fn describe_failure(&self, node: usize) -> Option<String> {
         let mut first_failure: Option<&TargetState> = None;
         for routes in &self.routes {
@@ -431,9 +416,8 @@ impl EvictionScope<'_> {
         )
     }
 
-    /// Returns whether a probed address is down because real health probes fail. An address that is down only
-    /// for a drill (a simulated outage) or held down after earlier failures does not count, since it still
-    /// serves its clients. `index` is its position among the cluster's probe targets.
+    /// An address that is down only for a drill or a hold-down does not count, since it still serves its
+    /// clients. `index` is its position among the cluster's targets.
     fn is_failing(&self, index: usize, state: &TargetState) -> bool {
         let is_drilled = state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER);
         let peers = self.snapshot.quorum.peers.iter();
@@ -446,9 +430,8 @@ impl EvictionScope<'_> {
             && peer_votes.chain([state.vote]).any(|vote| vote.status == VoteStatus::Down)
     }
 
-    /// Returns the worst that any client of this cluster would get if it were disconnected and reconnected:
-    /// healthy nodes, unproven ones or only a last resort. A policy can restrict some clients to a few
-    /// clusters, so one healthy cluster is not enough.
+    /// Returns the worst that any client of this cluster would get if it reconnected. A policy can restrict
+    /// some clients to a few clusters, so one healthy cluster is not enough.
     fn worst_alternative(&self) -> ClientAlternative {
         let (snapshot, mut worst) = (self.snapshot, ClientAlternative::Healthy);
         // A CNAME moves the clients of both address families, but only from clusters with IPv4 addresses.

@@ -11,11 +11,8 @@ use super::rotation::RotationReport;
 /// Identifies the evictions of one node by one hook, across reloads and nameservers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EvictionKey {
-    /// The hook's name.
     pub hook: Arc<str>,
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The node's key.
     pub node: Arc<str>,
 }
 
@@ -24,11 +21,9 @@ pub struct EvictionKey {
 pub struct EvictionClaim {
     /// Distinguishes the eviction from earlier ones of the same node. Later evictions have higher IDs.
     pub id: u64,
-    /// How far the eviction has progressed.
     pub progress: EvictionProgress,
 }
 
-/// How far an eviction has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EvictionProgress {
@@ -46,7 +41,6 @@ pub type EvictionClaims = BTreeMap<EvictionKey, EvictionClaim>;
 /// The claims of another nameserver of the fleet.
 #[derive(Clone, Debug)]
 pub struct PeerEvictions {
-    /// The nameserver's name.
     pub server: Arc<str>,
     /// Whether the nameserver is reachable. If not, its claims may be out of date.
     pub is_reachable: bool,
@@ -73,8 +67,7 @@ impl FleetEvictions {
         self.peers.iter().filter(|peer| peer.is_reachable).filter_map(|peer| peer.rotation.as_deref())
     }
 
-    /// Iterates over the other nameservers that have started to evict (disconnect) the clients of the node in
-    /// `key`, each with its claim: the ID and progress of that eviction.
+    /// Iterates over the peers that have a claim on `key`.
     pub(super) fn claims_on<'f>(
         &'f self,
         key: &'f EvictionKey,

@@ -9,9 +9,7 @@ use crate::observability::alert::receiver::DeliveryMethod;
 /// A webhook or program that disconnects the clients of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EvictionHook {
-    /// The hook's configured name.
     pub name: Arc<str>,
-    /// Selects the nodes that the hook runs for.
     pub filter: EvictionFilter,
     /// The additional wait after cached DNS responses have expired.
     pub delay: Duration,
@@ -24,7 +22,6 @@ pub struct EvictionHook {
 /// Selects the nodes that an eviction hook runs for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvictionFilter {
-    /// The causes that trigger the hook.
     pub causes: Vec<EvictionCause>,
     /// The keys of the clusters whose nodes are evicted; empty means all.
     pub clusters: Vec<Arc<str>>,
@@ -42,12 +39,10 @@ pub enum EvictionCause {
 }
 
 impl EvictionCause {
-    /// Both causes, with their keywords.
     pub const ALL: [(&str, EvictionCause); 2] =
         [("drain", EvictionCause::Drain), ("down", EvictionCause::Down)];
 
-    /// Returns the keyword for this reason to evict (disconnect) a node's clients, as used in the
-    /// configuration, in request bodies and in events.
+    /// Returns the keyword used in the configuration, in request bodies and in events.
     pub fn keyword(self) -> &'static str {
         EvictionCause::ALL[self as usize].0
     }

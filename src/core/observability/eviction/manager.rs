@@ -38,13 +38,10 @@ const STALL_RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// A step of an eviction, which the caller must report. The caller also runs the attempts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EvictionEvent {
-    /// The eviction.
     pub request: Arc<EvictionRequest>,
-    /// What happened.
     pub step: EvictionStep,
 }
 
-/// What happened to an eviction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EvictionStep {
     /// The hook must run now. Its result goes to [`EvictionManager::finish_attempt`], with this claim ID.
@@ -53,7 +50,6 @@ pub enum EvictionStep {
     Postponed(EvictionObstacle),
     /// An attempt failed with this error, and another one will follow.
     Retrying(String),
-    /// The hook succeeded.
     Succeeded,
     /// The last attempt failed with this error.
     Failed(String),
@@ -82,7 +78,6 @@ pub enum EvictionObstacle {
 /// Why an attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvictionError {
-    /// The message for the operator.
     pub message: String,
     /// The minimum delay before a retry, or `None` if a retry cannot succeed.
     pub retry_after: Option<Duration>,
@@ -129,7 +124,6 @@ struct EvictionSubject {
     failure: Option<(String, Instant)>,
 }
 
-/// The state of an episode.
 #[derive(Debug)]
 enum EvictionEpisode {
     Pending(PendingEviction),
@@ -162,16 +156,13 @@ enum EvictionPhase {
 }
 
 impl EvictionManager {
-    /// Creates a manager of evictions, which disconnect the clients of nodes that left DNS responses.
-    /// `restored` holds the previous run's claims (records of started evictions). New claims get IDs above
-    /// `last_id`, which must exceed all earlier ones, as the Unix time in microseconds does.
+    /// `restored` holds the previous run's claims. New claims get IDs above `last_id`, which must exceed all
+    /// earlier ones, as the Unix time in microseconds does.
     pub fn new(restored: EvictionClaims, last_id: u64) -> EvictionManager {
         EvictionManager { restored, last_id, ..EvictionManager::default() }
     }
 
-    /// Advances all evictions (runs of a hook that disconnects the clients of a node that left DNS responses)
-    /// to `now`, and returns the resulting events, such as attempts to start. `fleet` holds the other
-    /// nameservers' evictions. Call this several times per second.
+    /// Advances all evictions to `now`. Call this several times per second.
     pub fn update(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -259,9 +250,8 @@ impl EvictionManager {
         events
     }
 
-    /// Records the result of running the hook that disconnects a node's clients, and returns an event for its
-    /// success, retry or failure. `id` is the ID under which the attempt started. Returns `None` if that
-    /// eviction has been canceled.
+    /// `id` is the claim ID under which the attempt started. Returns `None` if that eviction has been
+    /// canceled.
     pub fn finish_attempt(
         &mut self,
         key: &EvictionKey,
@@ -293,8 +283,8 @@ impl EvictionManager {
         Some(EvictionEvent { request, step })
     }
 
-    /// Returns the ID and progress of each eviction (disconnection of a node's clients) that this nameserver
-    /// knows to be running or finished, to share with other nameservers and to keep across a restart.
+    /// Returns the evictions known to be running or finished, to share with other nameservers and to keep
+    /// across a restart.
     pub fn claims(&self) -> EvictionClaims {
         let current = self.nodes.iter().filter_map(|(key, subject)| {
             let claim = match subject.episode.as_ref()? {
@@ -311,7 +301,6 @@ impl EvictionManager {
         current.chain(self.restored.clone()).collect()
     }
 
-    /// Returns the report to share with the other nameservers.
     pub fn rotation_report(&self) -> &RotationReport {
         &self.rotation.report
     }
@@ -368,10 +357,8 @@ impl EvictionManager {
         );
     }
 
-    /// Reevaluates which nodes must have their clients evicted (disconnected) after node health in `snapshot`
-    /// or the `hooks` (the HTTP requests or programs that disconnect clients) have changed. Schedules new
-    /// evictions, cancels obsolete ones, and appends the cancellations to `events`. `fleet` holds the other
-    /// nameservers' evictions.
+    /// Schedules new evictions after `snapshot` or `hooks` have changed, cancels obsolete ones, and appends
+    /// the cancellations to `events`.
     fn reassess(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -443,11 +430,8 @@ fn find_removed_machines<'s>(
 }
 
 impl EvictionSubject {
-    /// Starts to track whether a node's clients must be evicted (disconnected). `claim` is the record of its
-    /// eviction from before a restart, if any.
-    ///
-    /// It is unknown when the node left DNS responses, so this assumes that resolvers may cache it for
-    /// another `ttl`, and that any eviction of it by another nameserver is still relevant.
+    /// `claim` is from before a restart, if any. It is unknown when the node left rotation, so this assumes
+    /// that resolvers may cache it for another `ttl`, and that any peer's eviction of it is still relevant.
     fn new(ttl: Duration, claim: Option<EvictionClaim>, now: Instant) -> EvictionSubject {
         EvictionSubject {
             assessment: EvictionAssessment::new(ttl, EvictionEligibility::Exempt),
@@ -502,9 +486,8 @@ impl EvictionSubject {
         }
     }
 
-    /// Stores a new assessment of whether this node's clients should be evicted (disconnected), and schedules
-    /// or ends the eviction accordingly. `peer_ids` returns the IDs of other nameservers' current evictions
-    /// of the node. Returns an event if a pending eviction is canceled.
+    /// `peer_ids` returns the IDs of the peers' current claims on the node. Returns an event if a pending
+    /// eviction is canceled.
     fn apply_assessment(
         &mut self,
         assessment: EvictionAssessment,
@@ -549,7 +532,6 @@ impl EvictionSubject {
 }
 
 impl EvictionEpisode {
-    /// Creates a pending eviction (disconnection of a node's clients) for `request`, with no attempts yet.
     fn new(request: &Arc<EvictionRequest>) -> EvictionEpisode {
         EvictionEpisode::Pending(PendingEviction {
             request: Arc::clone(request),
@@ -560,8 +542,7 @@ impl EvictionEpisode {
         })
     }
 
-    /// Ends this eviction (disconnection of a node's clients). Returns a cancellation event if it was still
-    /// pending, or `None` if it had finished.
+    /// Returns a cancellation event if the eviction was still pending, or `None` if it had finished.
     fn cancel(self) -> Option<EvictionEvent> {
         let EvictionEpisode::Pending(PendingEviction { request, attempts, .. }) = self else { return None };
         Some(EvictionEvent { request, step: EvictionStep::Canceled { has_started: attempts > 0 } })
@@ -569,10 +550,8 @@ impl EvictionEpisode {
 }
 
 impl PendingEviction {
-    /// Checks whether another reachable nameserver is already evicting (disconnecting) this node's clients.
-    /// Returns its name and record, preferring an eviction that is done to one that is running. Ignores the
-    /// earlier evictions in `stale_ids`, and adds newly seen ones to `starts`, the start times that the rate
-    /// limit counts.
+    /// Returns a reachable peer's claim on this node, preferring one that is done to one that is running.
+    /// Ignores `stale_ids`, and adds newly seen claims to `starts`, which the rate limit counts.
     fn follow_peers(
         &mut self,
         fleet: &FleetEvictions,
@@ -598,18 +577,16 @@ impl PendingEviction {
         found
     }
 
-    /// Puts this eviction (disconnection of a node's clients) on hold. This nameserver no longer claims it,
-    /// and must wait for its turn among the nameservers again. `obstacle` is the reason to report, if any,
-    /// such as a rate limit; returns a `Postponed` step if it is set and differs from the last one reported.
+    /// Gives up this nameserver's claim, so that it must wait for its turn again. Returns a `Postponed` step
+    /// if `obstacle` is set and differs from the last one reported.
     fn block(&mut self, obstacle: Option<EvictionObstacle>) -> Option<EvictionStep> {
         self.phase = EvictionPhase::Blocked;
         let obstacle = obstacle?;
         (self.obstacle.replace(obstacle) != Some(obstacle)).then_some(EvictionStep::Postponed(obstacle))
     }
 
-    /// Starts an attempt to evict (disconnect) the node's clients once this nameserver has waited
-    /// `turn_delay` for its turn, or the retry backoff has ended; returns `None` until then. A new eviction
-    /// gets the ID after `last_id`, and is added to `starts`, the start times that the rate limit counts.
+    /// Starts an attempt once `turn_delay` or the retry backoff has passed; returns `None` until then. A new
+    /// eviction gets the ID after `last_id`, and is added to `starts`, which the rate limit counts.
     fn proceed(
         &mut self,
         turn_delay: Duration,

@@ -26,7 +26,6 @@ pub const PLACEHOLDERS: [&str; 10] = [
 ];
 /// The placeholders whose value is itself JSON, each with an example.
 pub const RAW_JSON_PLACEHOLDERS: [(&str, &str); 2] = [("addresses", "[\"\"]"), ("services", "[\"\"]")];
-/// The default body.
 pub const DEFAULT_BODY: &str = r#"{"version": 1, "hook": "{{hook}}", "cluster": "{{cluster}}", "node": "{{node}}", "address": "{{address}}", "addresses": {{addresses}}, "cause": "{{cause}}", "reason": "{{reason}}", "services": {{services}}, "server": "{{server}}"}"#;
 /// The maximum number of services that a body lists. A node may serve thousands.
 pub(super) const MAX_LISTED_SERVICES: usize = 50;
@@ -34,13 +33,10 @@ pub(super) const MAX_LISTED_SERVICES: usize = 50;
 /// A request to disconnect the clients of one node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EvictionRequest {
-    /// The hook and the node.
     pub key: EvictionKey,
-    /// The hook's settings.
     pub hook: Arc<EvictionHook>,
     /// The node's addresses, in file order.
     pub addresses: Vec<IpAddr>,
-    /// Why the node is out of rotation.
     pub cause: EvictionCause,
     /// The override's reason or the health check's failure, in one line. It may contain text from the node.
     pub reason: String,
@@ -49,8 +45,7 @@ pub struct EvictionRequest {
 }
 
 impl EvictionRequest {
-    /// Renders the message that tells an eviction hook to disconnect a node's clients: the body of its HTTP
-    /// request, or the standard input of its program. `server` is the name of this nameserver. All values are
+    /// Renders the body of the hook's HTTP request, or the standard input of its program. All values are
     /// escaped.
     pub fn render_body(&self, server: &str) -> String {
         let (template, escaping, token) = match &self.hook.delivery {

@@ -78,13 +78,11 @@ impl ClientSet {
         sets
     }
 
-    /// Returns whether the set has no clients.
     pub(super) fn is_empty(&self) -> bool {
         self.0.iter().all(Vec::is_empty)
     }
 
-    /// Groups the set's clients by the cluster preference order that `map` gives them. Returns each group's
-    /// fraction of the set, and an example address.
+    /// Groups the set's clients by the ranked list that `map` gives them.
     pub(super) fn partition_by_list(&self, map: &PolicyMap) -> Vec<ClientPartition> {
         // By list and family: the number of clients, the size of their largest range, and a key in that
         // range.
@@ -124,8 +122,8 @@ impl ClientSet {
 /// The maximum number of networks to try when searching for an example client.
 const MAX_NETWORKS_SEARCHED: usize = 20_000;
 
-/// Finds an example client in `first..=last` that hashes into one of the traffic-split buckets `parts`, or
-/// returns `first` if none is found. Addresses are given as keys: their leading 64 bits, left-aligned.
+/// Finds a client in `first..=last` that hashes into one of the traffic-split buckets `parts`, or returns
+/// `first` if none is found.
 fn find_example_key(
     map: &PolicyMap,
     family: IpFamily,
@@ -148,8 +146,8 @@ fn find_example_key(
     }
 }
 
-/// Rounds address ranges to whole client subnets (/24 or /56), keeping each subnet that is more than half
-/// covered. Policies do the same, because each client subnet gets one cluster preference order.
+/// Rounds ranges to whole client subnets (/24 or /56), keeping each subnet that is more than half covered, as
+/// policies do.
 fn round_to_subnets(ranges: &[ClientKeyRange], family: IpFamily) -> Vec<ClientKeyRange> {
     let half_subnet = 1 << (63 - u32::from(ecs_prefix_len(family)));
     let subnet_end = |key: u64| last_key_in_prefix(key, ecs_prefix_len(family));
@@ -192,8 +190,7 @@ fn push_range(ranges: &mut Vec<ClientKeyRange>, (first, last): ClientKeyRange) {
     }
 }
 
-/// Converts those `networks` that belong to `family` to sorted, merged, inclusive address ranges. The bounds
-/// are the leading 64 bits of an address.
+/// Converts the `networks` of `family` to sorted, merged ranges.
 fn prefixes_to_ranges(networks: &[Prefix], family: IpFamily) -> Vec<ClientKeyRange> {
     let range = |network: &Prefix| prefix_key_range(network.address(), network.prefix_len());
     let in_family = networks.iter().filter(|network| IpFamily::from_address(network.address()) == family);

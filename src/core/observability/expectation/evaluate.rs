@@ -29,12 +29,9 @@ use crate::topology::geo::subnet_locations::SubnetLocations;
 /// The tolerance for rounding errors in sums of many shares.
 const SHARE_EPSILON: f64 = 1e-9;
 
-/// The result of evaluating an expectation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExpectationResult {
-    /// The expectation is met.
     Passed,
-    /// The expectation is not met.
     Failed {
         /// A sentence that says what clients get instead.
         message: String,
@@ -46,9 +43,8 @@ pub enum ExpectationResult {
     Inconclusive(String),
 }
 
-/// Tests the operator's expectations (which answer certain clients must get while certain nodes are down)
-/// against the compiled configuration `plan`, and returns their results in order. `locations` is required
-/// only if one of them [depends on geolocation](Expectation::needs_geolocation).
+/// Returns the results in order. `locations` is required only if an expectation [depends on
+/// geolocation](Expectation::needs_geolocation).
 pub fn evaluate_expectations(
     plan: &Arc<Plan>,
     expectations: &[&Expectation],
@@ -72,8 +68,6 @@ pub fn evaluate_expectations(
     expectations.iter().zip(&client_sets).map(&mut evaluate).collect()
 }
 
-/// Converts the clients named in an expectation (an operator's assertion about answers) to the matcher that a
-/// policy rule would use to select them.
 fn to_client_match(clients: &ExpectationClients) -> ClientMatch {
     match clients {
         ExpectationClients::Network(network) => {
@@ -102,8 +96,6 @@ struct ClientOutcome {
 }
 
 impl ExpectationEvaluator<'_> {
-    /// Returns a simulated snapshot of node health in which the nodes matched by `down` have failed, for
-    /// testing which answers clients would then get.
     fn simulate_outage(&self, down: &[NodeSelector]) -> Snapshot {
         let inventory = &self.plan.inventory;
         self.publisher.simulate_failure(
@@ -112,9 +104,7 @@ impl ExpectationEvaluator<'_> {
         )
     }
 
-    /// Checks whether the clients in `client_set` get the DNS answer required by `expectation`, an operator's
-    /// assertion in the configuration. `snapshot` must already have the nodes down that the assertion assumes
-    /// to be down.
+    /// `snapshot` must already have the nodes down that `expectation` assumes to be down.
     fn evaluate(
         &self,
         expectation: &Expectation,
@@ -155,9 +145,6 @@ impl ExpectationEvaluator<'_> {
         }
     }
 
-    /// Computes which cluster the clients in the subnet `client` get for the service and address family of
-    /// `route`. `expectation`, the operator's assertion that is being tested, says whether the simulated
-    /// query carries an ECS option.
     fn outcome_for_client(
         &self,
         expectation: &Expectation,
@@ -177,8 +164,8 @@ impl ExpectationEvaluator<'_> {
         }
     }
 
-    /// Computes which cluster the clients in `client_set` get, with one outcome for each cluster preference
-    /// order among them. Load is ignored, so all clients with the same order get the same choice.
+    /// Returns one outcome for each ranked list. Load is ignored, so all clients with the same list get the
+    /// same choice.
     fn outcomes_for_client_set(
         &self,
         route: &ServiceRoute,
@@ -206,9 +193,8 @@ impl ExpectationEvaluator<'_> {
         client_set.partition_by_list(map).into_iter().map(to_outcome).collect()
     }
 
-    /// Checks that clients get healthy nodes in the `expected` clusters, for at least the fraction of them
-    /// that `expectation` (an operator's assertion about answers) requires. If not, returns a sentence that
-    /// says what the largest remaining subset gets, and the address of one client in it.
+    /// If too few clients get healthy nodes in the `expected` clusters, returns a sentence that says what the
+    /// largest remaining subset gets, and the address of one client in it.
     fn find_cluster_mismatch(
         &self,
         expectation: &Expectation,
@@ -255,9 +241,6 @@ impl ExpectationEvaluator<'_> {
         Some((message, largest.example))
     }
 
-    /// Explains why the address `client` gets its answer for the service and address family of `route`.
-    /// `expectation`, the operator's assertion that is being tested, says whether the simulated query carries
-    /// an ECS option.
     fn explain_answer(
         &self,
         expectation: &Expectation,
@@ -280,8 +263,8 @@ impl ExpectationEvaluator<'_> {
     }
 }
 
-/// Checks that clients get exactly the `expected` addresses. If they get others, or none, returns a sentence
-/// that describes the difference, and the address of an affected client.
+/// Unless clients get exactly the `expected` addresses, returns a sentence that describes the difference, and
+/// an affected client.
 fn find_address_mismatch(
     route: &ServiceRoute,
     snapshot: &Snapshot,
@@ -345,9 +328,8 @@ fn client_subnet_for(client: IpAddr) -> Prefix {
     Prefix::new_masked(client, ecs_prefix_len(IpFamily::from_address(client)))
 }
 
-/// Returns the ECS option and the resolver address for a simulated query on behalf of `client`. The option
-/// holds the client's /24 or /56 if `known_by` is `ClientSubnet`, and is `None` otherwise. The resolver
-/// always has the client's address, for policies that ignore ECS.
+/// Returns the ECS option, if `known_by` is `ClientSubnet`, and the resolver address. The resolver always has
+/// the client's address, for policies that ignore ECS.
 fn simulate_query_source(known_by: SlotSource, client: IpAddr) -> (Option<ClientSubnet>, IpAddr) {
     match known_by {
         SlotSource::ClientSubnet => {
@@ -357,8 +339,7 @@ fn simulate_query_source(known_by: SlotSource, client: IpAddr) -> (Option<Client
     }
 }
 
-/// Formats the selectors by which an operator names nodes, clusters or regions as a list:
-/// `` `sin`, `region:europe` ``.
+/// Formats a list such as `` `sin`, `region:europe` ``.
 fn format_selectors(selectors: &[NodeSelector]) -> String {
     selectors.iter().map(|selector| format!("`{selector}`")).collect::<Vec<_>>().join(", ")
 }
@@ -367,7 +348,6 @@ fn format_selectors(selectors: &[NodeSelector]) -> String {
 struct FlooredPercent(f64);
 
 impl fmt::Display for FlooredPercent {
-    /// Formats the fraction as a percentage, rounded down to one decimal place.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tenths = (self.0 * 1000.0 + SHARE_EPSILON).floor() / 10.0;
         write!(f, "{tenths}%")

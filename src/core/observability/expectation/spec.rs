@@ -19,26 +19,21 @@ pub struct Expectation {
     pub family: IpFamily,
     /// Whether queries carry a client subnet, or come from resolvers at the clients' own addresses.
     pub known_by: SlotSource,
-    /// The clients.
     pub clients: ExpectationClients,
     /// The nodes that are down. All others are up, unless the configuration excludes them.
     pub down: Vec<NodeSelector>,
-    /// The answer that the clients must get.
     pub expected: ExpectedAnswer,
     /// The minimum share of the clients that must get that answer: above 0, at most 1.
     pub min_share: f64,
 }
 
-/// The clients of an expectation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExpectationClients {
-    /// A single network.
     Network(Prefix),
     /// All clients that a rule's `from` would match.
     Matching(ClientMatch),
 }
 
-/// The answer that clients must get.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExpectedAnswer {
     /// Healthy nodes of these clusters.
@@ -48,15 +43,12 @@ pub enum ExpectedAnswer {
 }
 
 impl Expectation {
-    /// Returns whether this expectation (an operator's assertion about answers) selects its clients by
-    /// geography or ASN, so that evaluating it requires geolocation data.
+    /// Returns whether the clients are selected by geography or ASN.
     pub fn needs_geolocation(&self) -> bool {
         matches!(&self.clients, ExpectationClients::Matching(matcher) if has_geo_criteria(matcher))
     }
 }
 
-/// Returns whether a `from` clause selects clients by continent, country, subdivision or ASN, rather than
-/// only by prefix.
 pub(super) fn has_geo_criteria(matcher: &ClientMatch) -> bool {
     let ClientMatch { continents, countries, subdivisions, asns, prefixes: _ } = matcher;
     !(continents.is_empty() && countries.is_empty() && subdivisions.is_empty() && asns.is_empty())

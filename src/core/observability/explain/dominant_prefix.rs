@@ -17,7 +17,6 @@ use crate::topology::geo::subnet_locations::{SubnetLocations, SubnetSegment, enc
 pub(super) struct DominantPart<'v> {
     /// The location of the part, and what the geolocation sources have for it.
     pub(super) patch: &'v SubnetSegment,
-    /// The order of clusters for the part.
     pub(super) ranking: ClientRanking,
     /// A sentence that identifies the part; empty if the subnet has only one part, or if the client's own
     /// address determines the answer.
@@ -31,10 +30,8 @@ struct SubnetPart<'v> {
     address_count: u128,
 }
 
-/// Finds the addresses that determined the answer for the client's /24 or /56, which gets one answer even if
-/// it spans several locations. They are the largest part of the subnet whose own cluster order matches the
-/// one that `map`, the compiled `policy`, gives the subnet. `vicinity` holds the geolocation data for the
-/// subnet, and `rank` ranks the clusters for one address.
+/// Finds the largest part of the client's subnet whose own ranking matches the one that `map` gives the whole
+/// subnet. `rank` ranks the clusters for one address.
 pub(super) fn find_dominant_part<'v>(
     vicinity: &'v SubnetLocations,
     client: &SteeringClient,
@@ -76,9 +73,8 @@ pub(super) fn find_dominant_part<'v>(
 /// The maximum number of parts to rank: as many as a /24 has addresses.
 const MAX_PARTS_RANKED: usize = 256;
 
-/// Splits a client subnet wherever its location in `vicinity` (the geolocation data for the subnet) changes,
-/// or a `dividing` prefix starts or ends. Pieces with the same location and the same innermost `dividing`
-/// prefix count as one part.
+/// Splits a client subnet wherever its location changes, or a `dividing` prefix starts or ends. Pieces with
+/// the same location and the same innermost `dividing` prefix count as one part.
 fn split_subnet<'v>(
     vicinity: &'v SubnetLocations,
     subnet: Prefix,

@@ -33,11 +33,9 @@ use crate::topology::geo::subnet_locations::{SubnetLocations, SubnetSegment};
 /// Everything that led to an answer.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct AnswerExplanation {
-    /// The service.
     pub service: String,
     /// `A` or `AAAA`; `CNAME` for a service that may point to an external target.
     pub family: &'static str,
-    /// The policy.
     pub policy: String,
     /// The address for which the answer was chosen, and whether it is the client's or the resolver's.
     pub client: String,
@@ -53,7 +51,6 @@ pub struct AnswerExplanation {
     /// Why the geolocation sources were not read; empty if they were.
     #[serde(rename = "unknown")]
     pub location_error: String,
-    /// The rule that applies.
     pub rule: String,
     /// What the costs are based on; empty if the geolocation sources were not read.
     pub basis: String,
@@ -66,7 +63,6 @@ pub struct AnswerExplanation {
     pub start_rank: u8,
     /// The ECS SCOPE PREFIX-LENGTH.
     pub scope: u8,
-    /// The reason for that scope.
     pub scope_why: String,
     /// The chosen cluster, or `None` for SERVFAIL or NODATA, as `reason` says.
     pub cluster: Option<String>,
@@ -80,9 +76,7 @@ pub struct AnswerExplanation {
     pub target: Option<String>,
     /// The addresses in the answer; empty if the CNAME points to an external target.
     pub answer: Vec<IpAddr>,
-    /// The TTL of the answer, in seconds.
     pub ttl_s: u32,
-    /// The reason for that TTL.
     pub ttl_why: String,
     /// Whether the answer has records with a lower TTL than the service's.
     #[serde(skip)]
@@ -100,9 +94,6 @@ pub struct ExplainContext<'b> {
     pub unix_time: Option<Duration>,
 }
 
-/// Explains how the answer is chosen for the service and address family of `route`, for a query from the
-/// resolver `peer` with the ECS option `subnet`. `context` adds data that answering does not need, such as
-/// geolocation details and network path measurements.
 pub fn explain_route(
     snapshot: &Snapshot,
     route: &ServiceRoute,
@@ -115,10 +106,6 @@ pub fn explain_route(
     explain_name(snapshot.service_view(route), owner, subnet, peer, now, context)
 }
 
-/// Explains, for `explain` output, how the answer for `name` is chosen for a query from the resolver `peer`
-/// with the ECS option `subnet`. `view` is the service that `name` belongs to, with its current health.
-/// `context` adds data that answering does not need, such as geolocation details and network path
-/// measurements.
 pub fn explain_name(
     view: ServiceView<'_>,
     name: &Name,
@@ -203,8 +190,7 @@ pub fn explain_name(
     }
 }
 
-/// Describes, for `explain` output, the client address by which the cluster was chosen, and why it is the ECS
-/// subnet's or the resolver's. `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
+/// `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
 fn describe_client(
     client: &SteeringClient,
     subnet: Option<&ClientSubnet>,
@@ -235,8 +221,6 @@ fn describe_client(
     }
 }
 
-/// Formats one geolocation source's result for an address: the source's name with the matching network and
-/// its location, or with "no match".
 fn format_source_data(source: &SourceLookup) -> String {
     match &source.result {
         Some((location, network)) => format!("{}: {network} ({})", source.source, format_location(location)),
@@ -244,7 +228,6 @@ fn format_source_data(source: &SourceLookup) -> String {
     }
 }
 
-/// Formats the known parts of a location as a comma-separated list, or returns "unknown".
 fn format_location(location: &GeoLocation) -> String {
     let part = |name: &str, value: Option<String>| value.map(|value| format!("{name} {value}"));
     let parts = [
@@ -258,9 +241,8 @@ fn format_location(location: &GeoLocation) -> String {
     if parts.is_empty() { "unknown".into() } else { parts.join(", ") }
 }
 
-/// Describes, for `explain` output, what a client's cluster order in `ranking` is based on: distance,
-/// configuration order, or measured RTTs. The current `unix_time`, if given, is used to show the age of
-/// measurements.
+/// Says what `ranking` is based on: distance, configuration order, or measured RTTs. `unix_time` is used for
+/// the age of measurements.
 fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Option<Duration>) -> String {
     let first = ranking.order.first().and_then(|first| policy.rtt_rows.get(first.rtt_row?));
     match (ranking.basis, first) {
@@ -286,8 +268,6 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     }
 }
 
-/// Describes, for `explain` output, the policy rule that determined a client's cluster order in `ranking`, or
-/// says that none matched. `plan`, the compiled configuration, supplies the cluster names.
 fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
     let Some(index) = ranking.rule else {
         return "none (no rule matches, so the default ranking applies)".into();
@@ -305,9 +285,6 @@ fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> Strin
     format!("rule {} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
 }
 
-/// Describes, for `explain` output, why an answer has its ECS scope prefix length. `client` is the address
-/// that the answer was chosen for, `subnet` is the query's ECS option, and `placement` is the result of the
-/// client's lookup in the policy, including the scope.
 fn describe_scope(
     client: &SteeringClient,
     subnet: Option<&ClientSubnet>,
@@ -333,7 +310,6 @@ fn describe_scope(
     }
 }
 
-/// Splits concatenated address bytes into addresses of the given family.
 pub(crate) fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
     match family {
         IpFamily::V4 => {
@@ -345,15 +321,11 @@ pub(crate) fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAd
     }
 }
 
-/// The maximum number of clusters in a short explanation.
 const MAX_SHORT_CLUSTERS: usize = 4;
-/// The maximum number of failing nodes in a short explanation.
 const MAX_SHORT_FAILING_NODES: usize = 8;
 /// The maximum length of a string in a TXT record, in bytes (RFC 1035 §3.3).
 const MAX_TXT_STRING_LEN: usize = 255;
 
-/// Returns ", and N more" followed by `suffix` if a list of `total` items is cut off at `limit`, or else an
-/// empty string.
 fn format_omitted_count(total: usize, limit: usize, suffix: &str) -> String {
     if total > limit { format!(", and {} more{suffix}", total - limit) } else { String::new() }
 }
@@ -369,14 +341,13 @@ fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
 }
 
 impl AnswerExplanation {
-    /// Formats the steering policy rule that matched the client, for an output line that is already labeled
-    /// `rule`. A leading `rule ` is shortened to `#`.
+    /// Formats the rule for an output line that is already labeled `rule`. A leading `rule ` is shortened to
+    /// `#`.
     fn format_rule(&self) -> String {
         self.rule.strip_prefix("rule ").map_or_else(|| self.rule.clone(), |rest| format!("#{rest}"))
     }
 
-    /// Formats the latency cost by which the cluster `entry` is ranked, in ms with `decimals` decimal places,
-    /// or returns `-` if no cluster in this explanation has a cost.
+    /// Formats the cost in ms, or returns `-` if no cluster in this explanation has a cost.
     fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
         let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
         if has_costs { format!("{:.decimals$}ms", entry.display_cost_ms()) } else { "-".into() }
@@ -447,8 +418,6 @@ impl AnswerExplanation {
 }
 
 impl fmt::Display for AnswerExplanation {
-    /// Writes the multi-line explanation of a DNS answer, including the client, its location, the matching
-    /// policy rule and the clusters in preference order.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} {}, policy `{}`", self.service, self.family, self.policy)?;
         writeln!(f, "client   {}", self.client)?;

@@ -24,7 +24,6 @@ use crate::topology::cluster::ClusterId;
 /// A cluster in the ranked list of an explanation.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ExplainedCluster {
-    /// The cluster's key.
     pub cluster: String,
     /// The mean cost for all clients of the ranked list, in ms, without the penalty.
     pub cost_ms: f32,
@@ -52,13 +51,12 @@ pub struct ExplainedCluster {
     /// The share of its clients that the cluster accepts, 0 to 1, if it has a client limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_limit: Option<f64>,
-    /// The addresses of the cluster's nodes.
     pub nodes: Vec<ExplainedNode>,
 }
 
 impl ExplainedCluster {
-    /// Returns the cluster's cost to display, in ms. That is this client's own cost if known, because it
-    /// matches the displayed distance, or else the mean for all clients with the same cluster order.
+    /// Returns this client's own cost if known, because it matches the displayed distance, or else the mean
+    /// for the ranked list.
     pub fn display_cost_ms(&self) -> f32 {
         self.client_ms.unwrap_or(self.cost_ms)
     }
@@ -79,7 +77,6 @@ impl ExplainedCluster {
 /// The current measurement of the path to a cluster, term by term. See docs/design.md, "Path quality".
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ExplainedPath {
-    /// The measured values.
     #[serde(flatten)]
     pub measure: PathQuality,
     /// How the policy weighs the measured values.
@@ -88,16 +85,15 @@ pub struct ExplainedPath {
 }
 
 impl ExplainedPath {
-    /// Returns the ms that the latest latency measurement of this network path would add to the cluster's
-    /// ranking cost. The actual penalty follows this value with damping.
+    /// Returns the penalty that the latest measurement yields. The actual penalty follows this value with
+    /// damping.
     pub(super) fn target_penalty_ms(&self) -> f32 {
         undamped_penalty_ms(self.measure.rise_ms, self.quality)
     }
 }
 
 impl fmt::Display for ExplainedPath {
-    /// Shows, as a formula with the measured values, how a network path's extra latency and loss yield the
-    /// penalty in ms on its cluster's ranking cost.
+    /// Shows the penalty as a formula with the measured values.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PathQuality {
             time_ms, usual_ms, loss, usual_loss, common_loss, loss_ms, common_ms, rise_ms, ..
@@ -116,7 +112,6 @@ impl fmt::Display for ExplainedPath {
 /// One address of a cluster in an explanation.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ExplainedNode {
-    /// The node's key.
     pub node: String,
     /// The address, or the name by which clients reach the cluster.
     pub address: String,
@@ -162,10 +157,7 @@ impl ExplainedNode {
     }
 }
 
-/// Describes each cluster in a client's preference order for `service`, best first, with its latency cost,
-/// health and nodes. `placement` is the result of the client's lookup in the policy, including its preference
-/// list, which similar clients share. `ranking` is the client's own ranking if its location is known, and
-/// `path_for` looks up the measurement of the network path to a cluster.
+/// `ranking` is the client's own ranking, if its location is known.
 pub(super) fn explain_ranked_list(
     service: ServiceView<'_>,
     placement: &ClientMapping<'_>,
@@ -239,8 +231,7 @@ pub(super) fn explain_ranked_list(
     clusters.iter().map(explain_cluster).collect()
 }
 
-/// Describes the health of each address that `service` uses in cluster `id`. If the health check is composed
-/// of several checks, each address gets one entry per check.
+/// With a composite check, each address gets one entry per component.
 fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ExplainedNode> {
     let (ServiceView { snapshot, route, .. }, members) = (service, service.member_mask(id));
     let plan = &*snapshot.plan;
@@ -288,7 +279,6 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
     nodes.collect()
 }
 
-/// Formats an override's kind, its operator if it was set at runtime, and its reason.
 fn format_override(effective: &EffectiveOverride) -> String {
     match &effective.runtime {
         Some(live) => format!("{} by {}: {}", effective.kind.keyword(), live.operator, effective.reason),

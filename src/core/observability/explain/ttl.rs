@@ -11,18 +11,12 @@ use crate::steering::ttl_cap::TtlReason;
 
 /// The TTL of an answer, with its reason.
 pub(super) struct ExplainedTtl {
-    /// The TTL in seconds.
     pub secs: u32,
-    /// The reason for that TTL.
     pub why: String,
     /// Whether the answer has records with a lower TTL than the service's.
     pub is_reduced: bool,
 }
 
-/// Returns, for `explain` output, the TTL of a client's answer and the reason for it. `view` is the service
-/// with its current health, `mapping` holds the client's cluster preference list and hash slot, and `source`
-/// says whether the client is identified by its ECS subnet or its resolver. `result` is the chosen cluster,
-/// or why there is none.
 pub(super) fn explain_ttl(
     view: ServiceView<'_>,
     mapping: &ClientMapping<'_>,
@@ -58,8 +52,6 @@ pub(super) fn explain_ttl(
     }
 }
 
-/// Describes, for `explain` output, why an answer's TTL was reduced to `secs`, such as an operator's override
-/// that expires then.
 fn describe_ttl_reason(reason: TtlReason, secs: u32) -> String {
     match reason {
         TtlReason::Suspect => format!("a suspect node will be marked up or down within {secs}s"),

@@ -38,24 +38,18 @@ pub struct ActivityEvent {
     pub ms: u64,
     /// The kind, as `steerdns events` or the audit log names it.
     pub kind: String,
-    /// A one-line description.
     pub message: String,
-    /// What the event is about.
     pub subject: ActivitySubject,
 }
 
-/// What an [`ActivityEvent`] is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActivitySubject {
-    /// The server as a whole.
     Server,
     /// The cluster with this key, or one of its nodes.
     Cluster(String),
     /// The health of one of a node's addresses changed.
     Health {
-        /// The cluster's key.
         cluster: String,
-        /// The node's key.
         node: String,
         /// The new health status, such as `down`.
         to: String,
@@ -129,8 +123,6 @@ impl ActivityIndex {
         }
     }
 
-    /// Updates the index of recent events, node outages and periods with data from the next entry of the
-    /// server's history log.
     fn add_entry(&mut self, HistoryEntry { ms, event }: HistoryEntry) {
         let last_ms = self.covered.back().map_or(ms, |period| period.end);
         match event {
@@ -161,8 +153,7 @@ impl ActivityIndex {
         events.filter(move |event| event.ms >= now_ms.saturating_sub(RETENTION_MS))
     }
 
-    /// Iterates over the events that are marked on the timeline: reloads, Git commits, operator overrides and
-    /// server starts, oldest first.
+    /// Oldest first.
     pub fn marks(&self) -> impl Iterator<Item = &ActivityEvent> {
         self.marks.iter().map(|event| &**event)
     }
@@ -190,17 +181,14 @@ impl ActivityIndex {
         period.start >= self.complete_since_ms && self.covered.iter().enumerate().rev().any(overlaps)
     }
 
-    /// Records a gap in the server's history log, which broke off at `last_ms` and continues at `ms` (both
-    /// Unix milliseconds), after a restart or after entries were dropped. Ends the ongoing node outages at
-    /// the start of the gap.
+    /// Records a gap in the log from `last_ms` to `ms`, and ends the ongoing outages at its start.
     fn start_covered_period(&mut self, last_ms: u64, ms: u64) {
         self.interrupt_outages(last_ms, ms);
         push_bounded(&mut self.covered, ms..ms, MAX_COVERED_PERIODS);
     }
 
-    /// Records that the server was running and writing its history log at `ms`, in Unix milliseconds, by
-    /// extending the latest period with data. Starts a new period if the previous entry is much older or,
-    /// because the clock was set back, much newer.
+    /// Starts a new period instead if the previous entry is much older or, because the clock was set back,
+    /// much newer.
     fn extend_covered_period(&mut self, ms: u64) {
         match self.covered.back_mut() {
             Some(period) if period.end.abs_diff(ms) <= MAX_SILENCE_MS => period.end = period.end.max(ms),
@@ -210,9 +198,8 @@ impl ActivityIndex {
         }
     }
 
-    /// Ends all ongoing node outages at `last_ms`, because the server's history log has a gap or a checkpoint
-    /// there. An outage that the log then lists again continues from `resume_ms`. Both times are in Unix
-    /// milliseconds.
+    /// Ends all ongoing outages at a gap or checkpoint at `last_ms`. An outage that the log lists again
+    /// continues from `resume_ms`.
     fn interrupt_outages(&mut self, last_ms: u64, resume_ms: u64) {
         let ongoing = std::mem::take(&mut self.ongoing);
         self.interrupted = ongoing.keys().cloned().collect();
@@ -222,16 +209,14 @@ impl ActivityIndex {
         }
     }
 
-    /// Stores a finished outage of `subject` (a cluster, node, address and health check) that lasted for
-    /// `span`, in Unix milliseconds. Discards the oldest outage if there are too many.
+    /// `span` is in Unix milliseconds. Discards the oldest outage if there are too many.
     fn end_outage(&mut self, subject: OutageSubject, span: Range<u64>) {
         if let Some((_, discarded)) = push_bounded(&mut self.ended, (subject, span), MAX_ENDED_OUTAGES) {
             self.complete_since_ms = self.complete_since_ms.max(discarded.end);
         }
     }
 
-    /// Applies the state of an outage that was logged at Unix time `ms`. Adds an event if the outage has just
-    /// started or ended, but not if the entry only repeats or amends it.
+    /// Adds an event if the outage has just started or ended, but not if the entry only repeats or amends it.
     fn add_outage(&mut self, ms: u64, outage: TargetOutage) {
         let TargetOutage { cluster, node, address, check, cause, down_ms, up_ms, removed, notes, .. } =
             outage;
@@ -262,8 +247,7 @@ impl ActivityIndex {
         }
     }
 
-    /// Adds an event for a change that the audit log recorded at Unix time `ms`, with its user and reason,
-    /// unless the change was rejected.
+    /// Adds an event unless the change was rejected.
     fn add_change(&mut self, ms: u64, change: AuditSummary) {
         if !change.done || UNLISTED_CHANGES.contains(&change.what.as_str()) {
             return;
@@ -299,8 +283,6 @@ impl ActivityIndex {
         }
     }
 
-    /// Appends `event` to the bounded list of recent events. A reload, Git commit, override or server start
-    /// also goes into the list of events that are marked on the timeline.
     fn add_event(&mut self, event: ActivityEvent) {
         let event = Arc::new(event);
         if MARKED_KINDS.contains(&event.kind.as_str()) {
@@ -316,8 +298,6 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, limit: usize) -> Option<T> 
     if queue.len() > limit { queue.pop_front() } else { None }
 }
 
-/// Returns the event for a node address whose health status changed to `to` at Unix time `ms`. `cause` is the
-/// error of the health check, or empty.
 fn health_event(
     ms: u64,
     [cluster, node, address, check]: &[String; 4],
@@ -342,7 +322,6 @@ fn health_event(
 mod tests {
     use super::*;
 
-    /// Returns an index of these entries, each with its time in ms.
     fn index_of(entries: impl IntoIterator<Item = (u64, HistoryEvent)>) -> ActivityIndex {
         let mut index = ActivityIndex::default();
         for (ms, event) in entries {
@@ -363,7 +342,6 @@ mod tests {
         }))
     }
 
-    /// Returns the times of all events, newest first.
     fn event_times(index: &ActivityIndex) -> Vec<u64> {
         index.recent_events(0).map(|event| event.ms).collect()
     }

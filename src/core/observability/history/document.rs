@@ -7,7 +7,6 @@ use crate::base::markdown::escape_markup;
 /// A human-readable report. None of its text is markup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReportDocument {
-    /// The title.
     pub title: String,
     /// What a reader must know before the summary, such as a drill's result or that data is missing.
     pub findings: Vec<String>,
@@ -17,16 +16,13 @@ pub struct ReportDocument {
     pub remarks: Vec<String>,
     /// The timeline chart, or `None` if there was no incident. Markdown has its figures in a table instead.
     pub chart: Option<ReportChart>,
-    /// The sections, in order.
     pub sections: Vec<ReportSection>,
 }
 
 /// A section with one table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReportSection {
-    /// The heading.
     pub title: String,
-    /// The column headings.
     pub columns: Vec<&'static str>,
     /// The rows. A section without rows has no table.
     pub rows: Vec<ReportRow>,
@@ -34,7 +30,6 @@ pub struct ReportSection {
     pub remarks: Vec<String>,
 }
 
-/// A row of a table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReportRow {
     /// A cell for each column.
@@ -64,9 +59,7 @@ pub struct ReportChart {
 /// The affected share of traffic between two positions of a [`ReportChart`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ReportChartStep {
-    /// Where the step starts.
     pub left: f64,
-    /// Where the step ends.
     pub right: f64,
     /// The share that did not get healthy nodes of its preferred cluster.
     pub affected_share: f64,
@@ -79,7 +72,6 @@ pub struct ReportChartStep {
 pub struct ReportChartLane {
     /// The text above the bars.
     pub label: String,
-    /// What the bars stand for.
     pub kind: ReportLaneKind,
     /// The left and the right position of each bar. They are equal for an instant.
     pub bars: Vec<(f64, f64)>,

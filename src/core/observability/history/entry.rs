@@ -23,7 +23,6 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// One page of the history lines that a report needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryPage {
-    /// Complete lines.
     pub lines: String,
     /// The cursor of the next page, or `None` on the last page.
     pub next: Option<u64>,
@@ -32,9 +31,7 @@ pub struct HistoryPage {
 /// One line of the history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HistoryEntry {
-    /// When the entry was written.
     pub ms: u64,
-    /// The content of the entry.
     #[serde(flatten)]
     pub event: HistoryEvent,
 }
@@ -48,7 +45,6 @@ impl HistoryEntry {
     }
 }
 
-/// The content of a history entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum HistoryEvent {
@@ -70,7 +66,6 @@ pub enum HistoryEvent {
     Dropped {
         /// When the first entry was dropped.
         since_ms: u64,
-        /// How many entries were dropped.
         count: u64,
     },
     /// Snapshots were skipped until now, because too many were queued. Outages and traffic shifts in that
@@ -81,11 +76,8 @@ pub enum HistoryEvent {
     },
     /// A placeholder for a line that the reader could not parse.
     Damaged,
-    /// The state of a target's outage.
     Outage(Box<TargetOutage>),
-    /// The state of a traffic shift.
     Move(Box<TrafficShiftState>),
-    /// The countries of the clients in a traffic shift.
     Countries(Box<TrafficShiftCountries>),
     /// The server's recent query rate, by which a report weights its shares of queries against those of other
     /// servers. Written once per minute while there are enough queries to estimate shares.
@@ -181,7 +173,6 @@ pub struct TargetOutage {
     pub address: String,
     /// The check's key when the outage started.
     pub check: String,
-    /// Why the target is down.
     pub cause: String,
     /// When the last successful probe finished, if this server ran it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -245,8 +236,8 @@ pub struct TrafficShiftKey {
 }
 
 impl TrafficShiftKey {
-    /// Returns whether the clients that could not use their preferred cluster in this traffic shift get
-    /// unhealthy nodes or SERVFAIL, as opposed to being rerouted to another cluster or address family.
+    /// Returns whether the clients get unhealthy nodes or SERVFAIL, rather than another cluster or address
+    /// family.
     pub(super) fn is_failure(&self) -> bool {
         !matches!(&*self.gets, "answered" | "nodata")
     }
@@ -255,19 +246,15 @@ impl TrafficShiftKey {
 /// A cluster with healthy nodes that does not get the clients who prefer it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IdleCluster {
-    /// The cluster's key.
     pub cluster: String,
-    /// Why the cluster does not get the clients.
     pub why: DisplacementReason,
 }
 
 /// The state of a traffic shift at one instant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrafficShiftState {
-    /// Identifies the shift.
     #[serde(flatten)]
     pub key: TrafficShiftKey,
-    /// When the shift started.
     pub since_ms: u64,
     /// When `share` took effect.
     pub at_ms: u64,
@@ -284,10 +271,8 @@ pub struct TrafficShiftState {
 /// entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrafficShiftCountries {
-    /// Identifies the shift.
     #[serde(flatten)]
     pub key: TrafficShiftKey,
-    /// When the shift started.
     pub since_ms: u64,
     /// When the shift started to consist of these clients. `None` in entries of earlier releases, which
     /// describe only the start of the shift.
@@ -306,7 +291,6 @@ pub struct AuditSummary {
     pub from: String,
     /// The kind of change.
     pub what: String,
-    /// The parameters of the request.
     #[serde(rename = "asked")]
     pub parameters: String,
     /// Whether the change was applied.
@@ -342,9 +326,8 @@ pub fn replicating_server(entry: &Value) -> Option<&str> {
 }
 
 impl AuditSummary {
-    /// Extracts who changed what, and the outcome, from a JSON audit log entry, for the history log. Returns
-    /// `None` for an entry about a request with an invalid token, which changes nothing and which anyone can
-    /// cause.
+    /// Returns `None` for an entry about a request with an invalid token, which changes nothing and which
+    /// anyone can cause.
     pub fn from_audit_entry(entry: &Value) -> Option<AuditSummary> {
         let text = |key: &str| {
             sanitize_line(entry[key].as_str().unwrap_or_default().lines().next().unwrap_or_default())
@@ -409,7 +392,6 @@ pub fn format_request_parameters(entry: &Value) -> String {
 pub struct AlertRecord {
     /// The name of the alerts.
     pub alert: String,
-    /// What happened to the alerts.
     pub event: AlertEvent,
     /// A one-line description for operators.
     pub summary: String,
@@ -420,18 +402,14 @@ pub struct AlertRecord {
 pub struct DeliveryRecord {
     /// The receiver's name; for email, with its mailbox.
     pub receiver: String,
-    /// The content of the notification.
     #[serde(flatten)]
     pub about: AlertRecord,
     /// When the condition behind the alerts started.
     pub since_ms: u64,
-    /// The outcome of the delivery.
     pub outcome: DeliveryOutcome,
-    /// Why the notification was not delivered.
     pub why: Option<String>,
 }
 
-/// The outcome of delivering a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryOutcome {

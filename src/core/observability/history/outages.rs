@@ -24,7 +24,6 @@ const REMOVED_TARGET_NOTE: &str =
 /// The pools whose nodes are served although they are down, by cluster and pool kind.
 pub type FailOpenPools = BTreeSet<(ClusterId, u16)>;
 
-/// Tracks the outages of all targets.
 #[derive(Debug, Default)]
 pub struct OutageTracker {
     last: Option<Arc<Snapshot>>,
@@ -48,17 +47,15 @@ struct TargetOutageTracker {
 }
 
 impl OutageTracker {
-    /// Stores when each failed probe target last passed and first failed its check, so that these times can
-    /// be added to its outage once a snapshot shows it as down. Discards stale entries.
+    /// Stores the failures until a snapshot shows their targets as down. Discards stale entries.
     pub fn record_failures(&mut self, failures: Vec<(Arc<ProbeSpec>, FailureTimeline)>, now: Instant) {
         self.failures
             .retain(|_, failure| now.saturating_duration_since(failure.detected_at) < FAILURE_RETENTION);
         self.failures.extend(failures.into_iter().map(|(spec, failure)| (spec.key.clone(), failure)));
     }
 
-    /// Returns the outages of probed addresses that started, changed or ended with `snapshot`, which became
-    /// active at `time`. `fail_open_pools` says where nodes are still in DNS responses although they are
-    /// down. Examines only the clusters that changed.
+    /// Returns the outages that started, changed or ended with `snapshot`, which became active at `time`.
+    /// Examines only changed clusters.
     pub fn observe_snapshot(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -83,22 +80,18 @@ impl OutageTracker {
         changed
     }
 
-    /// Iterates over the outages that have not ended, each for one node address under one health check.
     pub fn ongoing_outages(&self) -> impl Iterator<Item = &TargetOutage> {
         self.clusters.iter().flatten().filter_map(|tracker| tracker.outage.as_ref())
     }
 
-    /// Carries the outage state of each probe target (an address under one health check) over a reload, from
-    /// `last` to `snapshot`, even if the target was renamed. Returns the outages of removed targets, marked
-    /// as ended.
+    /// Carries the outage state over a reload, even if a target was renamed. Returns the outages of removed
+    /// targets, marked as ended.
     fn remap_targets(
         &mut self,
         last: Option<&Snapshot>,
         snapshot: &Snapshot,
         time: ClockReading,
     ) -> Vec<TargetOutage> {
-        /// Iterates over the specifications of all health probes in `snapshot`: one for each node address and
-        /// check.
         fn probe_specs(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<ProbeSpec>> + Clone {
             snapshot.pools.iter().flat_map(|pools| &pools.targets).map(|state| &state.target.spec)
         }
@@ -121,9 +114,7 @@ impl OutageTracker {
 }
 
 impl TargetOutageTracker {
-    /// Updates the outage record of one probed address from its latest health state, and returns the record
-    /// if the outage started, changed or ended. `failures` holds the times of recent probe failures, and
-    /// `detection_bounds` the maximum time to detect a failure, by health check.
+    /// Returns the outage if it started, changed or ended.
     fn update(
         &mut self,
         observation: &TargetObservation<'_>,
@@ -176,10 +167,9 @@ impl TargetOutageTracker {
         self.outage.clone().filter(|_| self.outage != before)
     }
 
-    /// Creates the history log's outage record for a probed address that now counts as down.
-    /// `is_same_verdict` is true if this server's own probe status for the address is unchanged since the
-    /// last snapshot. If that status is down, the outage starts only now because the address was kept in DNS
-    /// responses until other nodes in its cluster recovered.
+    /// `is_same_verdict` is true if this server's own verdict is unchanged since the last snapshot. If that
+    /// verdict is down, the outage starts only now because the address was kept in rotation until other nodes
+    /// in its cluster recovered.
     fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
         let TargetObservation { state, time, .. } = *observation;
         let (spec, local) = (&state.target.spec, &state.local_verdict);
@@ -223,8 +213,6 @@ struct TargetObservation<'s> {
 }
 
 impl TargetObservation<'_> {
-    /// Returns the kind (`drain`, `down` or `up`) of the operator override that is active on this probed
-    /// address's node, or `None` if there is none.
     fn override_kind(&self) -> Option<OverrideKind> {
         self.pools
             .overrides
@@ -233,13 +221,13 @@ impl TargetObservation<'_> {
             .map(|effective| effective.kind)
     }
 
-    /// Returns whether an operator's `drain` or `down` override applies to this probed address's node.
+    /// Returns whether the node has a `drain` or `down` override.
     fn is_withdrawn_by_override(&self) -> bool {
         matches!(self.override_kind(), Some(OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns why this probed address, although it is down, is still in DNS responses that depend on its
-    /// health check, phrased as the end of a sentence. Returns `None` if no such response contains it.
+    /// Returns why this down address is still in DNS responses that depend on its check, as the end of a
+    /// sentence, or `None` if it is not.
     fn still_served_reason(&self) -> Option<&'static str> {
         let (plan, target) = (&self.snapshot.plan, &self.state.target);
         let cluster = plan.inventory.cluster(target.cluster);

@@ -14,26 +14,21 @@ const READ_MARGIN_MS: u64 = 120_000;
 /// An inclusive time range, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportPeriod {
-    /// The first millisecond.
     pub since_ms: u64,
-    /// The last millisecond.
     pub until_ms: u64,
 }
 
 impl ReportPeriod {
-    /// Returns whether the Unix time `ms`, in milliseconds, is in the period, including both ends.
     pub fn contains(self, ms: u64) -> bool {
         (self.since_ms..=self.until_ms).contains(&ms)
     }
 
-    /// Returns whether any time from `since_ms` to `until_ms` is in the period.
     pub(crate) fn overlaps(self, since_ms: u64, until_ms: u64) -> bool {
         since_ms <= self.until_ms && until_ms >= self.since_ms
     }
 
-    /// Returns whether an incident report for this period needs the history log entry with the `kind` tag
-    /// (such as `outage`) that was written at Unix time `ms`. Some entries outside the period are needed to
-    /// know the state within it.
+    /// `kind` is the entry's tag, such as `outage`. Some entries outside the period are needed to know the
+    /// state within it.
     pub fn needs_entry(self, kind: &str, ms: u64) -> bool {
         let lookback_ms = match kind {
             "server" | "start" | "stop" | "dropped" => return true,
@@ -49,9 +44,7 @@ impl ReportPeriod {
 /// One moment on both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockReading {
-    /// The monotonic time.
     pub instant: Instant,
-    /// The wall-clock time, in Unix milliseconds.
     pub unix_ms: u64,
 }
 
@@ -67,13 +60,11 @@ impl ClockReading {
 pub struct WallTime(pub u64);
 
 impl Serialize for WallTime {
-    /// Serializes the time as an RFC 3339 string.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&format_rfc3339(Duration::from_millis(self.0)))
     }
 }
 
-/// Converts a duration to whole milliseconds, saturating at `u64::MAX`.
 pub fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -66,10 +66,8 @@ struct NewAnswers {
 }
 
 impl QueryShareEstimator {
-    /// Updates the estimated share of queries that each cluster's own clients send, from the DNS answers
-    /// given since the previous call. `counts` has the number of answers since startup, by counter (of a
-    /// service and cluster) and by the reason for choosing the cluster. Returns the steered queries per
-    /// second as soon as there are enough to estimate shares, and then once per minute.
+    /// `counts` has the totals since startup. Returns the steered queries per second as soon as there are
+    /// enough to estimate shares, and then once per minute.
     pub(super) fn record_counts(
         &mut self,
         counts: HashMap<(AnswerCounterId, ChoiceReason), u64>,
@@ -102,9 +100,8 @@ impl QueryShareEstimator {
         self.take_query_rate()
     }
 
-    /// Returns the mean rate of steered queries per second since the last report, and starts a new interval.
-    /// Returns `None` if there are too few queries to estimate traffic shares or, except for the first
-    /// report, if less than a minute has passed.
+    /// Returns the mean steered queries per second since the last report, and starts a new interval. Returns
+    /// `None` if there are too few queries or, except for the first report, if less than a minute has passed.
     fn take_query_rate(&mut self) -> Option<f64> {
         let (elapsed, queries) = self.unreported;
         let has_shares = self.counters.values().any(|traffic| traffic.all_queries >= MIN_QUERIES);
@@ -118,9 +115,7 @@ impl QueryShareEstimator {
     }
 
     /// Records which clusters clients are sent to from now on, so that later answer counts are attributed to
-    /// the right clients. Each of `groups` is a set of services in `snapshot` that choose the same clusters,
-    /// and `displacements` are those of their clients that do not get healthy nodes of their preferred
-    /// cluster.
+    /// the right clients.
     pub(super) fn set_routing(
         &mut self,
         snapshot: &Snapshot,
@@ -157,9 +152,8 @@ impl QueryShareEstimator {
             .sum();
     }
 
-    /// Estimates the share of all steered queries that comes from `displaced`, clients of the services in
-    /// `group` that do not get healthy nodes of their preferred cluster. Returns `None` if too few queries
-    /// were counted while that cluster still served them.
+    /// Estimates the share of all steered queries that comes from `displaced`. Returns `None` if too few
+    /// queries were counted while their preferred cluster still served them.
     pub(super) fn query_share(
         &self,
         plan: &Plan,
@@ -175,10 +169,8 @@ impl QueryShareEstimator {
 }
 
 impl HomeTraffic {
-    /// Updates the moving average of the share of all queries that comes from these clients, who use one
-    /// service and prefer the same cluster. `answers` counts the answers that pointed to that cluster during
-    /// `elapsed`, in which the server received `all_queries` steered queries. Does nothing if failover
-    /// distorts the counts too much.
+    /// Updates the moving average from the `answers` that pointed to the cluster during `elapsed`, out of
+    /// `all_queries` steered queries. Does nothing if failover distorts the counts too much.
     fn learn(&mut self, answers: NewAnswers, all_queries: f64, elapsed: Duration) {
         let served_fraction = if self.space > 0.0 { 1.0 - self.displaced_space / self.space } else { 1.0 };
         if served_fraction < MIN_OBSERVED_FRACTION || (self.is_destination && answers.has_last_resort) {
@@ -191,9 +183,7 @@ impl HomeTraffic {
     }
 }
 
-/// Iterates over the IDs of the statistics counters for DNS answers that point to `cluster`, for the services
-/// in `group` (services that always choose the same clusters). Names can share a counter, so each ID comes
-/// with the number of the group's names that it covers. `plan` is the compiled configuration.
+/// Names can share a counter, so each ID comes with the number of the group's names that it covers.
 fn answer_counters(
     plan: &Plan,
     group: &ClientGroup,

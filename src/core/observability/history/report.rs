@@ -22,13 +22,10 @@ const DEDUP_WINDOW_MS: u64 = 15_000;
 /// What happened during a period, merged from the logs of all servers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct IncidentReport {
-    /// When the period starts.
     pub since: WallTime,
-    /// When the period ends.
     pub until: WallTime,
     /// The servers whose logs were read.
     pub servers: Vec<String>,
-    /// The key figures.
     pub summary: IncidentSummary,
     /// The times for which the logs are missing or incomplete.
     pub gaps: Vec<HistoryGap>,
@@ -38,11 +35,9 @@ pub struct IncidentReport {
     pub moves: Vec<TrafficShift>,
     /// Changes made by operators or by the servers themselves.
     pub changes: Vec<MergedEntry<AuditSummary>>,
-    /// Other events.
     pub events: Vec<MergedEntry<ReportEvent>>,
     /// The alerts that fired or resolved.
     pub alerts: Vec<MergedEntry<AlertRecord>>,
-    /// The notifications to receivers.
     pub notifications: Vec<MergedEntry<ReportNotification>>,
     /// For each of `servers`, its weight in shares of queries.
     #[serde(skip)]
@@ -52,11 +47,8 @@ pub struct IncidentReport {
 /// A node that was down under one check, merged across its addresses and across the servers that detected it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NodeFailure {
-    /// The cluster's key.
     pub cluster: String,
-    /// The node's key.
     pub node: String,
-    /// The check's key.
     pub check: String,
     /// The addresses that were down.
     pub addresses: BTreeSet<String>,
@@ -93,7 +85,6 @@ pub struct NodeFailure {
 /// Clients that did not get healthy nodes of their preferred cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct TrafficShift {
-    /// Whose clients moved from which cluster to which, and why.
     #[serde(flatten)]
     pub key: TrafficShiftKey,
     /// When the first server started moving the clients. It may be before the period.
@@ -124,9 +115,6 @@ pub struct TrafficShift {
 }
 
 impl TrafficShift {
-    /// Borrows the two parts of this traffic shift from which its share of traffic over time is computed: its
-    /// key (from which cluster to which clients moved, and why) and its phases (intervals with a constant set
-    /// of affected clients).
     pub(super) fn as_phased(&self) -> PhasedShift<'_> {
         (&self.key, self.phases.as_slice())
     }
@@ -137,7 +125,6 @@ impl TrafficShift {
 pub struct MergedEntry<T> {
     /// When the first server logged it.
     pub at: WallTime,
-    /// The content of the entry.
     #[serde(flatten)]
     pub content: T,
     /// The servers that logged it.
@@ -147,9 +134,7 @@ pub struct MergedEntry<T> {
 /// An event, as shown by `steerdns events`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ReportEvent {
-    /// The event's kind.
     pub kind: String,
-    /// The event's message.
     pub what: String,
     #[serde(skip)]
     pub(super) payload: Option<EventPayload>,
@@ -160,14 +145,11 @@ pub struct ReportEvent {
 pub struct ReportNotification {
     /// The receiver's name; for email, with its mailbox.
     pub receiver: String,
-    /// The content of the notification.
     #[serde(flatten)]
     pub about: AlertRecord,
     /// When the condition behind the alerts started.
     pub began: WallTime,
-    /// The outcome of the delivery.
     pub outcome: DeliveryOutcome,
-    /// Why the notification was not delivered.
     pub why: Option<String>,
 }
 
@@ -252,8 +234,7 @@ fn weigh_servers(
 /// What servers logged about one subject, as (start time, server name, interval).
 type ServerObservations<'t, T> = Vec<(u64, &'t str, &'t LoggedInterval<T>)>;
 
-/// Groups the intervals that servers logged, such as outages of one node, into episodes: intervals that
-/// overlap in time belong to the same episode. The episodes are in time order.
+/// Groups intervals that overlap in time into episodes, in time order.
 fn split_into_episodes<T>(mut observations: ServerObservations<'_, T>) -> Vec<ServerObservations<'_, T>> {
     observations.sort_by_key(|(since_ms, ..)| *since_ms);
     let (mut episodes, mut until_ms): (Vec<ServerObservations<'_, T>>, u64) = (Vec::new(), 0);
@@ -267,8 +248,8 @@ fn split_into_episodes<T>(mut observations: ServerObservations<'_, T>) -> Vec<Se
     episodes
 }
 
-/// Returns the end of an episode (observations that overlap in time), clamped to the report's period. The
-/// flag says whether the episode really ended then, as opposed to the log or the period ending.
+/// Returns the end, clamped to `period`, and whether the episode really ended then, as opposed to the log or
+/// the period ending.
 fn episode_end<T>(episode: &ServerObservations<'_, T>, period: ReportPeriod) -> (WallTime, bool) {
     let (until_ms, has_ended) = episode
         .iter()
@@ -278,12 +259,11 @@ fn episode_end<T>(episode: &ServerObservations<'_, T>, period: ReportPeriod) -> 
     (WallTime(until_ms.min(period.until_ms)), has_ended && until_ms <= period.until_ms)
 }
 
-/// Returns the names of the servers that logged any of the overlapping observations in `episode`.
 fn episode_servers<T>(episode: &ServerObservations<'_, T>) -> BTreeSet<String> {
     episode.iter().map(|(_, server, _)| (*server).to_owned()).collect()
 }
 
-/// Merges the outages in all servers' timelines into node failures, sorted by start time.
+/// The result is sorted by start time.
 fn collect_node_failures(timelines: &[(&str, ServerTimeline<'_>)], period: ReportPeriod) -> Vec<NodeFailure> {
     let mut nodes: BTreeMap<[&str; 3], ServerObservations<'_, &TargetOutage>> = BTreeMap::new();
     for (server, timeline) in timelines {
@@ -300,8 +280,7 @@ fn collect_node_failures(timelines: &[(&str, ServerTimeline<'_>)], period: Repor
     failures
 }
 
-/// Merges the overlapping outages that servers logged for one node into a single failure for the incident
-/// report. Each duration is measured within a single server's log, so that clock skew does not distort it.
+/// Each duration is measured within a single server's log, so that clock skew does not distort it.
 fn summarize_node_failure(
     episode: &ServerObservations<'_, &TargetOutage>,
     period: ReportPeriod,
@@ -345,8 +324,7 @@ fn summarize_node_failure(
     }
 }
 
-/// Merges the traffic shifts (periods in which clients did not get their preferred cluster) that all servers
-/// logged. Sorts them by start time, and then by descending fraction of clients affected.
+/// The result is sorted by start time, and then by descending share of clients.
 fn collect_traffic_shifts(
     timelines: &[(&str, ServerTimeline<'_>)],
     query_weights: &[ServerQueryWeight],
@@ -391,9 +369,8 @@ fn collect_traffic_shifts(
     shifts
 }
 
-/// Returns the value that `select` extracts from each history entry within `period`, in time order, skipping
-/// entries for which it returns `None`. Identical entries that several servers logged at about the same time
-/// are merged into one.
+/// Returns what `select` extracts from the entries within `period`, in time order. Merges identical entries
+/// that several servers logged at about the same time.
 fn merge_entries<T: Serialize>(
     logs: &[ServerLog],
     period: ReportPeriod,

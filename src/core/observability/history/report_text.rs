@@ -26,7 +26,7 @@ const MAX_NAMES_PER_CELL: usize = 4;
 /// Failures in a cluster share a row if they start and end within this many ms of each other.
 const FAILURE_MERGE_WINDOW_MS: u64 = 5000;
 
-/// Builds the human-readable document for a report. Times are shown `utc_offset_secs` ahead of UTC.
+/// Times are shown `utc_offset_secs` ahead of UTC.
 pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> ReportDocument {
     let builder = ReportSectionBuilder { report, utc_offset_secs };
     let activity = [builder.alerts_section(), builder.changes_section(), builder.events_section()];
@@ -84,14 +84,13 @@ fn group_similar<'s, T, Key: Ord>(
     groups
 }
 
-/// Builds the sections of a report document.
 struct ReportSectionBuilder<'s> {
     report: &'s IncidentReport,
     utc_offset_secs: i64,
 }
 
 impl ReportSectionBuilder<'_> {
-    /// Builds the incident report's table of node failures. Similar failures in a cluster share a row.
+    /// Similar failures in a cluster share a row.
     fn failures_section(&self) -> ReportSection {
         let groups = group_similar(&self.report.failures, FAILURE_MERGE_WINDOW_MS, |failure| {
             ((&failure.cluster, failure.stayed, failure.ended), failure.since, failure.until)
@@ -145,7 +144,6 @@ impl ReportSectionBuilder<'_> {
         section
     }
 
-    /// Builds the incident report's table of the changes recorded in the audit log.
     fn changes_section(&self) -> ReportSection {
         let rows = self.report.changes.iter().map(|entry| {
             let change = &entry.content;
@@ -167,8 +165,6 @@ impl ReportSectionBuilder<'_> {
         )
     }
 
-    /// Builds the incident report's table of periods for which a server's history log is missing or
-    /// incomplete.
     fn gaps_section(&self) -> ReportSection {
         let rows = self.report.gaps.iter().map(|gap| {
             let cells = vec![format_duration_ms(gap.until.0 - gap.since.0), gap.why.clone()];
@@ -184,9 +180,7 @@ impl ReportSectionBuilder<'_> {
         servers.len() > 1 || self.report.gaps.iter().any(|gap| !servers.contains(&gap.server))
     }
 
-    /// Builds a row of an incident report table: the start time, then `cells`, then the names of the
-    /// `servers` that logged the event if the report involves several. `is_severe` marks a row to keep in
-    /// preference to others if the table is too long.
+    /// Builds a row of the start time, `cells` and, if the report involves several, the `servers`.
     fn build_row<'n>(
         &self,
         since: WallTime,
@@ -255,15 +249,14 @@ impl ReportSectionBuilder<'_> {
     }
 }
 
-/// Says why the clients of a traffic shift did not get their preferred cluster, such as "sin was down".
+/// Returns a phrase such as "sin was down".
 fn describe_shift_cause(key: &TrafficShiftKey) -> String {
     let reason =
         if key.scaled_to_zero { "was scaled to zero or starting up" } else { describe_skip_reason(key.why) };
     format!("{} {reason}", key.from)
 }
 
-/// Returns why clients were routed past their preferred cluster, as a phrase to follow the cluster's name in
-/// an incident report, such as "was down".
+/// Returns a phrase to follow the cluster's name, such as "was down".
 fn describe_skip_reason(reason: DisplacementReason) -> &'static str {
     match reason {
         DisplacementReason::Down => "was down",

@@ -25,7 +25,6 @@ const SAME_CLIENTS_FACTOR: f64 = 2.0;
 /// The history entries of one server, in the order in which it wrote them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServerLog {
-    /// The server's name.
     pub name: String,
     /// The entries, without [`HistoryEvent::Server`].
     pub entries: Vec<HistoryEntry>,
@@ -51,8 +50,7 @@ impl ServerLog {
         logs
     }
 
-    /// Parses one server's history log (JSON lines of outages, rerouting and other events) and names it
-    /// `name`. All entries go into the one log, even those written under the server's earlier names.
+    /// Puts all entries into one log named `name`, even those written under the server's earlier names.
     pub fn parse(name: &str, lines: &[u8]) -> ServerLog {
         let entries = ServerLog::parse_all(lines).into_iter().flat_map(|log| log.entries);
         ServerLog { name: name.into(), entries: entries.collect() }
@@ -71,8 +69,7 @@ impl ServerLog {
         (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64)
     }
 
-    /// Serializes this server's history log as JSON lines, starting with a line that names the server.
-    /// [`ServerLog::parse_all`] parses this format.
+    /// Starts with a line that names the server. [`ServerLog::parse_all`] parses this format.
     pub fn to_json_lines(&self) -> Vec<u8> {
         let ms = self.entries.first().map_or(0, |first| first.ms);
         let header = HistoryEntry { ms, event: HistoryEvent::Server { name: self.name.clone() } };
@@ -83,11 +80,8 @@ impl ServerLog {
 /// A time range for which a server's log is missing or incomplete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct HistoryGap {
-    /// The server.
     pub server: String,
-    /// When the gap starts.
     pub since: WallTime,
-    /// When the gap ends.
     pub until: WallTime,
     /// The cause, as far as it is known.
     pub why: String,
@@ -126,9 +120,7 @@ struct LoggedShiftStep {
 }
 
 impl LoggedInterval<TrafficShiftSummary> {
-    /// Divides this logged traffic shift (clients that did not get healthy nodes of their preferred cluster)
-    /// into the intervals within `period` in which the set of affected clients was constant. `server` is the
-    /// index of the nameserver that logged it.
+    /// `server` is the index of the nameserver that logged the shift.
     pub(super) fn split_into_phases(&self, server: usize, period: ReportPeriod) -> Vec<ShiftPhase> {
         let TrafficShiftSummary { state, steps, countries } = &self.value;
         let first_share = steps.values().next().map_or(0.0, |first| first.share);
@@ -165,13 +157,11 @@ pub(super) struct ServerTimeline<'l> {
     /// Keyed by traffic shift and its start time.
     pub(super) shifts: BTreeMap<(&'l TrafficShiftKey, u64), LoggedInterval<TrafficShiftSummary>>,
     pub(super) gaps: Vec<HistoryGap>,
-    /// The last entry processed so far.
     last_entry: Option<&'l HistoryEntry>,
 }
 
 impl<'l> ServerTimeline<'l> {
-    /// Replays a server's history log into intervals of outages, traffic shifts and gaps in the log, and
-    /// keeps those that overlap `period`.
+    /// Keeps only the intervals that overlap `period`.
     pub(super) fn from_log(log: &'l ServerLog, period: ReportPeriod) -> ServerTimeline<'l> {
         let (outages, shifts, gaps) = Default::default();
         let mut timeline =
@@ -242,8 +232,6 @@ impl<'l> ServerTimeline<'l> {
         }
     }
 
-    /// Applies one entry of the server's history log to the timeline's node outages, traffic shifts (clients
-    /// not getting their preferred cluster) and gaps in the log.
     fn apply_entry(&mut self, entry: &'l HistoryEntry) {
         match &entry.event {
             HistoryEvent::Start | HistoryEvent::Checkpoint => {
@@ -275,8 +263,7 @@ impl<'l> ServerTimeline<'l> {
         }
     }
 
-    /// Starts, updates or ends the timeline's interval for a traffic shift (clients that do not get their
-    /// preferred cluster), from a `state` that was logged at Unix time `ms`.
+    /// Starts, updates or ends a shift's interval, from a `state` that was logged at `ms`.
     fn apply_shift_state(&mut self, state: &'l TrafficShiftState, ms: u64) {
         let new_interval = || {
             let value = TrafficShiftSummary {
@@ -304,8 +291,7 @@ impl<'l> ServerTimeline<'l> {
     /// Marks all ongoing outages and traffic shifts as known only up to Unix time `ms`, where the server's
     /// log breaks off. A later entry that mentions one of them resumes it.
     fn truncate_ongoing(&mut self, ms: u64) {
-        /// Marks an unfinished outage or traffic shift as cut off by a break in the log, and extends it to
-        /// Unix time `ms`. Does nothing if it is already marked.
+        /// Marks an unfinished interval as cut off at `ms`, unless it is already marked.
         fn truncate_interval<T>(interval: &mut LoggedInterval<T>, ms: u64) {
             if !interval.has_ended && !std::mem::replace(&mut interval.is_truncated, true) {
                 interval.until_ms = interval.until_ms.max(ms);
@@ -315,8 +301,7 @@ impl<'l> ServerTimeline<'l> {
         self.shifts.values_mut().for_each(|shift| truncate_interval(shift, ms));
     }
 
-    /// Records a gap in the server's history log from `since_ms` to `until_ms`, with the reason `why`. Keeps
-    /// only the part within the report's period.
+    /// Keeps only the part within the report's period.
     fn record_gap(&mut self, since_ms: u64, until_ms: u64, why: String) {
         let (since, until) = (since_ms.max(self.period.since_ms), until_ms.min(self.period.until_ms));
         if since < until {
@@ -330,8 +315,7 @@ impl<'l> ServerTimeline<'l> {
     }
 }
 
-/// Returns a phrase that says whether a server was stopped or exited unexpectedly, judging by `last`, the
-/// final history log entry of that run.
+/// Says whether the server was stopped or exited unexpectedly, judging by the `last` entry of that run.
 fn shutdown_reason(last: &HistoryEntry) -> &'static str {
     match last.event {
         HistoryEvent::Stop => "the server was stopped",

@@ -8,12 +8,10 @@ use super::period::WallTime;
 use super::report::{NodeFailure, TrafficShift};
 use super::traffic_impact::{ServerQueryWeight, TrafficImpact};
 
-/// The key figures of an incident report.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct IncidentSummary {
     /// How many nodes were down at some time.
     pub nodes: usize,
-    /// The clusters of those nodes.
     pub clusters: BTreeSet<String>,
     /// When the first node failure or traffic shift started, which may be before the period. `None` if there
     /// was none.
@@ -31,8 +29,6 @@ pub struct IncidentSummary {
 }
 
 impl IncidentSummary {
-    /// Computes the key figures from a report's node `failures` and its traffic `shifts` (clients that did
-    /// not get their preferred cluster). `servers` weights each server's share of queries.
     pub(super) fn new(
         failures: &[NodeFailure],
         shifts: &[TrafficShift],

@@ -38,8 +38,7 @@ pub(super) struct ShiftPhase {
 }
 
 impl ShiftPhase {
-    /// Returns the weight of this interval of rerouting in an average over clients and time: the share of
-    /// clients that it affected, multiplied by its duration in ms.
+    /// Returns the share of clients multiplied by the duration in ms.
     fn weight(&self) -> f64 {
         self.share * (self.until_ms - self.since_ms).max(1) as f64
     }
@@ -57,7 +56,6 @@ pub(super) struct ServerQueryWeight {
 /// The affected share of traffic from one time until that of the next point.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct TrafficImpactPoint {
-    /// When the shares took effect.
     pub at: WallTime,
     /// The share that did not get healthy nodes of its preferred cluster.
     pub affected_share: f64,
@@ -86,7 +84,6 @@ pub struct TrafficImpact {
     pub duration_s: f64,
     /// The time-weighted mean share during that time.
     pub mean_share: f64,
-    /// The highest share.
     pub peak_share: f64,
     /// The total time at the highest share.
     pub peak_s: f64,
@@ -98,7 +95,6 @@ pub struct TrafficImpact {
     pub timeline: Vec<TrafficImpactPoint>,
 }
 
-/// The key and the phases of one traffic shift.
 pub(super) type PhasedShift<'s> = (&'s TrafficShiftKey, &'s [ShiftPhase]);
 
 /// The clients whose shares add up: a server's index and, for address space, the services and record type.
@@ -108,18 +104,15 @@ type ShareScope<'s> = (usize, Option<(&'s [String], usize, &'s str)>);
 type OngoingShares<'s> = BTreeMap<ShareScope<'s>, [i64; 2]>;
 
 impl TrafficImpact {
-    /// Measures how much traffic `shifts` kept from healthy nodes of its preferred cluster: as a share of
-    /// queries if the nameservers recorded that for all shifts, and otherwise as a share of the client
-    /// address space. `servers` has each nameserver's weight.
+    /// Measures shares of queries if the nameservers recorded them for all shifts, and otherwise shares of
+    /// address space.
     pub(super) fn measure(shifts: &[PhasedShift<'_>], servers: &[ServerQueryWeight]) -> TrafficImpact {
         TrafficImpact::measure_queries(shifts, servers)
             .unwrap_or_else(|| TrafficImpact::measure_address_space(shifts))
     }
 
-    /// Measures, over time, the share of queries that `shifts` kept from healthy nodes of their preferred
-    /// cluster, weighting each of the nameservers in `servers` by its query rate. Returns `None` if a share
-    /// is missing from the history of a nameserver that counted queries, or if no such nameserver moved the
-    /// clients.
+    /// Weights each nameserver by its query rate. Returns `None` if a share is missing from the history of a
+    /// nameserver that counted queries, or if no such nameserver moved the clients.
     pub(super) fn measure_queries(
         shifts: &[PhasedShift<'_>],
         servers: &[ServerQueryWeight],
@@ -141,9 +134,8 @@ impl TrafficImpact {
         Some(TrafficImpact::from_timeline(ClusterShareBasis::Queries, build_timeline(phases, weighted_mean)))
     }
 
-    /// Measures, over time, the share of the client address space that `shifts` kept from healthy nodes of
-    /// its preferred cluster. Shares of different services cannot be added, so each point in time has that of
-    /// the most affected service, record type and nameserver.
+    /// Shares of different services cannot be added, so each point has that of the most affected service,
+    /// record type and nameserver.
     pub(super) fn measure_address_space(shifts: &[PhasedShift<'_>]) -> TrafficImpact {
         let phases = each_phase(shifts).map(|(key, phase)| {
             let services = (key.services.as_slice(), key.other_services, key.rtype.as_str());
@@ -158,9 +150,6 @@ impl TrafficImpact {
         )
     }
 
-    /// Summarizes a `timeline` of the share of traffic that did not get healthy nodes of its preferred
-    /// cluster: how long traffic was affected or failed, the mean share and the peak shares. `basis` says
-    /// whether these are shares of queries or of address space.
     fn from_timeline(basis: ClusterShareBasis, timeline: Vec<TrafficImpactPoint>) -> TrafficImpact {
         let steps = || timeline.windows(2).map(|pair| (pair[0], pair[1].at.0 - pair[0].at.0));
         let seconds_where = |predicate: &dyn Fn(&TrafficImpactPoint) -> bool| {
@@ -183,9 +172,8 @@ impl TrafficImpact {
         }
     }
 
-    /// Divides the timeline of the affected share of traffic into at most `max_count` consecutive intervals,
-    /// each with its mean and peak shares: one for each change of the shares if that is few enough, and
-    /// otherwise intervals of equal length.
+    /// Returns one interval for each change of the shares if there are at most `max_count`, and otherwise
+    /// intervals of equal length.
     pub(super) fn split_into_intervals(&self, max_count: usize) -> Vec<TrafficImpactInterval> {
         let bounds: Vec<u64> = match self.timeline.as_slice() {
             [first, .., last] if self.timeline.len() > max_count + 1 => {
@@ -213,20 +201,12 @@ impl TrafficImpact {
     }
 }
 
-/// Iterates over the phases (intervals with a constant set of affected clients) of all traffic `shifts` away
-/// from a preferred cluster. Each comes with its shift's key, which says from which cluster to which the
-/// clients moved, and why.
 fn each_phase<'s>(shifts: &[PhasedShift<'s>]) -> impl Iterator<Item = (&'s TrafficShiftKey, &'s ShiftPhase)> {
     shifts.iter().flat_map(|&(key, phases)| phases.iter().map(move |phase| (key, phase)))
 }
 
-/// Builds the timeline of the share of traffic that was affected (did not get healthy nodes of its preferred
-/// cluster) and that failed (got unhealthy nodes or SERVFAIL). Each of `phases` is an interval of a traffic
-/// shift with its share of traffic. Simultaneous shares add up within a scope: one nameserver, and optionally
-/// certain services and a record type.
-///
-/// `combine` reduces the sums of all scopes at a Unix time in milliseconds to one affected and one failed
-/// share, in multiples of [`SHARE_UNIT`].
+/// Simultaneous shares add up within a [`ShareScope`]. `combine` reduces the sums of all scopes at a Unix
+/// time in milliseconds to one affected and one failed share, in multiples of [`SHARE_UNIT`].
 fn build_timeline<'s>(
     phases: Vec<(&TrafficShiftKey, &ShiftPhase, ShareScope<'s>, f64)>,
     combine: impl Fn(&OngoingShares<'s>, u64) -> [f64; 2],
@@ -260,8 +240,8 @@ fn build_timeline<'s>(
     timeline
 }
 
-/// Returns the increase in latency, in ms, for the clients that `shifts` rerouted away from their preferred
-/// cluster, averaged over those clients and the duration. Returns `None` if it is unknown for all shifts.
+/// Averages over the rerouted clients and the duration. Returns `None` if the increase is unknown for all
+/// shifts.
 pub(super) fn mean_added_ms(shifts: &[PhasedShift<'_>]) -> Option<f64> {
     let known = each_phase(shifts).filter_map(|(_, phase)| Some((phase.added_ms?, phase.weight())));
     let (sum, total) =
@@ -269,10 +249,9 @@ pub(super) fn mean_added_ms(shifts: &[PhasedShift<'_>]) -> Option<f64> {
     (total > 0.0).then(|| sum / total)
 }
 
-/// Returns the main countries of the clients affected by `shifts` (periods without healthy nodes of their
-/// preferred cluster), largest first. Each comes with its share of those clients' address space, averaged
-/// over the whole duration. Ignores a nameserver that recorded the countries for less than half of the
-/// traffic that it shifted.
+/// Returns the main countries, largest first, each with its share of the clients' address space averaged over
+/// the whole duration. Ignores a nameserver that recorded the countries for less than half of the traffic
+/// that it shifted.
 pub(super) fn mean_countries(shifts: &[PhasedShift<'_>]) -> Vec<(String, f64)> {
     let mut known_surplus: BTreeMap<usize, f64> = BTreeMap::new();
     for (_, phase) in each_phase(shifts) {

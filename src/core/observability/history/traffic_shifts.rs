@@ -35,7 +35,6 @@ const ROUNDING_THRESHOLD: f64 = 1e-9;
 /// than this.
 const MIN_RERANKED_SHARE: f64 = 0.001;
 
-/// Tracks the ongoing traffic shifts of all clients.
 #[derive(Debug, Default)]
 pub struct TrafficShiftTracker {
     /// The last snapshot, and when it became active.
@@ -74,8 +73,6 @@ struct PoolSummary {
 }
 
 impl PoolSummary {
-    /// Summarizes each of a cluster's pools (its addresses in one family under one health check), keeping
-    /// only the state that can shift clients to other clusters.
     fn for_cluster<'p>(
         snapshot: &'p Snapshot,
         cluster: &'p ClusterPools,
@@ -96,13 +93,11 @@ impl PoolSummary {
 /// A traffic shift that started, changed or ended.
 #[derive(Debug)]
 pub struct TrafficShiftChange {
-    /// The new state of the shift.
     pub state: TrafficShiftState,
     /// The affected clients, if the shift has just started or now affects other clients.
     pub clients: Option<ShiftedClients>,
 }
 
-/// The clients in a traffic shift.
 #[derive(Debug)]
 pub struct ShiftedClients {
     /// The policy map of their services.
@@ -112,9 +107,8 @@ pub struct ShiftedClients {
 }
 
 impl TrafficShiftTracker {
-    /// Records a snapshot of configuration and health that became active at `time`.
-    /// [`TrafficShiftTracker::poll_changes`] then reports the resulting changes in which clients do not get
-    /// their preferred cluster.
+    /// `snapshot` became active at `time`. [`TrafficShiftTracker::poll_changes`] then reports the resulting
+    /// changes.
     pub fn observe_snapshot(&mut self, snapshot: &Arc<Snapshot>, time: ClockReading) {
         let last = self.last.replace((Arc::clone(snapshot), time)).map(|(last, _)| last);
         let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
@@ -139,10 +133,8 @@ impl TrafficShiftTracker {
         self.rebuild_audiences(snapshot);
     }
 
-    /// Records `counts`, the number of DNS answers since startup for each service and cluster and each reason
-    /// for choosing that cluster. They determine what share of queries a later shift of traffic between
-    /// clusters affects. Returns the steered queries per second if that rate is due to be written to the
-    /// history log, and otherwise `None`.
+    /// `counts` has the totals since startup. Returns the steered queries per second if that rate is due to
+    /// be logged.
     ///
     /// The new answers must have been given with the routing that [`TrafficShiftTracker::poll_changes`] last
     /// saw, so call this before that method.
@@ -154,9 +146,7 @@ impl TrafficShiftTracker {
         self.query_shares.record_counts(counts, now)
     }
 
-    /// Rebuilds the groups of names in dynamic (RFC 2136) zones whose clients choose the same clusters, for
-    /// which rerouting is tracked together. Also finds the clusters that are failing open, meaning that their
-    /// nodes are in DNS responses although they are down.
+    /// Rebuilds the audiences of dynamic names, and finds the pools that are failing open.
     fn rebuild_audiences(&mut self, snapshot: &Snapshot) {
         self.audiences.truncate(self.configured_audience_count);
         self.audiences.extend(ClientGroup::collect_dynamic(&[snapshot]));
@@ -167,14 +157,12 @@ impl TrafficShiftTracker {
         self.fail_open_pools = fail_open.collect();
     }
 
-    /// Returns the pools that are failing open in the last snapshot: their nodes are down but still in DNS
-    /// responses. A pool is a cluster's addresses in one family under one health check.
     pub fn fail_open_pools(&self) -> &FailOpenPools {
         &self.fail_open_pools
     }
 
-    /// Returns when [`TrafficShiftTracker::poll_changes`] should next scan for clients that do not get their
-    /// preferred cluster, or `None` if no scan is needed before the next snapshot.
+    /// Returns when to call [`TrafficShiftTracker::poll_changes`], or `None` if no scan is needed before the
+    /// next snapshot.
     pub fn next_scan_at(&self) -> Option<Instant> {
         // Steered queries wait for the first probes, so no client is moved before then.
         let (_, time) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.is_warming_up)?;
@@ -188,8 +176,7 @@ impl TrafficShiftTracker {
         }
     }
 
-    /// Scans for traffic shifts (clients that do not get their preferred cluster), and returns those that
-    /// started, changed or ended since the last scan. Returns nothing if no scan is
+    /// Returns the shifts that started, changed or ended since the last scan, or nothing if no scan is
     /// [due](TrafficShiftTracker::next_scan_at).
     pub fn poll_changes(&mut self, now: ClockReading) -> Vec<TrafficShiftChange> {
         let last = self.last.as_ref().filter(|_| self.next_scan_at().is_some_and(|due| due <= now.instant));
@@ -246,8 +233,6 @@ impl TrafficShiftTracker {
         changes
     }
 
-    /// Returns the ongoing traffic shifts: groups of clients that currently do not get their preferred
-    /// cluster.
     pub fn ongoing_shifts(&self) -> impl Iterator<Item = &TrafficShiftState> {
         self.ongoing.values().map(|(state, _)| state)
     }
@@ -258,9 +243,6 @@ fn is_within(old: f64, new: f64, threshold: f64) -> bool {
     (new - old).abs() <= old * threshold
 }
 
-/// Builds the key that identifies a traffic shift (clients that do not get their preferred cluster) across
-/// health snapshots: the services of `audience`, the cluster that its `displaced` clients prefer, why they do
-/// not get it, and what they get instead.
 fn traffic_shift_key(
     snapshot: &Snapshot,
     audience: &ClientGroup,

@@ -40,7 +40,6 @@ pub struct ClusterSample {
     pub health: Option<SampledClusterHealth>,
 }
 
-/// How many of the server's nodes are healthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthyNodeCount {
     /// The nodes that are fully in rotation.
@@ -52,7 +51,6 @@ pub struct HealthyNodeCount {
 /// The health of one cluster at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SampledClusterHealth {
-    /// The cluster's state.
     pub state: DisplayState,
     /// The nodes that are fully in rotation.
     pub healthy: u16,
@@ -77,14 +75,11 @@ impl SeriesSample {
         }
     }
 
-    /// Returns how many DNS answers steered clients to a cluster during this sample's span of time, summed
-    /// over all clusters.
     pub(super) fn total_answers(&self) -> f64 {
         self.clusters.iter().map(|cluster| f64::from(cluster.answers)).sum()
     }
 
-    /// Adds the per-cluster traffic and health data of the sample `later` to this one, matching clusters by
-    /// name because a reload has changed their list. New clusters are appended, up to the maximum that a
+    /// For when a reload has changed the list of clusters. New ones are appended, up to the maximum that a
     /// configuration can have.
     fn merge_clusters_by_name(&mut self, later: &SeriesSample) {
         let mut names = self.names.to_vec();
@@ -107,7 +102,7 @@ impl SeriesSample {
 }
 
 impl ClusterSample {
-    /// Adds the counts of `later`, another span of time for the same cluster, and keeps the worse health.
+    /// Adds the counts of `later`, and keeps the worse health.
     fn merge(&mut self, later: &ClusterSample) {
         self.answers += later.answers;
         self.probes = self.probes.saturating_add(later.probes);
@@ -118,8 +113,7 @@ impl ClusterSample {
         self.health = self.health.into_iter().chain(later.health).max_by_key(badness);
     }
 
-    /// Returns whether any DNS answers pointed to the cluster during this sample's span of time, and it had
-    /// nodes in rotation throughout.
+    /// Returns whether any answers pointed to the cluster, and it had nodes in rotation throughout.
     pub(super) fn was_serving(&self) -> bool {
         let is_in_rotation =
             |health: SampledClusterHealth| rank_state(health.state) < rank_state(DisplayState::Draining);
@@ -127,8 +121,7 @@ impl ClusterSample {
     }
 }
 
-/// Returns the severity of a cluster's state, which decides which of several states a health timeline shows.
-/// Higher is worse.
+/// Higher is worse. This decides which of several states a health timeline shows.
 fn rank_state(state: DisplayState) -> u8 {
     match state {
         DisplayState::Unused => 0,

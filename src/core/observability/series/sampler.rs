@@ -28,9 +28,6 @@ pub struct CounterReading {
 }
 
 impl CounterReading {
-    /// Captures the current totals of DNS answers by cluster, responses by rcode and health probes, for the
-    /// traffic and health graphs. `queries` holds the query counters, `labels` maps them to cluster names,
-    /// and `health` holds the probe counters.
     pub fn new(queries: &QueryTotals, labels: &CounterRegistry, health: &HealthStats) -> CounterReading {
         let mut reading = CounterReading { probes: health.probe_durations(), ..CounterReading::default() };
         for ((cluster, reason), count) in queries.steered_counts_by_cluster(labels) {
@@ -47,8 +44,7 @@ impl CounterReading {
         reading
     }
 
-    /// Returns by how much the counters of DNS answers, responses and health probes have increased since the
-    /// reading `earlier`. Omits the clusters without new answers from `answers`.
+    /// Omits the clusters without new answers from `answers`.
     fn increase_since(&self, earlier: &CounterReading) -> CounterReading {
         let answers = self.answers.iter().filter_map(|(cluster, now)| {
             let before = earlier.answers.get(cluster).copied().unwrap_or_default();
@@ -84,8 +80,7 @@ pub struct SeriesSampler {
 }
 
 impl SeriesSampler {
-    /// Creates a sampler that periodically records query counts and node health for the graphs, and tracks
-    /// each cluster's share of traffic. `started` is when the server started, with all counters at zero.
+    /// `started` is when the server started, with all counters at zero.
     pub fn new(started: Instant) -> SeriesSampler {
         SeriesSampler {
             last: (CounterReading::default(), started),
@@ -96,10 +91,8 @@ impl SeriesSampler {
         }
     }
 
-    /// Adds a sample to the graphs' time series in `store`: the increase of the answer, response and probe
-    /// counters in `reading` since the previous call, and the node health in `snapshot`. Returns each
-    /// cluster's current share of traffic. `now` and `unix_time` must be the same moment. Locks `store` only
-    /// briefly.
+    /// Adds a sample to `store`, which it locks only briefly, and returns each cluster's current share of
+    /// traffic. `now` and `unix_time` must be the same moment.
     pub fn take_sample(
         &mut self,
         store: &Mutex<SeriesStore>,
@@ -121,8 +114,7 @@ impl SeriesSampler {
         self.shares.update_shares(snapshot, increase.answers, since..now, recorded_share)
     }
 
-    /// Caches the cluster names and node health of `snapshot` for the next samples of the traffic and health
-    /// graphs. Does nothing if it is the same snapshot as last time.
+    /// Caches the cluster names and health of `snapshot`, unless it is the same as last time.
     fn observe_snapshot(&mut self, snapshot: &Arc<Snapshot>) {
         if self.snapshot.as_ptr() == Arc::as_ptr(snapshot) {
             return;
@@ -138,8 +130,6 @@ impl SeriesSampler {
         });
     }
 
-    /// Builds one sample for the traffic and health graphs from the clusters' current health and `increase`,
-    /// the numbers of answers, responses and probes during `elapsed`.
     fn build_sample(&self, increase: &CounterReading, elapsed: Duration) -> SeriesSample {
         let clusters = self.names.iter().enumerate().map(|(index, name)| {
             let (probes, probe_sum) = increase.probes.get(name).copied().unwrap_or_default();
@@ -163,8 +153,7 @@ impl SeriesSampler {
     }
 }
 
-/// Derives a cluster's state and node counts from the states of its `nodes`. A suspect node (one whose
-/// failure is not confirmed) counts as up, or one lost probe would mark half an hour of the week's graph.
+/// A suspect node counts as up, or one lost probe would mark half an hour of the week's graph.
 fn summarize_health(nodes: &[DisplayState]) -> SampledClusterHealth {
     let confirm =
         |state: &DisplayState| if *state == DisplayState::Suspect { DisplayState::Up } else { *state };

@@ -35,22 +35,18 @@ impl SeriesRange {
     /// All ranges, shortest first.
     pub const ALL: [SeriesRange; 3] = [SeriesRange::Hour, SeriesRange::Day, SeriesRange::Week];
 
-    /// Parses the name of a graph's period: `hour`, `day` or `week`.
     pub fn parse(name: &str) -> Option<SeriesRange> {
         SeriesRange::ALL.into_iter().find(|range| range.name() == name)
     }
 
-    /// Returns the name of this period in URLs and JSON: `hour`, `day` or `week`.
     pub fn name(self) -> &'static str {
         ["hour", "day", "week"][self as usize]
     }
 
-    /// Returns the time between two points of a graph for this period, in seconds.
     pub fn step_secs(self) -> u64 {
         [10, 300, 1800][self as usize]
     }
 
-    /// Returns the number of points in a graph for this period.
     pub fn point_count(self) -> usize {
         [360, 288, 336][self as usize]
     }
@@ -59,11 +55,9 @@ impl SeriesRange {
 /// The samples of one step of a range, combined.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SeriesBucket {
-    /// The range that the bucket belongs to.
     pub range: SeriesRange,
     /// The bucket's start as Unix time, divided by the range's step.
     pub number: u64,
-    /// The combined samples.
     pub sample: SeriesSample,
 }
 
@@ -77,8 +71,8 @@ pub struct SeriesStore {
 }
 
 impl SeriesStore {
-    /// Adds `sample`, a short span of traffic and health that ended at `unix_time`, to the graphs for the
-    /// hour, day and week. If the clock was set back, replaces what was recorded under that time before.
+    /// Adds a `sample` that ended at `unix_time` to all ranges. If the clock was set back, replaces what was
+    /// recorded under that time.
     pub fn record_sample(&mut self, sample: &SeriesSample, unix_time: Duration) {
         for range in SeriesRange::ALL {
             let (number, ring) = (unix_time.as_secs() / range.step_secs(), &mut self.rings[range as usize]);
@@ -96,8 +90,8 @@ impl SeriesStore {
         }
     }
 
-    /// Stores `bucket`, the data for one point of a graph, in place of any other for the same time. If its
-    /// ring buffer is full, drops the bucket that was written longest ago.
+    /// Replaces any bucket for the same time. If the ring is full, drops the bucket that was written longest
+    /// ago.
     pub fn insert_bucket(&mut self, bucket: SeriesBucket) {
         let ring = &mut self.rings[bucket.range as usize];
         ring.retain(|(_, stored)| stored.number != bucket.number);
@@ -113,15 +107,15 @@ impl SeriesStore {
         self.revision
     }
 
-    /// Returns the buckets (the data for one point of a graph each) that changed after the store had this
-    /// `revision`, in the order in which to insert them into a copy. Revision 0 selects all buckets.
+    /// Returns the buckets that changed after `revision`, in the order in which to insert them into a copy.
+    /// Revision 0 selects all.
     pub fn buckets_since(&self, revision: u64) -> impl Iterator<Item = &SeriesBucket> {
         let changed = self.rings.iter().flatten().filter(move |(changed_in, _)| *changed_in > revision);
         changed.map(|(_, bucket)| &**bucket)
     }
 
-    /// Returns the data for the points of the graph of `range` that ends at `unix_time`, each with its
-    /// position on the time axis. The most recently written comes first.
+    /// Returns the samples of the `range` that ends at `unix_time`, each with its position on the time axis,
+    /// most recently written first.
     pub(super) fn samples_in_range(
         &self,
         range: SeriesRange,
@@ -134,8 +128,8 @@ impl SeriesStore {
         })
     }
 
-    /// Returns the fraction of all DNS answers with a cluster's addresses that pointed to `cluster`, when it
-    /// was last in rotation before `unix_time`. Returns `None` if too few answers were recorded while it was.
+    /// Returns the fraction of steered answers that pointed to `cluster` when it was last in rotation before
+    /// `unix_time`, or `None` if too few were recorded.
     pub(super) fn last_serving_share(&self, cluster: &str, unix_time: Duration) -> Option<f64> {
         SeriesRange::ALL.into_iter().find_map(|range| {
             let (mut own, mut total, mut index) = (0.0_f64, 0.0_f64, 0_usize);

@@ -14,7 +14,6 @@ use crate::topology::cluster::CLUSTERS_MAX;
 /// Selects the time series to return.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeriesRequest {
-    /// The period.
     pub range: SeriesRange,
     /// The only cluster to list, or `None` for all. The totals always include all clusters.
     pub cluster: Option<String>,
@@ -24,11 +23,9 @@ pub struct SeriesRequest {
 /// is still in progress. `None` is a gap.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SeriesView {
-    /// The period.
     pub range: SeriesRange,
     /// The start of the first step, as Unix time. Negative if the system clock is set to early 1970.
     pub start_unix_s: i64,
-    /// The length of a step.
     pub step_s: u64,
     /// The steered answers per second, for all clusters together. `None` only if the server was not running.
     pub answers_per_s: Vec<Option<f32>>,
@@ -49,16 +46,13 @@ pub struct SeriesView {
 pub struct RcodeSeries {
     /// One of [`SERIES_RCODES`].
     pub rcode: &'static str,
-    /// The responses per second.
     pub per_s: Vec<Option<f32>>,
 }
 
 /// The time series of one cluster. Values are also `None` while the cluster was not configured.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterSeries {
-    /// The cluster's name.
     pub cluster: Arc<str>,
-    /// The answers per second that pointed to the cluster.
     pub answers_per_s: Vec<Option<f32>>,
     /// The cluster's worst state in each step.
     pub state: Vec<Option<DisplayState>>,
@@ -71,9 +65,8 @@ pub struct ClusterSeries {
 }
 
 impl SeriesView {
-    /// Builds the data for the traffic and health graphs: extracts from `store` the period (hour, day or
-    /// week) and clusters that `request` selects, ending at `unix_time`. Lists at most as many clusters as a
-    /// configuration can have, and omits those removed longest ago.
+    /// The period ends at `unix_time`. Lists at most as many clusters as a configuration can have, and omits
+    /// those removed longest ago.
     pub fn new(store: &SeriesStore, request: &SeriesRequest, unix_time: Duration) -> SeriesView {
         let (range, step_s, length) = (request.range, request.range.step_secs(), request.range.point_count());
         let last_start = i64::try_from(unix_time.as_secs() / step_s * step_s).unwrap_or(i64::MAX);
@@ -136,7 +129,7 @@ impl SeriesView {
 }
 
 impl ClusterSeries {
-    /// Creates the time series for the cluster `name`, with `length` points that are all gaps.
+    /// All `length` points are gaps.
     fn new_empty(name: &Arc<str>, length: usize) -> ClusterSeries {
         ClusterSeries {
             cluster: Arc::clone(name),
@@ -148,8 +141,6 @@ impl ClusterSeries {
         }
     }
 
-    /// Sets the cluster's answer rate, health state, node counts and probe latency at index `point` of its
-    /// time series from `sample`, which was measured over `seconds`.
     fn set_point(&mut self, point: usize, sample: &ClusterSample, seconds: f64) {
         self.answers_per_s[point] = divide_rounded(sample.answers.into(), seconds);
         self.state[point] = sample.health.map(|health| health.state);

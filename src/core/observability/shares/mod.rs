@@ -47,12 +47,10 @@ impl ClusterShareBasis {
 pub struct ClusterShare {
     /// The share, from 0 to 1.
     pub fraction: f64,
-    /// What it is a share of.
     pub of: ClusterShareBasis,
 }
 
 impl fmt::Display for ClusterShare {
-    /// Writes the share with its label, such as `46.0% of queries`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {}", format_percent(self.fraction), self.of.label())
     }
@@ -72,15 +70,13 @@ pub struct ClusterFailover {
 /// A cluster that took over traffic from one that is out of rotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FailoverDestination {
-    /// The name of the cluster that took over.
     pub cluster: Arc<str>,
     /// How much of the other cluster's traffic it took over, from 0 to 1.
     pub fraction: f64,
 }
 
 impl ClusterFailover {
-    /// Returns a clause that says which clusters took over from the one that is out of rotation, such as
-    /// `its queries now go to fra (80%), ams (20%)`.
+    /// Returns a clause such as `its queries now go to fra (80%), ams (20%)`.
     pub fn describe_destinations(&self) -> String {
         match self.to_of {
             _ if self.to.is_empty() => "no other cluster has taken over".into(),
@@ -106,7 +102,6 @@ impl ClusterFailover {
 /// The recent period over which shares of queries are measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryShareWindow {
-    /// The length of the period.
     pub seconds: u64,
     /// The number of queries that were steered to a cluster in the period.
     pub queries: u64,
@@ -123,8 +118,7 @@ pub struct ClusterShares {
     pub failovers: HashMap<Arc<str>, ClusterFailover>,
 }
 
-/// Returns whether a cluster, whose health is `pools`, gets its own clients for at least one service and
-/// address family.
+/// Returns whether the cluster gets its own clients for at least one service and address family.
 fn is_in_rotation(pools: &ClusterPools) -> bool {
     pools.pools.iter().any(|live| {
         let is_avoided =
@@ -133,9 +127,9 @@ fn is_in_rotation(pools: &ClusterPools) -> bool {
     })
 }
 
-/// Returns whether a cluster, whose health is `pools`, gets clients only as a last resort in every address
-/// family: it is down, drained, below `min_nodes`, mostly failing, or awaiting manual failback. A cluster
-/// that has not been probed yet does not count.
+/// Returns whether the cluster gets clients only as a last resort in every family: it is down, drained, below
+/// `min_nodes`, mostly failing, or awaiting manual failback. A cluster that has not been probed yet does not
+/// count.
 pub(crate) fn is_out_of_rotation(pools: &ClusterPools) -> bool {
     let statuses = || pools.pools.iter().map(|live| live.pool.status);
     let is_unprobed = statuses().any(|status| status == PoolStatus::Unknown)

@@ -30,15 +30,12 @@ const MAX_DESTINATIONS: usize = 10;
 /// The answers that pointed to one cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterAnswers {
-    /// All answers.
     pub total: u64,
     /// The answers for clients whose first choice was another cluster or was not usable.
     pub rerouted: u64,
 }
 
-/// Answers by cluster name.
 type AnswersByCluster = HashMap<Arc<str>, ClusterAnswers>;
-/// A set of cluster names.
 type ClusterNames = BTreeSet<Arc<str>>;
 
 /// Tracks each cluster's share of traffic, and the traffic of the clusters that are out of rotation.
@@ -46,7 +43,6 @@ type ClusterNames = BTreeSet<Arc<str>>;
 pub(crate) struct ShareTracker {
     /// The recent answers, oldest first.
     window: VecDeque<WindowSlice>,
-    /// The clusters that are out of rotation.
     out_of_rotation: ClusterNames,
     address_space: AddressSpaceShares,
     /// The snapshot and plan for which `address_space` was computed, and when.
@@ -75,10 +71,9 @@ struct OutageTraffic {
 }
 
 impl ShareTracker {
-    /// Records how many DNS `answers` pointed to each cluster during `period`, at whose end the clusters'
-    /// health was `snapshot`, and returns each cluster's current share of traffic. `recorded_share` looks up
-    /// the share of queries that a cluster had when it was last in rotation, for outages that began before a
-    /// restart or at a time with few queries.
+    /// Records the `answers` of `period`, which ended with `snapshot`. `recorded_share` looks up the share of
+    /// queries that a cluster had when it was last in rotation, for outages that began before a restart or at
+    /// a time with few queries.
     pub(crate) fn update_shares(
         &mut self,
         snapshot: &Arc<Snapshot>,
@@ -120,9 +115,8 @@ impl ShareTracker {
         self.collect_shares(&snapshot.plan, period.end)
     }
 
-    /// Returns whether the cached estimate of how much client IP address space each cluster serves must be
-    /// computed again: there is none, the configuration has changed, or `snapshot` is a newer serving state
-    /// and the refresh interval has passed.
+    /// Returns `true` if there is no estimate, the configuration has changed, or `snapshot` is newer and the
+    /// refresh interval has passed.
     fn is_address_space_stale(&self, snapshot: &Arc<Snapshot>, now: Instant) -> bool {
         self.address_source.as_ref().is_none_or(|(source, plan, computed_at)| {
             let is_due = now.saturating_duration_since(*computed_at) >= ADDRESS_REFRESH_INTERVAL;
@@ -139,9 +133,8 @@ impl ShareTracker {
         (total >= MIN_SHARE_QUERIES).then(|| own as f64 / total as f64)
     }
 
-    /// Tracks where the traffic of each cluster that is out of rotation went. `answers` has the latest DNS
-    /// answer counts by cluster. Those given to rerouted clients are attributed to the unavailable cluster
-    /// that these clients prefer, where that is unambiguous.
+    /// Attributes the answers for rerouted clients to the unavailable cluster that they prefer, where that is
+    /// unambiguous.
     fn attribute_rerouted_answers(&mut self, answers: &AnswersByCluster) {
         let moves = &self.address_space.moves;
         let destinations_of = |name: &Arc<str>| -> ClusterNames {
@@ -177,9 +170,8 @@ impl ShareTracker {
         }
     }
 
-    /// Appends the per-cluster counts of DNS `answers` during `period` to the sliding window from which
-    /// shares of traffic are computed, and drops entries that are no longer needed. `in_rotation` names the
-    /// clusters that were usable at the end of `period`.
+    /// Also drops slices that are no longer needed. `in_rotation` names the clusters that were usable at the
+    /// end of `period`.
     fn extend_window(
         &mut self,
         answers: AnswersByCluster,
@@ -208,9 +200,7 @@ impl ShareTracker {
         }
     }
 
-    /// Returns the share of traffic of each cluster in the compiled configuration `plan` as of `now`, and
-    /// where the traffic of those out of rotation went. Shares are measured in recent queries, or estimated
-    /// from the clients' IP address space if there were too few.
+    /// Shares are measured in recent queries, or estimated from address space if there were too few.
     fn collect_shares(&self, plan: &Plan, now: Instant) -> ClusterShares {
         let mut counts: HashMap<&str, u64> = HashMap::new();
         for (name, count) in self.window.iter().flat_map(|slice| &slice.answers) {
@@ -245,9 +235,8 @@ impl ShareTracker {
         }
     }
 
-    /// Returns the share of traffic that the cluster `name` had before it left rotation, and which clusters
-    /// took that traffic over. The split is measured in queries if enough were attributed to its `outage`,
-    /// and otherwise estimated from the clients' IP address space.
+    /// The split is measured in queries if enough were attributed to `outage`, and otherwise estimated from
+    /// address space.
     fn describe_failover(&self, name: &Arc<str>, outage: &OutageTraffic) -> ClusterFailover {
         let destination = |cluster: &Arc<str>, fraction: f64| FailoverDestination {
             cluster: Arc::clone(cluster),
@@ -272,7 +261,6 @@ impl ShareTracker {
     }
 }
 
-/// Returns the names of the clusters whose health in `snapshot` satisfies `predicate`.
 fn select_clusters(snapshot: &Snapshot, predicate: fn(&ClusterPools) -> bool) -> ClusterNames {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     clusters.filter(|(_, pools)| predicate(pools)).map(|(cluster, _)| Arc::clone(&cluster.key)).collect()

@@ -12,13 +12,10 @@ use crate::observability::alert::display_state::DisplayState;
 use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
 
-/// The status of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterStatus {
-    /// The cluster's key.
     pub cluster: Arc<str>,
-    /// The cluster's region.
     pub region: Option<Arc<str>>,
     /// Latitude and longitude.
     pub place: Option<[f64; 2]>,
@@ -40,17 +37,14 @@ pub struct ClusterStatus {
     pub share: Option<ClusterShare>,
     /// The cluster's earlier share and where its traffic went, while it is out of rotation.
     pub failover: Option<ClusterFailover>,
-    /// The cluster's state.
     pub state: DisplayState,
     /// Whether any service uses the cluster.
     pub used: bool,
-    /// The cluster's nodes.
     pub nodes: Vec<NodeStatus>,
     /// The addresses of the cluster's nodes, by check.
     pub targets: Vec<TargetStatus>,
 }
 
-/// The load of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterLoadStatus {
@@ -72,12 +66,9 @@ pub struct ClusterLoadStatus {
     pub why: StatusKeyword,
 }
 
-/// The status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// The node's key.
     pub node: Arc<str>,
-    /// The node's state.
     pub state: DisplayState,
 }
 
@@ -91,11 +82,9 @@ pub struct TargetStatus {
     /// The cluster's region; present only in `/nodes`, where it is `null` if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<Option<Arc<str>>>,
-    /// The node.
     pub node: Arc<str>,
     /// The address, or the name by which viewers reach it.
     pub address: String,
-    /// The check.
     pub check: Arc<str>,
     /// Where probes are sent: an address or a host name, and a port.
     pub probe: String,
@@ -113,7 +102,6 @@ pub struct TargetStatus {
     pub relapses: u32,
     /// The remaining hold-down, in seconds, of an address that responds but has been flapping.
     pub held_down_for_s: Option<u64>,
-    /// The override of the node.
     #[serde(rename = "override")]
     pub active_override: Option<NodeOverrideStatus>,
     /// The days until the certificate presented by the address expires.
@@ -134,14 +122,12 @@ pub struct TargetStatus {
 }
 
 impl TargetStatus {
-    /// Returns the health state that operators see for this node address: the result of this nameserver's own
-    /// health checks, or `starting` while a node that service discovery has added is booting.
+    /// Returns this nameserver's own verdict, or `starting` while a discovered node is booting.
     pub fn display_state(&self) -> DisplayState {
         if self.is_starting { DisplayState::Starting } else { self.verdict }
     }
 }
 
-/// Returns whether `text` is empty. Used by `skip_serializing_if`.
 fn is_empty(text: &Arc<str>) -> bool {
     text.is_empty()
 }
@@ -151,16 +137,13 @@ fn is_empty(text: &Arc<str>) -> bool {
 pub struct NodeOverrideStatus {
     /// `drain`, `down` or `up`.
     pub verdict: StatusKeyword,
-    /// The operator's reason.
     pub why: Arc<str>,
 }
 
 /// How many nodes are up, and how many are in each other state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStateCounts {
-    /// The total number of nodes.
     pub up: usize,
-    /// All nodes.
     pub total: usize,
     /// The nodes in states other than `up`, such as `1 down, 2 drained`. Nodes that are forced up are counted
     /// here too.
@@ -203,7 +186,6 @@ impl ClusterStatus {
         }
     }
 
-    /// Counts the cluster's nodes by state.
     pub fn count_nodes(&self) -> NodeStateCounts {
         let nodes = self.node_statuses();
         let is_up = |state| matches!(state, DisplayState::Up | DisplayState::HeldUp);

@@ -45,8 +45,6 @@ pub struct DrainProgress {
 }
 
 impl DrainProgress {
-    /// Describes in one line how far a drain of nodes has progressed, such as whether cached DNS answers have
-    /// expired and the nodes are safe to stop. `format_seconds` formats a duration.
     pub fn describe(&self, format_seconds: fn(u64) -> String) -> String {
         let mut parts = Vec::new();
         let is_cached_by_browsers = self.browser_caches_expire_in_s > 0;
@@ -96,8 +94,7 @@ impl DrainProgress {
         parts.join("; ")
     }
 
-    /// Returns a phrase that names the nodes that are still in DNS responses despite the drain. There must be
-    /// at least one.
+    /// There must be at least one node in `in_rotation`.
     pub fn describe_rotation(&self) -> String {
         let verb = if self.in_rotation.len() == 1 { "is" } else { "are" };
         let rotation =

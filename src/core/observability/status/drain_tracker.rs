@@ -37,16 +37,13 @@ pub struct SteeringDrainTiming {
     pub has_node_pathways: bool,
 }
 
-/// The inputs of [`DrainTracker::update`].
 #[derive(Clone, Copy)]
 pub struct DrainInputs<'i> {
-    /// The current snapshot.
     pub snapshot: &'i Snapshot,
     /// `None` if the server does not serve Content Steering.
     pub steering: Option<SteeringDrainTiming>,
     /// Returns the other nameservers of the fleet that have not confirmed an override.
     pub pending_servers: &'i dyn Fn(&RuntimeOverride) -> Vec<Arc<str>>,
-    /// The current time.
     pub now: Instant,
     /// The Unix time at `now`.
     pub unix_now: Duration,
@@ -101,16 +98,13 @@ struct NodeSurvey {
 }
 
 impl DrainTracker {
-    /// Creates a tracker of when nodes that an operator has drained or forced down have lost their clients
-    /// and are safe to stop. `started` is when this server started.
     pub fn new(started: Instant) -> DrainTracker {
         DrainTracker { started, histories: HashMap::new() }
     }
 
-    /// Updates and returns how far each operator override in the snapshot has drained its nodes of clients:
-    /// first the active overrides, then the scheduled ones. The entry is `None` for an `up` override, and for
-    /// one whose nodes are no longer in the configuration. Call this regularly, because it notices only what
-    /// is true at the time of a call.
+    /// Returns the progress of the active overrides, then the scheduled ones. An entry is `None` for an `up`
+    /// override, and for one whose nodes are no longer configured. Call this regularly, because it notices
+    /// only what is true at the time of a call.
     pub fn update(&mut self, inputs: DrainInputs<'_>) -> Vec<Option<DrainProgress>> {
         let DrainInputs { snapshot, now, .. } = inputs;
         let mut previous = std::mem::take(&mut self.histories);
@@ -172,10 +166,7 @@ impl DrainTracker {
     }
 }
 
-/// Computes how far the drain by the operator's override `runtime` has progressed, including when cached DNS
-/// answers expire and whether clients are still connected. `history` must be up to date and says until when
-/// its nodes were in DNS responses, and `survey` holds their current state. `pending_servers` names the other
-/// nameservers that have not confirmed the override.
+/// `history` must be up to date.
 fn build_progress(
     DrainInputs { snapshot, now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
@@ -216,10 +207,8 @@ fn build_progress(
 }
 
 impl NodeSurvey {
-    /// Adds the nodes of cluster `id` that the operator's override `runtime` selects to this survey of drain
-    /// progress, noting their connected clients and whether they are still in DNS responses. `last_resorts`
-    /// caches the result of [`find_last_resort_clusters`]: the clusters whose nodes stay in DNS responses
-    /// even if drained.
+    /// Adds the nodes of cluster `id` that `runtime` selects. `last_resorts` caches the result of
+    /// [`find_last_resort_clusters`].
     fn add_cluster(
         &mut self,
         DrainInputs { snapshot, steering, now, .. }: DrainInputs<'_>,
@@ -302,9 +291,7 @@ impl NodeSurvey {
         }
     }
 
-    /// Adds the number of clients still connected to the cluster's node with this `index` and `name`, as
-    /// reported to health probes, to the survey's total. All addresses and checks of a node may count the
-    /// same clients, so the highest count applies.
+    /// All addresses and checks of a node may count the same clients, so the highest count applies.
     fn add_clients(&mut self, pools: &ClusterPools, index: usize, name: &str, now: Instant) {
         let mut by_check: BTreeMap<&str, Vec<&TargetState>> = BTreeMap::new();
         for state in &pools.targets {
@@ -344,7 +331,6 @@ fn latest_drain_start(pools: &ClusterPools) -> Option<Instant> {
     drains.filter_map(|effective| effective.runtime.as_ref()).map(|runtime| runtime.start_time()).max()
 }
 
-/// Returns a duration in seconds, rounded up.
 fn ceil_secs(duration: Duration) -> u64 {
     duration.as_secs() + u64::from(duration.subsec_nanos() > 0)
 }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InventoryStatus {
-    /// The cluster's key.
     pub cluster: Arc<str>,
     /// The inventory's URL without its query, or its file or DNS name.
     pub source: String,

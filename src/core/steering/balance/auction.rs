@@ -36,7 +36,6 @@ const FAIR_SHARE_SLACK: f64 = 0.01;
 /// auction finish in time even on pathological input, with a less optimal result.
 const EVALUATIONS_PER_GROUP: usize = 1;
 
-/// The state of one auction run.
 struct LoadAuction<'a> {
     input: &'a BalanceInput<'a>,
     config: &'a BalanceConfig,
@@ -51,9 +50,7 @@ struct LoadAuction<'a> {
     is_queued: Vec<bool>,
     /// For each cluster, the bids of its slot groups.
     bids: Vec<BinaryHeap<MoveBid>>,
-    /// The current minimum price increment.
     min_increment_ms: f64,
-    /// The number of bids evaluated so far.
     evaluations: usize,
     /// The number of evaluations after which the minimum increment doubles.
     doubling_interval: usize,
@@ -71,9 +68,8 @@ struct MoveBid {
     to_rank: u8,
 }
 
-/// Moves clients away from overloaded clusters until every cluster is within its load limit or cannot shed
-/// more. It does so by raising their prices, which are added to their latency costs. `prices_ms` holds each
-/// cluster's price from the previous balancing step and is updated in place.
+/// Raises the prices of overloaded clusters until every cluster is within its load limit or cannot shed more.
+/// `prices_ms` holds the prices from the previous step and is updated in place.
 pub(super) fn run_auction(
     input: &BalanceInput<'_>,
     config: &BalanceConfig,
@@ -110,8 +106,8 @@ pub(super) fn run_auction(
 }
 
 impl LoadAuction<'_> {
-    /// Moves the groups of clients whose cluster no longer accepts them to the alternative with the lowest
-    /// latency cost, including each cluster's overload surcharge from the previous balancing step.
+    /// Moves the groups whose cluster no longer accepts them to the cheapest alternative, at the previous
+    /// step's prices.
     fn reassign_forced(&mut self) {
         for group_index in 0..self.state.groups.len() as u32 {
             let group = self.state.groups[group_index as usize];
@@ -126,17 +122,13 @@ impl LoadAuction<'_> {
         }
     }
 
-    /// Returns the latency cost in ms of sending a group of clients to the cluster at position `rank` in
-    /// their preference list, including the surcharge that the load balancer puts on that cluster if it is
-    /// overloaded.
     fn cost_with_price(&self, group: &SlotGroup, rank: u8) -> f64 {
         let list = &self.input.lists()[group.list as usize];
         self.state.cost_with_stickiness(list, group, rank) + self.prices_ms[list.cluster_at(rank)]
     }
 
-    /// Finds the cluster with the lowest latency cost that accepts a group of clients, other than the one at
-    /// position `excluded` in their preference list. Returns its position and its cost in ms, including any
-    /// surcharge for overload, or `None` if there is no such cluster.
+    /// Returns the rank and the cost in ms, including the price, of the cheapest cluster other than rank
+    /// `excluded` that accepts `group`.
     fn best_alternative(&self, group: &SlotGroup, excluded: u8) -> Option<(u8, f64)> {
         let list = &self.input.lists()[group.list as usize];
         let mut best: Option<(u8, f64)> = None;
@@ -155,10 +147,8 @@ impl LoadAuction<'_> {
         best
     }
 
-    /// Returns the load that a cluster may carry when its congestion price (a surcharge on its latency cost
-    /// that pushes clients away) is `price_ms`. The limit rises from the middle watermark (utilization
-    /// threshold) at price 0 to the high watermark at [`HIGH_WATERMARK_PRICE_MS`]. Beyond that price, it is
-    /// as high as a shortage of total capacity requires.
+    /// Rises from the middle watermark at price 0 to the high watermark at [`HIGH_WATERMARK_PRICE_MS`].
+    /// Beyond that price, it is as high as a shortage of total capacity requires.
     fn load_limit(&mut self, cluster: usize, price_ms: f64) -> f64 {
         let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
         let watermark = watermarks.middle()
@@ -176,9 +166,8 @@ impl LoadAuction<'_> {
         (watermark * capacity).max(fair * (1.0 + FAIR_SHARE_SLACK) * capacity + self.max_slot_demand)
     }
 
-    /// Returns the highest surcharge, in ms, that the load balancer may add to a cluster's latency cost to
-    /// push clients away, given its current utilization. It is 0 up to the midpoint of the low and high
-    /// watermarks (utilization thresholds), then rises linearly, and is infinite from the high watermark up.
+    /// Returns the highest price that the cluster's utilization justifies: 0 up to the middle watermark, then
+    /// rising linearly, and infinite from the high watermark up.
     fn justified_price_ms(&self, cluster: usize) -> f64 {
         let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
         let utilization = self.state.load[cluster] / capacity;
@@ -192,8 +181,8 @@ impl LoadAuction<'_> {
         }
     }
 
-    /// Moves clients from `cluster` to other clusters, starting with those whose cost rises least, until it
-    /// is within its load limit or no more may leave.
+    /// Moves clients away, starting with those whose cost rises least, until `cluster` is within its limit or
+    /// no more may leave.
     fn shed_excess_load(&mut self, cluster: usize) {
         let price = self.prices_ms[cluster];
         if price >= PRICE_MAX_MS || self.state.load[cluster] <= self.load_limit(cluster, price) {
@@ -250,8 +239,7 @@ impl LoadAuction<'_> {
         self.prices_ms[cluster] = raised.max(justified);
     }
 
-    /// Removes and returns a cluster's queue of bids, each a proposal to move a group of its clients
-    /// elsewhere. Adds unevaluated bids for the groups that have arrived since the last call.
+    /// Adds unevaluated bids for the groups that have arrived since the last call.
     fn take_bids(&mut self, cluster: usize) -> BinaryHeap<MoveBid> {
         let mut bids = std::mem::take(&mut self.bids[cluster]);
         let arrivals = &mut self.state.arrivals[cluster];
@@ -264,10 +252,8 @@ impl LoadAuction<'_> {
         bids
     }
 
-    /// Recomputes where the clients in `bid`, a proposal to move them out of `cluster`, would go and how much
-    /// that would add to their cost. Cluster prices only rise, so that amount can only have grown. Returns
-    /// `None` if the bid is no longer valid, or if another bid is now better; in that case the bid is pushed
-    /// back onto `others`.
+    /// Prices only rise, so the bid's loss can only have grown. Returns `None` if the bid is no longer valid,
+    /// or if another bid is now better; in that case the bid is pushed back onto `others`.
     fn reevaluate_bid(
         &mut self,
         cluster: usize,
@@ -296,9 +282,8 @@ impl LoadAuction<'_> {
 }
 
 impl MoveBid {
-    /// Returns how many ms this proposed move to another cluster would add to the clients' latency cost.
-    /// `price_ms` is the surcharge that the load balancer puts on the overloaded cluster that they would
-    /// leave.
+    /// Returns how much the move would add to the clients' cost. `price_ms` is the price of the cluster that
+    /// they would leave.
     fn loss_ms(&self, price_ms: f64) -> f64 {
         self.break_even_ms - price_ms
     }
@@ -306,8 +291,6 @@ impl MoveBid {
 
 /// The bid with the smallest loss sorts greatest, so it is at the top of the heap.
 impl Ord for MoveBid {
-    /// Orders proposals to move clients out of a cluster so that a max-heap yields the cheapest move (the
-    /// lowest `break_even_ms`) first. Ties are broken deterministically.
     fn cmp(&self, other: &MoveBid) -> Ordering {
         let by_break_even = other.break_even_ms.total_cmp(&self.break_even_ms);
         by_break_even.then_with(|| {
@@ -317,14 +300,12 @@ impl Ord for MoveBid {
 }
 
 impl PartialOrd for MoveBid {
-    /// Orders proposals to move clients as `cmp` does: the cheapest move is the greatest.
     fn partial_cmp(&self, other: &MoveBid) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
 impl PartialEq for MoveBid {
-    /// Returns whether two proposals to move clients have the same group, move count, destination and cost.
     fn eq(&self, other: &MoveBid) -> bool {
         self.cmp(other).is_eq()
     }

@@ -54,8 +54,6 @@ pub(crate) struct PreviousList<'a> {
 }
 
 impl LoadBalancer {
-    /// Creates a balancer, which moves clients away from overloaded clusters, with no load estimates and no
-    /// clients moved yet.
     pub fn new(config: BalanceConfig) -> LoadBalancer {
         LoadBalancer {
             config,
@@ -70,14 +68,12 @@ impl LoadBalancer {
         }
     }
 
-    /// Restores the client demand that an earlier run learned from load reports. `saved` is indexed by
-    /// cluster, with `None` where nothing was learned. The first balancing step applies it immediately.
+    /// `saved` is indexed by cluster, with `None` where nothing was learned. The first step applies it
+    /// immediately.
     pub(crate) fn restore_demand(&mut self, saved: Vec<Option<LearnedDemand>>) {
         self.restored_demand = saved;
     }
 
-    /// Returns the result of the latest balancing step: a table of which cluster each hash slot (a 64th of
-    /// the clients with the same cluster preference list) tries first.
     pub fn table(&self) -> &BalanceTable {
         &self.table
     }
@@ -125,13 +121,12 @@ impl LoadBalancer {
         summary
     }
 
-    /// Carries the load balancer's state over a reload, which renumbers the cluster preference lists and
-    /// clusters in `input`. `lists` and `clusters` give the old counterpart of each new list and cluster, or
-    /// `None` if it has none.
+    /// Carries the state over a reload. `lists` and `clusters` give the old counterpart of each new list and
+    /// cluster, if any.
     ///
-    /// Demand estimates are kept. Clients that the balancer had moved away from their first choice stay at
-    /// their current cluster if it is still in their list. All other clients go to the first cluster of their
-    /// new list.
+    /// Demand estimates are kept. Clients that had been moved away from their first choice stay at their
+    /// current cluster if it is still in their list. All other clients go to the first cluster of their new
+    /// list.
     pub(crate) fn migrate(
         &mut self,
         config: BalanceConfig,
@@ -189,7 +184,7 @@ impl LoadBalancer {
         };
     }
 
-    /// Resets the balancer's state, with all clients at their first-choice cluster.
+    /// Puts all clients at their first choice.
     fn reset(&mut self, input: &BalanceInput<'_>) {
         self.demand = DemandEstimator::new(input, &self.config, self.now_ms);
         self.placements = input.lists().iter().map(|_| None).collect();
@@ -198,8 +193,7 @@ impl LoadBalancer {
         self.table = BalanceTable::new(input.lists().len());
     }
 
-    /// Writes the client moves that this balancing step decided on to the lasting placements and the output
-    /// table. Returns how many slots (64ths of a preference list's clients) moved.
+    /// Writes this step's moves to the placements and the table. Returns how many slots moved.
     fn commit_moves(&mut self, input: &BalanceInput<'_>) -> usize {
         let mut moved = 0;
         let mut changed_lists = Vec::new();
@@ -243,8 +237,6 @@ impl LoadBalancer {
         moved
     }
 
-    /// Summarizes the result of a balancing step in which `moved` slots (64ths of a preference list's
-    /// clients) changed clusters.
     fn summarize(&self, input: &BalanceInput<'_>, moved: usize) -> BalanceSummary {
         let state = &self.state;
         let cluster_summary =
@@ -300,10 +292,9 @@ impl LoadBalancer {
     }
 }
 
-/// Returns which cluster a `group` of clients would get from failover alone, without load balancing, as a
-/// position in their cluster preference list. That is the first cluster that accepts them, searching from
-/// their first choice in order of current latency cost. Returns `None` if there is none, or if an earlier
-/// balancing step had already moved them from their first choice.
+/// Returns the rank that `group` would get from failover without load balancing: the first that accepts it,
+/// in order of current cost. Returns `None` if there is none, or if an earlier step had already moved the
+/// group from its first choice.
 fn failover_rank(input: &BalanceInput<'_>, group: &SlotGroup) -> Option<u8> {
     let list = &input.lists()[group.list as usize];
     let is_open =

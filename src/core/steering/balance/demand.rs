@@ -24,7 +24,6 @@ const MAX_RATE_DEVIATION: f64 = 1024.0;
 /// is wrong or the cluster already sheds all that it may.
 const MAX_HOME_DEMAND: f64 = 1.0 / MIN_RETAINED_FRACTION;
 
-/// Estimates the demand of each list's clients.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DemandEstimator {
     /// For each list, capacity units per unit of weight.
@@ -51,7 +50,6 @@ struct ReportHistory {
 /// The information that a step has about a cluster's load.
 #[derive(Clone, Copy)]
 enum LoadEvidence {
-    /// The cluster has a new report.
     NewReport {
         /// The ratio of reported to expected load, clamped by [`MAX_CORRECTION_FACTOR`].
         factor: f64,
@@ -62,14 +60,12 @@ enum LoadEvidence {
     },
     /// The latest report is recent but already applied, so the rates are unchanged.
     Unchanged,
-    /// The cluster does not report.
     NotReporting,
 }
 
 impl DemandEstimator {
-    /// Creates an estimator of the load that the clients of each cluster preference list cause, which it
-    /// learns from the clusters' load reports. It has no reports yet at `now_ms`, so the clients whose first
-    /// choice is a given cluster are taken to demand the configured `assumed_utilization` of its capacity.
+    /// Until there are reports, a cluster's home clients are taken to demand `assumed_utilization` of its
+    /// capacity.
     pub(super) fn new(input: &BalanceInput<'_>, config: &BalanceConfig, now_ms: u64) -> DemandEstimator {
         let assumed = assumed_rates(input, config);
         let history = ReportHistory { applied_ms: now_ms, ..ReportHistory::default() };
@@ -82,8 +78,7 @@ impl DemandEstimator {
         }
     }
 
-    /// Restores the demand that an earlier run learned. `saved` is indexed by cluster, and holds the demand
-    /// of the clients whose first choice is that cluster.
+    /// `saved` is indexed by cluster, and holds the demand of its home clients.
     pub(super) fn restore(
         &mut self,
         input: &BalanceInput<'_>,
@@ -105,9 +100,8 @@ impl DemandEstimator {
         }
     }
 
-    /// Returns this demand estimate translated to the preference lists and clusters of `input`, which a
-    /// reload has renumbered. `old_list` gives a list's old index and the factor by which the demand per unit
-    /// of its weight changed. `old_clusters` gives each cluster's old index.
+    /// Translates the estimate after a reload. `old_list` gives a list's old index and the factor by which
+    /// the demand per unit of its weight changed. `old_clusters` gives each cluster's old index.
     pub(super) fn migrate(
         &self,
         input: &BalanceInput<'_>,
@@ -128,16 +122,14 @@ impl DemandEstimator {
         demand
     }
 
-    /// Returns the estimated load, in the unit of cluster capacity, that is caused by a 64th (one hash slot)
-    /// of the clients that share the cluster preference list with index `list`. `weight` is that list's part
-    /// of all clients.
+    /// Returns the estimated demand of one slot of `list`, in capacity units. `weight` is that list's part of
+    /// all clients.
     pub(super) fn slot_demand(&self, list: usize, weight: f64) -> f64 {
         self.rates[list] * weight / f64::from(SLOTS)
     }
 
-    /// Returns the fraction, 0.0 to 1.0, of the estimated demand of `list`'s clients that load reports have
-    /// confirmed. `index` is the list's index in the input. Demand that is only assumed never moves clients
-    /// away from a cluster that reports its load.
+    /// Returns the fraction, 0.0 to 1.0, of the list's estimated demand that reports have confirmed. Demand
+    /// that is only assumed never moves clients away from a cluster that reports its load.
     pub(super) fn confirmed_fraction(&self, index: usize, list: &WeightedList<'_>) -> f64 {
         match list.clusters().first() {
             Some(home) if self.is_load_known(usize::from(home.0)) => 1.0,
@@ -151,9 +143,8 @@ impl DemandEstimator {
         self.report_history[cluster].since_last_report.is_some()
     }
 
-    /// Returns whether `cluster` would take the clients of the cluster preference list with index `list` as
-    /// overflow from a cluster that reports its load. That is so if `cluster` accepts any of these clients,
-    /// and the most preferred cluster that accepts any of them has a known load.
+    /// Returns whether `cluster` accepts any clients of `list`, and the most preferred cluster that accepts
+    /// any has a known load.
     fn is_overflow_target(&self, input: &BalanceInput<'_>, list: usize, cluster: usize) -> bool {
         let list = &input.lists()[list];
         let is_open = |index: &usize| input.clusters()[*index].open_slots(list.pool_kind()) != 0;
@@ -161,9 +152,8 @@ impl DemandEstimator {
         is_open(&cluster) && first_open.is_some_and(|first| self.is_load_known(first))
     }
 
-    /// Corrects the estimated demand of each cluster preference list's clients by comparing the load that
-    /// clusters report with the load expected from `placements`, which say where each list's clients are
-    /// currently sent. `elapsed` is the time since the previous call.
+    /// Corrects the rates by comparing reported load with the load expected from `placements`. `elapsed` is
+    /// the time since the last call.
     pub(super) fn update_from_reports(
         &mut self,
         input: &BalanceInput<'_>,
@@ -272,9 +262,8 @@ fn assumed_rates(input: &BalanceInput<'_>, config: &BalanceConfig) -> Vec<f64> {
     input.lists().iter().map(rate).collect()
 }
 
-/// Calls `visit(list, cluster, fraction)` for each cluster preference list and each cluster that currently
-/// serves a fraction of its clients, according to `placements`. Clients follow a move gradually over
-/// `follow_time`. Skips lists without clients.
+/// Calls `visit(list, cluster, fraction)` for each cluster that currently serves a fraction of a list's
+/// clients, who follow a move gradually over `follow_time`. Skips lists without clients.
 fn for_each_client_fraction(
     input: &BalanceInput<'_>,
     placements: &[Option<Box<SlotPlacement>>],

@@ -56,8 +56,8 @@ pub(super) fn fair_utilization(
     load.iter().zip(&capacity).map(|(load, capacity)| load / capacity).collect()
 }
 
-/// Returns the utilization (load over capacity) reached by spreading a group's demand over the clusters that
-/// it may use, emptiest first, on top of their current `load`. `order` is a scratch buffer.
+/// Returns the utilization reached by spreading the group's demand over its clusters, emptiest first, on top
+/// of their `load`. `order` is a scratch buffer.
 fn water_level(group: &DemandGroup, load: &[f64], capacity: &[f64], order: &mut Vec<(f64, usize)>) -> f64 {
     order.clear();
     order.extend(group.clusters.iter().map(|&cluster| (load[cluster] / capacity[cluster], cluster)));

@@ -38,7 +38,6 @@ pub struct ClusterCapacity<'a> {
     report: Option<UtilizationReport>,
 }
 
-/// The load that a cluster reports.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct UtilizationReport {
     /// The fraction of the cluster's capacity in use: 0.0 is idle, 1.0 is full. Values outside
@@ -49,9 +48,8 @@ pub struct UtilizationReport {
 }
 
 impl<'a> BalanceInput<'a> {
-    /// Creates the input of a load balancing step from the clients' preference `lists` and the clusters'
-    /// capacities. [`ClusterId`]s are indices into `clusters`. Returns `None` if a list refers to a cluster
-    /// that is not in `clusters`.
+    /// [`ClusterId`]s are indices into `clusters`. Returns `None` if a list refers to a cluster that is not
+    /// in `clusters`.
     pub fn new(
         lists: &'a [WeightedList<'a>],
         clusters: &'a [ClusterCapacity<'a>],
@@ -61,13 +59,11 @@ impl<'a> BalanceInput<'a> {
         lists.iter().all(is_valid).then_some(BalanceInput { lists, clusters })
     }
 
-    /// Returns the cluster preference lists whose clients are to be balanced. The balance table has one row
-    /// for each.
     pub(crate) fn lists(&self) -> &'a [WeightedList<'a>] {
         self.lists
     }
 
-    /// Returns the capacity and load report of each cluster to be balanced, indexed by cluster ID.
+    /// Indexed by cluster ID.
     pub(crate) fn clusters(&self) -> &'a [ClusterCapacity<'a>] {
         self.clusters
     }
@@ -95,10 +91,9 @@ impl<'a> WeightedList<'a> {
         Some(WeightedList { clusters, costs_ms, order: None, weight, pool_kind })
     }
 
-    /// Replaces the static latency costs of this preference list's clusters with the current `costs_ms`,
-    /// indexed by position in the list. `order` holds the positions sorted by these costs, cheapest first.
-    /// The first cluster in the list still counts as the clients' first choice. Returns `None` if the
-    /// arguments are inconsistent.
+    /// Replaces the static costs with `costs_ms`, indexed by rank. `order` holds the ranks sorted by these
+    /// costs, cheapest first. The first cluster still counts as the clients' first choice. Returns `None` if
+    /// the arguments are inconsistent.
     pub(crate) fn with_current_costs(self, costs_ms: &'a [f32], order: &'a [u8]) -> Option<WeightedList<'a>> {
         let costs_ms = costs_ms.get(..self.clusters.len())?;
         let cost = |rank: &u8| costs_ms.get(usize::from(*rank));
@@ -109,54 +104,43 @@ impl<'a> WeightedList<'a> {
         is_valid.then_some(WeightedList { costs_ms, order: Some(order), ..self })
     }
 
-    /// Returns the preference list's clusters, best first, in their static order, which ignores current cost
-    /// adjustments.
+    /// Returns the clusters in their static order, which ignores current costs.
     pub(crate) fn clusters(&self) -> &'a [ClusterId] {
         self.clusters
     }
 
-    /// Returns the positions of the list's clusters, sorted by current cost, cheapest first.
+    /// Returns the ranks by current cost, cheapest first.
     #[inline]
     pub(super) fn ranks_by_cost(&self) -> impl Iterator<Item = u8> + use<'a> {
         let order = self.order;
         (0..self.clusters.len()).map(move |index| order.map_or(index as u8, |order| order[index]))
     }
 
-    /// Returns whether the clusters in this preference list still have their static latency costs, because
-    /// `with_current_costs` has not replaced them.
     pub(super) fn has_static_costs(&self) -> bool {
         self.order.is_none()
     }
 
-    /// Returns the relative number of clients that have this cluster preference list, in a unit common to all
-    /// lists.
     pub(crate) fn weight(&self) -> f64 {
         self.weight
     }
 
-    /// Returns the index of the combination of address family, health check and answer size that applies to
-    /// this preference list's clients. It determines which clusters currently accept them.
     pub(crate) fn pool_kind(&self) -> usize {
         self.pool_kind
     }
 
-    /// Returns the ID, as an index, of the cluster at position `rank` in this preference list.
     pub(super) fn cluster_at(&self, rank: u8) -> usize {
         usize::from(self.clusters[usize::from(rank)].0)
     }
 
-    /// Returns the latency cost in ms of the cluster at position `rank` in this preference list.
+    /// Returns the cost in ms.
     pub(super) fn cost_at(&self, rank: u8) -> f64 {
         f64::from(self.costs_ms[usize::from(rank)])
     }
 }
 
 impl<'a> ClusterCapacity<'a> {
-    /// Creates a cluster with a `capacity` in any unit common to all clusters. `open_slots` has one mask per
-    /// pool kind (address family, health check and answer size): bit n is set if the cluster accepts the nth
-    /// of 64 equal shares of the clients. `report` is the latest load report.
-    ///
-    /// Returns `None` if the capacity is not a positive number.
+    /// `capacity` is in any unit common to all clusters. `open_slots` has one mask per pool kind: bit n is
+    /// set if the cluster accepts slot n. Returns `None` if the capacity is not a positive number.
     pub fn new(
         capacity: f64,
         open_slots: &'a [u64],
@@ -176,27 +160,22 @@ impl<'a> ClusterCapacity<'a> {
         ClusterCapacity { available_fraction: fraction.clamp(MIN_AVAILABLE_FRACTION, 1.0), ..self }
     }
 
-    /// Returns the load that the cluster can currently carry: its full capacity, scaled by the fraction of it
-    /// that is available.
+    /// Returns the full capacity, scaled by the available fraction.
     pub(crate) fn capacity(&self) -> f64 {
         self.nominal_capacity * self.available_fraction
     }
 
-    /// Returns the load that the cluster can carry when all of its nodes are up, in a unit common to all
-    /// clusters.
+    /// Returns the capacity with all nodes up.
     pub(crate) fn nominal_capacity(&self) -> f64 {
         self.nominal_capacity
     }
 
-    /// Returns a mask of the slots (64 equal shares of the clients) that the cluster accepts for `pool_kind`,
-    /// the index of a combination of address family, health check and answer size.
+    /// Returns the mask of the slots that the cluster accepts.
     #[inline]
     pub(crate) fn open_slots(&self, pool_kind: usize) -> u64 {
         self.open_slots.get(pool_kind).copied().unwrap_or(0)
     }
 
-    /// Returns the number of pool kinds (combinations of address family, health check and answer size) that
-    /// the cluster has.
     pub(super) fn pool_kind_count(&self) -> usize {
         self.open_slots.len()
     }

@@ -15,42 +15,33 @@ pub struct BalanceTable {
 }
 
 impl BalanceTable {
-    /// Creates the load balancer's output table, which says which cluster each share of the clients tries
-    /// first. It has a row for each of `list_count` cluster preference lists, and all clients start at their
-    /// first choice.
+    /// All clients start at their first choice.
     pub(super) fn new(list_count: usize) -> BalanceTable {
         BalanceTable { rows: vec![None; list_count] }
     }
 
-    /// Returns the position in preference list `list` at which cluster selection starts for each slot (a 64th
-    /// of its clients), or `None` if all start at the top.
+    /// Returns `None` if all slots start at the top.
     pub fn start_ranks(&self, list: usize) -> Option<&Arc<StartRanks>> {
         self.rows.get(list)?.as_ref()
     }
 
-    /// Returns the position in preference list `list` at which cluster selection starts for `slot` (one of 64
-    /// equal shares of its clients). It is 0 unless the balancer has moved the slot.
+    /// Returns 0 unless the balancer has moved the slot.
     #[inline]
     pub fn start_rank(&self, list: usize, slot: u8) -> u8 {
         self.start_ranks(list).map_or(0, |ranks| ranks[usize::from(slot % SLOTS)])
     }
 
-    /// Returns the number of preference lists in which the balancer has moved some clients away from the
-    /// first cluster.
+    /// Counts the lists in which some clients were moved away from the first cluster.
     pub fn count_modified_lists(&self) -> usize {
         self.rows.iter().flatten().count()
     }
 
-    /// Sets the position in preference list `list` at which cluster selection starts for each slot (a 64th of
-    /// its clients).
     pub(super) fn set_start_ranks(&mut self, list: usize, ranks: &StartRanks) {
         self.rows[list] = share_if_modified(ranks);
     }
 }
 
-/// Copies `ranks` into an `Arc`, or returns `None` if all are 0, so that nothing needs to be stored. For each
-/// 64th of the clients, `ranks` holds the position in their cluster preference list at which cluster
-/// selection starts.
+/// Returns `None` if all ranks are 0, so that nothing needs to be stored.
 pub(crate) fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
     let is_default = ranks.iter().all(|&rank| rank == 0);
     (!is_default).then(|| Arc::new(*ranks))
@@ -59,7 +50,6 @@ pub(crate) fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
 /// The result of one balancing step.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BalanceSummary {
-    /// The state of each cluster.
     pub clusters: Vec<ClusterBalance>,
     /// The number of slots that moved in this step, across all lists.
     pub moved_slots: usize,
@@ -86,11 +76,9 @@ pub struct ClusterBalance {
     pub taken_slots: u32,
     /// Whether the cluster's load is known from reports.
     pub is_load_known: bool,
-    /// The cluster's role.
     pub role: BalanceRole,
 }
 
-/// The role of a cluster in load balancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BalanceRole {
     /// The cluster serves only its home clients.
@@ -106,8 +94,7 @@ pub enum BalanceRole {
 }
 
 impl BalanceRole {
-    /// Returns the name that `/status` shows for a cluster's role in load balancing, such as `sheds` for a
-    /// cluster that sends some of its clients elsewhere.
+    /// Returns the name that `/status` shows.
     pub fn name(self) -> &'static str {
         match self {
             BalanceRole::HomeOnly => "own",

@@ -24,35 +24,29 @@ pub struct LoadWatermarks {
 }
 
 impl LoadWatermarks {
-    /// Creates the utilization thresholds for load balancing, as fractions of a cluster's capacity. Returns
-    /// `None` unless 0 < low <= high <= 1.
+    /// Returns `None` unless 0 < low <= high <= 1.
     pub fn new(low: f64, high: f64) -> Option<LoadWatermarks> {
         (0.0 < low && low <= high && high <= 1.0).then_some(LoadWatermarks { low, high })
     }
 
-    /// Returns the low watermark, as a fraction of a cluster's capacity. Below this load, a cluster takes
-    /// back the clients that it had sent elsewhere.
+    /// Below this utilization, a cluster takes back the clients that it had sent elsewhere.
     pub(crate) fn low(&self) -> f64 {
         self.low
     }
 
-    /// Returns the midpoint of the low and high watermarks, as a fraction of a cluster's capacity. From this
-    /// load up, a cluster sends away the clients whose latency would rise least, and accepts others only if
-    /// their alternatives are much farther.
+    /// From this midpoint up, a cluster sends away the clients whose latency would rise least, and accepts
+    /// others only if their alternatives are much farther.
     pub(crate) fn middle(&self) -> f64 {
         f64::midpoint(self.low, self.high)
     }
 
-    /// Returns the high watermark, as a fraction of a cluster's capacity. A cluster's load exceeds it only if
-    /// no other cluster has spare capacity.
+    /// A cluster's utilization exceeds this only if no other cluster has spare capacity.
     pub(crate) fn high(&self) -> f64 {
         self.high
     }
 }
 
 impl Default for LoadWatermarks {
-    /// Returns the default utilization thresholds for load balancing: 80% (low) and 95% (high) of a cluster's
-    /// capacity.
     fn default() -> LoadWatermarks {
         LoadWatermarks { low: 0.8, high: 0.95 }
     }
@@ -81,7 +75,6 @@ pub struct BalanceConfig {
 }
 
 impl Default for BalanceConfig {
-    /// Returns the load balancer settings that apply unless others are configured.
     fn default() -> BalanceConfig {
         BalanceConfig {
             watermarks: LoadWatermarks::default(),

@@ -8,8 +8,6 @@ use super::input::ClusterCapacity;
 pub(super) struct SlotClasses(Vec<Vec<u64>>);
 
 impl SlotClasses {
-    /// Partitions the 64 slots (equal shares of the clients) into classes whose slots are all accepted by the
-    /// same clusters. Each pool kind (address family, health check and answer size) gets its own partition.
     pub(super) fn new(clusters: &[ClusterCapacity<'_>]) -> SlotClasses {
         let kind_count = clusters.iter().map(ClusterCapacity::pool_kind_count).max().unwrap_or(0);
         let partition = |kind: usize| {
@@ -26,9 +24,6 @@ impl SlotClasses {
         SlotClasses((0..kind_count).map(partition).collect())
     }
 
-    /// Returns a partition of the 64 client hash slots as bit masks, such that all slots in a mask are
-    /// accepted by the same clusters. Acceptance depends on the combination of address family, health check
-    /// and answer size, whose index is `kind`.
     pub(super) fn masks_for_kind(&self, kind: usize) -> &[u64] {
         self.0.get(kind).map_or(&[u64::MAX], |classes| classes)
     }

@@ -24,8 +24,7 @@ pub(super) struct SlotPlacement {
 }
 
 impl SlotPlacement {
-    /// Creates the load balancer's record of where one preference list's clients are sent, with all of them
-    /// at their first-choice cluster and no past moves.
+    /// Puts all slots at their first choice, with no past moves.
     pub(super) fn new() -> SlotPlacement {
         SlotPlacement {
             ranks: [0; SLOT_COUNT],
@@ -36,9 +35,8 @@ impl SlotPlacement {
         }
     }
 
-    /// Returns the placement of clients after their cluster preference list has changed. `new_rank` maps each
-    /// old position in the list to the new one, or to `None` if the cluster is gone; its clients then go to
-    /// the first cluster.
+    /// `new_rank` maps each old rank to the new one, or to `None` if the cluster is gone; its clients then go
+    /// to the first cluster.
     pub(super) fn remap_ranks(&self, new_rank: impl Fn(u8) -> Option<u8>) -> SlotPlacement {
         let ranks = self.ranks.map(|ranks| new_rank(ranks).unwrap_or(0));
         let mut previous = self.previous_ranks;
@@ -50,8 +48,6 @@ impl SlotPlacement {
         SlotPlacement { ranks, previous_ranks: previous, shed_slots: self.shed_slots & !home, ..self.clone() }
     }
 
-    /// Moves the slots (64ths of the clients) in the mask `slots` to the cluster at position `to_rank` in
-    /// their preference list.
     pub(super) fn move_slots(&mut self, slots: u64, to_rank: u8, now_ms: u64) {
         for slot in set_bit_positions(slots) {
             self.previous_ranks[slot] = self.ranks[slot];
@@ -61,8 +57,7 @@ impl SlotPlacement {
         self.last_move_ms = now_ms;
     }
 
-    /// Groups the slots (64ths of the clients) in `mask` by their current cluster. Returns each such
-    /// cluster's position in the preference list, with the mask of its slots.
+    /// Returns each rank that has slots of `mask`, with the mask of those slots.
     pub(super) fn group_by_rank(&self, mask: u64) -> impl Iterator<Item = (u8, u64)> + '_ {
         let mut remaining = mask;
         std::iter::from_fn(move || {
@@ -73,14 +68,11 @@ impl SlotPlacement {
         })
     }
 
-    /// Returns the mask of slots (64ths of the clients) that are placed at the cluster at position `rank` in
-    /// their preference list.
     fn slots_at(&self, rank: u8) -> u64 {
         (0..SLOT_COUNT).filter(|&slot| self.ranks[slot] == rank).fold(0, |slots, slot| slots | 1 << slot)
     }
 
-    /// Returns the mask of slots (64ths of the clients) that moved to another cluster less than `hold` ago
-    /// and therefore may not move again yet.
+    /// Returns the mask of slots that moved less than `hold` ago, and so may not move again yet.
     pub(super) fn held_slots(&self, now_ms: u64, hold: Duration) -> u64 {
         let hold_ms = to_millis(hold);
         if now_ms.saturating_sub(self.last_move_ms) >= hold_ms {
@@ -94,9 +86,8 @@ impl SlotPlacement {
         (0..SLOT_COUNT).filter(|&slot| is_held(slot)).fold(0, |slots, slot| slots | 1 << slot)
     }
 
-    /// Calls `visit(rank, slots)` with where the clients currently are: a position in their cluster
-    /// preference list, and the 64ths of the clients there, which add up to 64. These may be fractional,
-    /// because clients follow a move at a constant rate over `follow_time`.
+    /// Calls `visit(rank, slots)` with where the clients currently are. The slot counts add up to 64, and may
+    /// be fractional, because clients follow a move at a constant rate over `follow_time`.
     pub(super) fn for_each_occupied_rank(
         &self,
         now_ms: u64,
@@ -121,14 +112,13 @@ impl SlotPlacement {
         }
     }
 
-    /// Returns whether this record of where the load balancer sends one preference list's clients can be
-    /// dropped: all of them have been at their first-choice cluster for at least `quiet_time`.
+    /// Returns whether all slots have been at their first choice for at least `quiet_time`, so that this
+    /// record can be dropped.
     pub(super) fn is_expired(&self, now_ms: u64, quiet_time: Duration) -> bool {
         self.ranks == [0; SLOT_COUNT] && now_ms.saturating_sub(self.last_move_ms) >= to_millis(quiet_time)
     }
 }
 
-/// Returns the positions of the set bits in ascending order.
 pub(super) fn set_bit_positions(mut mask: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let position = mask.trailing_zeros();
@@ -137,15 +127,13 @@ pub(super) fn set_bit_positions(mut mask: u64) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Returns `mask` with only its `count` highest set bits kept. The load balancer uses this to pick the hash
-/// slots of clients that move to a less preferred cluster.
+/// Keeps only the `count` highest set bits. This picks the slots that move to a less preferred cluster.
 pub(super) fn highest_set_bits(mask: u64, count: u32) -> u64 {
     let remaining = mask.count_ones().saturating_sub(count);
     mask & !lowest_set_bits(mask, remaining)
 }
 
-/// Returns `mask` with only its `count` lowest set bits kept. The load balancer uses this to pick the hash
-/// slots of clients that move back to a more preferred cluster.
+/// Keeps only the `count` lowest set bits. This picks the slots that move back to a more preferred cluster.
 pub(super) fn lowest_set_bits(mask: u64, count: u32) -> u64 {
     let mut rest = mask;
     for _ in 0..count.min(64) {
@@ -154,7 +142,6 @@ pub(super) fn lowest_set_bits(mask: u64, count: u32) -> u64 {
     mask & !rest
 }
 
-/// Converts a duration to whole milliseconds, saturating.
 pub(super) fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

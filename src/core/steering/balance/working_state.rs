@@ -15,11 +15,9 @@ pub(super) struct SlotGroup {
     pub slots: u64,
     /// The rank of the slots at the start of the step.
     pub initial_rank: u8,
-    /// The current rank of the slots.
     pub rank: u8,
     /// The first rank that is open for the slots.
     pub first_open_rank: u8,
-    /// Whether the slots may move.
     pub constraint: MoveConstraint,
     /// Whether the slots were shed from their home cluster because of load.
     pub is_shed: bool,
@@ -34,7 +32,6 @@ pub(super) struct SlotGroup {
 pub(super) enum MoveConstraint {
     /// The group must move to the best other cluster, because its own is closed.
     Forced,
-    /// The group may move.
     Free,
     /// The group may not move, because it moved recently.
     Held,
@@ -44,7 +41,6 @@ pub(super) enum MoveConstraint {
 }
 
 impl SlotGroup {
-    /// Returns the load that this group of clients puts on its current cluster, in capacity units.
     pub(super) fn demand(&self) -> f64 {
         self.slot_demand * f64::from(self.slots.count_ones())
     }
@@ -53,7 +49,6 @@ impl SlotGroup {
 /// All slot groups and cluster loads during one balancing step.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StepState {
-    /// All slot groups.
     pub groups: Vec<SlotGroup>,
     /// For each cluster, the groups that arrived since the auction last collected them, including those that
     /// have left again.
@@ -74,7 +69,6 @@ pub(super) struct StepState {
     initial_shed_budget: Vec<f64>,
     /// For each list, the demand of one slot: the estimate, and the part of it that reports have confirmed.
     slot_demands: Vec<(f64, f64)>,
-    /// Whether the load of each cluster is known.
     is_load_known: Vec<bool>,
 }
 
@@ -129,11 +123,8 @@ impl StepState {
         }
     }
 
-    /// Registers some clients of the cluster preference `list`, whose index is `list_index`, for this load
-    /// balancing step. `slots` is a mask of their hash slots (64ths of the list's clients), and `rank` is the
-    /// position in the list of the cluster that they are sent to. They are split into groups by two more slot
-    /// masks: `held` (moved too recently to move again) and `shed` (moved away from their first choice
-    /// because of load).
+    /// Adds the `slots` of `list` that are at `rank`, split into groups by two more masks: `held` (moved too
+    /// recently to move again) and `shed` (moved away from their first choice because of load).
     fn add_groups(
         &mut self,
         input: &BalanceInput<'_>,
@@ -194,16 +185,14 @@ impl StepState {
         }
     }
 
-    /// Sets how much load each cluster may move to other clusters in this balancing step. `fractions` gives
-    /// that amount for each cluster, as a fraction of its current load.
+    /// `fractions` gives the load that each cluster may shed in this step, as a fraction of its current load.
     pub(super) fn set_shed_budgets(&mut self, fractions: &[f64]) {
         self.shed_budget.clear();
         self.shed_budget.extend(self.load.iter().zip(fractions).map(|(load, fraction)| load * fraction));
         self.initial_shed_budget.clone_from(&self.shed_budget);
     }
 
-    /// Returns the fraction of its load that a cluster may still move to other clusters, given the `fraction`
-    /// that it could move at the start of the balancing step.
+    /// `fraction` is the part of its load that the cluster could shed at the start of the step.
     pub(super) fn remaining_shed_fraction(&self, cluster: usize, fraction: f64) -> f64 {
         let initial = self.initial_shed_budget[cluster];
         if initial > 0.0 {
@@ -213,30 +202,26 @@ impl StepState {
         }
     }
 
-    /// Returns how many of the clients whose first choice is `cluster` may still be moved elsewhere to
-    /// relieve it, in the unit of client weight (relative number of clients). It must retain a minimum
-    /// fraction of them.
+    /// Returns the weight of home clients that `cluster` may still shed. It must retain a minimum fraction of
+    /// them.
     fn sheddable_weight(&self, cluster: usize) -> f64 {
         self.retained_weight[cluster] - MIN_RETAINED_FRACTION * self.home_weight[cluster]
     }
 
-    /// Returns the load that one hash slot (a 64th) of the clients with the cluster preference list `list`
-    /// puts on `cluster`. For a cluster that reports its load, this is only the demand that load reports have
-    /// confirmed. For any other cluster it also includes assumed demand, so that such a cluster takes fewer
-    /// clients from overloaded ones.
+    /// For a cluster that reports its load, this is only the demand that reports have confirmed. For any
+    /// other it also includes assumed demand, so that such a cluster takes fewer clients from overloaded
+    /// ones.
     pub(super) fn slot_demand_at(&self, list: u32, cluster: usize) -> f64 {
         let (estimate, confirmed) = self.slot_demands[list as usize];
         if self.is_load_known[cluster] { confirmed } else { estimate }
     }
 
-    /// Returns the estimated demand of the largest slot (a 64th of one preference list's clients), in
-    /// capacity units. Load moves in whole slots.
+    /// Returns the estimated demand of the largest slot. Load moves in whole slots.
     pub(super) fn max_slot_demand(&self) -> f64 {
         self.slot_demands.iter().map(|(estimate, _)| *estimate).fold(0.0, f64::max)
     }
 
-    /// Returns how many of a group's slots (64ths of a preference list's clients) may be moved away to
-    /// relieve their cluster, in this balancing step or later ones.
+    /// Returns how many of the group's slots may be shed, in this step or later ones.
     pub(super) fn sheddable_slots(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> u32 {
         let list = &input.lists()[group.list as usize];
         let slot_count = group.slots.count_ones();
@@ -249,8 +234,7 @@ impl StepState {
         }
     }
 
-    /// Returns how many of a group's slots (64ths of a preference list's clients) may be moved away in this
-    /// balancing step, given the limit on how fast their cluster may shed load.
+    /// Returns how many of the group's slots may be shed in this step, given their cluster's shed budget.
     pub(super) fn sheddable_slots_now(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> u32 {
         let sheddable = self.sheddable_slots(input, group);
         if group.constraint != MoveConstraint::Free || group.rank != group.initial_rank || sheddable == 0 {
@@ -265,8 +249,8 @@ impl StepState {
         count_fitting_slots(sheddable, budget, group.slot_demand).max(u32::from(is_budget_full))
     }
 
-    /// Returns the fraction of a group of clients that may eventually be moved away to relieve their cluster,
-    /// if all groups at that cluster are shed evenly.
+    /// Returns the fraction of the group that may eventually be shed, if all groups at its cluster are shed
+    /// evenly.
     pub(super) fn sheddable_fraction(&self, input: &BalanceInput<'_>, group: &SlotGroup) -> f64 {
         let cluster = input.lists()[group.list as usize].cluster_at(group.rank);
         match group.constraint {
@@ -280,9 +264,8 @@ impl StepState {
         }
     }
 
-    /// Moves up to `count` slots (64ths of a preference list's clients) of a group to the cluster at position
-    /// `to_rank` in that list, splitting the group if needed. Returns the index of the group that holds the
-    /// moved slots.
+    /// Moves up to `count` slots, splitting the group if needed. Returns the index of the group that holds
+    /// the moved slots.
     pub(super) fn move_slots(
         &mut self,
         input: &BalanceInput<'_>,
@@ -331,10 +314,8 @@ impl StepState {
         moved_index
     }
 
-    /// Returns the latency cost in ms of the cluster at position `rank` in the preference `list` for a group
-    /// of clients, without any surcharge for overload. To discourage needless moves, moving anywhere but to
-    /// the first cluster that accepts them costs slightly more, unless their own cluster no longer accepts
-    /// them.
+    /// Returns the cost in ms without the price. To discourage needless moves, moving anywhere but to the
+    /// first open rank costs slightly more, unless the group's own cluster no longer accepts it.
     pub(super) fn cost_with_stickiness(&self, list: &WeightedList<'_>, group: &SlotGroup, rank: u8) -> f64 {
         let stickiness =
             if rank == group.initial_rank || rank == group.first_open_rank { 0.0 } else { STICKINESS_MS };
@@ -343,8 +324,6 @@ impl StepState {
     }
 }
 
-/// Returns how many of `slot_count` slots (equal shares of the clients) fit into `capacity` if each causes a
-/// load of `slot_demand`.
 pub(super) fn count_fitting_slots(slot_count: u32, capacity: f64, slot_demand: f64) -> u32 {
     match capacity / slot_demand {
         _ if slot_demand <= 0.0 => slot_count,

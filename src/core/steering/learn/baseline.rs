@@ -22,8 +22,8 @@ pub(super) struct RttBaseline {
     pub(super) default_correction: RttCorrection,
 }
 
-/// Computes how many ms to add to the distance-based RTT estimate for each cluster, for every measured
-/// country, grid cell and carrier. `residuals` are the networks' minimum RTTs minus that estimate.
+/// Computes how many ms to add to the distance estimate for each cluster, for every measured country, grid
+/// cell and carrier.
 pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
     let mut all = std::mem::take(&mut residuals.residuals);
     let region = |residual: &RttResidual| residuals.region(residual.network);
@@ -69,10 +69,9 @@ pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
     }
 }
 
-/// Adds to `corrections` an RTT offset for each cluster that `carrier` (an ISP in one country) reaches faster
-/// or slower than other networks in the same locations. `differences` says, sorted by cluster, by how much
-/// each of its networks' RTTs deviates from the distance-based estimate as corrected for the network's map
-/// grid cell. A cluster is skipped unless at least `quorum` networks have measured it.
+/// Adds an offset for each cluster that `carrier` reaches faster or slower than other networks in the same
+/// locations, if at least `quorum` networks have measured it. `differences`, sorted by cluster, are its
+/// networks' deviations from the estimate as corrected for their grid cells.
 fn add_carrier_corrections(
     carrier: NetworkGroup,
     differences: &[RttResidual],

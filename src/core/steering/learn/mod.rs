@@ -29,16 +29,13 @@ use crate::steering::rules::RttRow;
 use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location_table::LocationTable;
 
-/// The result of learning: the table and statistics about its input.
 #[derive(Debug, Default, PartialEq)]
 pub struct LearnedRttTable {
     /// The rows of the table, in output order.
     pub rows: Vec<RttRow>,
-    /// Statistics about how the samples were used.
     pub stats: LearnStats,
 }
 
-/// Statistics about how the samples were used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LearnStats {
     /// The number of networks whose RTTs were used.
@@ -61,9 +58,7 @@ pub struct LearnStats {
     pub dropped_rows: usize,
 }
 
-/// Builds a table of the estimated RTT from each client region and carrier to each cluster, based on the
-/// measured `samples`. Routes without samples are estimated with `model`. The table is cut off at `max_rows`
-/// rows.
+/// Routes without samples are estimated with `model`. The table is cut off at `max_rows` rows.
 pub fn learn_rtt_table(
     samples: SampleCollector,
     locations: &LocationTable,

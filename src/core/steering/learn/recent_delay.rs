@@ -24,9 +24,7 @@ const MAX_UNAFFECTED_FRACTION: f64 = 2.0 / 3.0;
 /// A prior for "no load", so that the only carrier at a cluster does not form a majority.
 const NO_LOAD_PRIOR: WeightedMs = (0.0, 2.0);
 
-/// Estimates how much slower than usual each country, grid cell and carrier currently reaches each cluster.
-/// `excesses` say how far each RTT sample is above its network's minimum. A cell gets an explicit 0 if its
-/// country's delay does not affect it.
+/// A grid cell gets an explicit 0 if its country's delay does not affect it.
 pub(super) fn estimate_recent_delays(excesses: ExcessDelays, residuals: &RttResiduals) -> RttCorrections {
     let ExcessDelays { mut past, mut recent, window_start: recent_from } = excesses;
     subtract_queuing_delay(&mut recent, &mut past, residuals);
@@ -55,9 +53,8 @@ pub(super) fn estimate_recent_delays(excesses: ExcessDelays, residuals: &RttResi
     delays
 }
 
-/// Subtracts the carrier's usual queuing delay, as in a mobile network, from each `recent` excess (a sample's
-/// RTT above its network's minimum). Uses the lower quartile of `past` samples, since evenings with a detour
-/// may make up half of them.
+/// Subtracts the carrier's usual queuing delay, as in a mobile network, from each `recent` excess. Uses the
+/// lower quartile of `past` samples, since evenings with a detour may make up half of them.
 fn subtract_queuing_delay(recent: &mut [ExcessDelay], past: &mut [ExcessDelay], residuals: &RttResiduals) {
     let carrier = |excess: &ExcessDelay| residuals.region(excess.network).carrier_group();
     past.sort_unstable_by_key(carrier);
@@ -68,9 +65,8 @@ fn subtract_queuing_delay(recent: &mut [ExcessDelay], past: &mut [ExcessDelay], 
     recent.iter_mut().for_each(|excess| excess.ms -= queuing_ms.get(&carrier(excess)).unwrap_or(&0.0));
 }
 
-/// Subtracts from each excess (a sample's RTT above its network's minimum) the delay that many carriers see
-/// at that cluster at the same time, which is due to load and not to the route. Each carrier has equal
-/// weight; if the carrier is unknown, each grid cell does.
+/// Subtracts the delay that many carriers see at a cluster at the same time, which is due to load and not to
+/// the route. Each carrier has equal weight; if the carrier is unknown, each grid cell does.
 fn subtract_cluster_load(recent: &mut [ExcessDelay], residuals: &RttResiduals) {
     let slice = |excess: &ExcessDelay| (excess.cluster, excess.timestamp / TIME_SLICE_SECS);
     let observer = |excess: &ExcessDelay| {
@@ -98,9 +94,8 @@ struct DelayEstimator<'v> {
 }
 
 impl DelayEstimator<'_> {
-    /// Estimates how much slower than usual each group of client networks reaches each cluster, where enough
-    /// of its networks have measured that route. `recent` holds how far each recent RTT sample is above its
-    /// network's minimum, and `grouping` maps a network to its group: a country, map grid cell or carrier.
+    /// Estimates the extra delay of each route that enough networks have measured. `grouping` maps a network
+    /// to its group.
     fn route_delays(
         &self,
         recent: &mut [ExcessDelay],
@@ -134,12 +129,9 @@ impl DelayEstimator<'_> {
         result
     }
 
-    /// Estimates how much slower than usual a `group` of networks (a country, grid cell or carrier) reaches
-    /// one cluster, from how far its RTT samples are above their networks' minimums. Returns `None` if there
-    /// are too few.
-    ///
-    /// If the current time window has too few samples, earlier ones also count. Clients that have left a
-    /// cluster rarely measure it, and would otherwise be sent back onto the slow route.
+    /// Returns `None` if there are too few samples. If the current window has too few, earlier ones also
+    /// count: clients that have left a cluster rarely measure it, and would otherwise be sent back onto the
+    /// slow route.
     fn route_delay(&self, group: NetworkGroup, newest_first: &[ExcessDelay]) -> Option<RttCorrection> {
         let quorum = self.residuals.min_networks(group);
         let mut networks: BTreeMap<u32, Vec<f32>> = BTreeMap::new();

@@ -16,7 +16,6 @@ const CELL_DEGREES: f64 = 5.0;
 pub(super) struct RegionCell(i8, i8);
 
 impl RegionCell {
-    /// Returns the grid cell, `CELL_DEGREES` on a side, that contains `point`.
     fn from_point(point: GeoPoint) -> RegionCell {
         let step = |degrees: f64| (degrees / CELL_DEGREES).floor() as i8;
         RegionCell(step(point.lat()), step(point.lon()))
@@ -35,8 +34,7 @@ pub(super) struct NetworkRegion {
 }
 
 impl NetworkRegion {
-    /// Converts a GeoIP location to the region by which RTT samples are grouped (country, map grid cell and
-    /// carrier ASN), and also returns its coordinates. Returns `None` if it lacks a country or coordinates.
+    /// Returns `None` if `location` lacks a country or coordinates.
     pub(super) fn from_location(location: &GeoLocation) -> Option<(NetworkRegion, GeoPoint)> {
         let (country, point) = location.country.zip(location.point)?;
         Some((
@@ -49,19 +47,15 @@ impl NetworkRegion {
         ))
     }
 
-    /// Returns the key that groups the RTT samples of all client networks in this region's country.
     pub(super) fn country_group(self) -> NetworkGroup {
         NetworkGroup::Country(self.country)
     }
 
-    /// Returns the key that groups the RTT samples of all client networks in this region's country and map
-    /// grid cell.
     pub(super) fn cell_group(self) -> NetworkGroup {
         NetworkGroup::Cell(self.country, self.cell)
     }
 
-    /// Returns the key that groups the RTT samples of all client networks with this region's carrier (ASN)
-    /// and country. The country is included because one AS may have different routes in each country.
+    /// The group includes the country, because one AS may have different routes in each country.
     pub(super) fn carrier_group(self) -> NetworkGroup {
         NetworkGroup::Carrier(self.country, self.carrier)
     }
@@ -99,8 +93,8 @@ pub(super) struct RttCorrection {
 pub(super) struct RttCorrections(pub(super) BTreeMap<(NetworkGroup, ClusterId), RttCorrection>);
 
 impl RttCorrections {
-    /// Returns the carrier-independent correction to the distance-based RTT estimate from `region` to
-    /// `cluster`: that of the region's grid cell, or else that of its country.
+    /// Returns the correction of the region's grid cell, or else that of its country. It does not depend on
+    /// the carrier.
     pub(super) fn regional_correction(
         &self,
         region: NetworkRegion,
@@ -112,8 +106,6 @@ impl RttCorrections {
             .copied()
     }
 
-    /// Returns the corrections to the distance-based RTT estimate for one country, grid cell or carrier, for
-    /// each cluster that has one.
     pub(super) fn iter_group(&self, group: NetworkGroup) -> impl Iterator<Item = (ClusterId, RttCorrection)> {
         let all = self.0.range((group, ClusterId(0))..=(group, ClusterId(u16::MAX)));
         all.map(|((_, cluster), correction)| (*cluster, *correction))
@@ -144,9 +136,8 @@ pub(super) struct PopulatedCell<'g> {
 }
 
 impl ClientGrid {
-    /// Creates the map of where clients are, which determines the locations that a learned RTT table has rows
-    /// for. Divides the world into a latitude and longitude grid, and counts each country's client addresses
-    /// in each cell from the GeoIP table `locations`.
+    /// Counts each country's client addresses in each cell. This determines the locations that a learned RTT
+    /// table has rows for.
     pub(super) fn new(locations: &LocationTable) -> ClientGrid {
         let mut counts = vec![0.0; locations.locations.len()];
         for family in IpFamily::ALL {
@@ -173,14 +164,12 @@ impl ClientGrid {
         ClientGrid(countries)
     }
 
-    /// Returns the grid cells of a country that contain clients.
     pub(super) fn populated_cells(&self, country: Country) -> impl Iterator<Item = PopulatedCell<'_>> {
         self.0.get(&country).into_iter().flatten().filter_map(summarize_cell)
     }
 }
 
-/// Summarizes the `clients` in a cell of the latitude and longitude grid as their centroid and their carriers
-/// (ASNs). Returns `None` if the centroid is not a valid point.
+/// Returns `None` if the centroid is not a valid point.
 fn summarize_cell<'g>((cell, clients): (&RegionCell, &'g CellClients)) -> Option<PopulatedCell<'g>> {
     // Round to 0.01 degrees (about 1 km), so that a database update does not change every row.
     let mean = |sum: f64| (sum / clients.count * 100.0).round() / 100.0;

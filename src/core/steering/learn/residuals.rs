@@ -65,8 +65,7 @@ struct ClusterDistances<'p> {
 }
 
 impl ClusterDistances<'_> {
-    /// Geolocates a client network, and returns its region (country, grid cell and carrier) and its position
-    /// on the globe. Returns `None` if it lacks a country or coordinates.
+    /// Returns `None` if the network lacks a country or coordinates.
     fn locate(&self, network: SampleNetwork) -> Option<(NetworkRegion, UnitVector)> {
         NetworkRegion::from_location(self.locations.lookup(network.first_address()))
             .map(|(region, point)| (region, UnitVector::from_point(point)))
@@ -110,9 +109,8 @@ impl ClusterDistances<'_> {
 }
 
 impl RttResiduals {
-    /// Computes the residuals (minimum RTT minus the distance-based estimate) and excess delays (a sample's
-    /// RTT minus that minimum) of all usable networks. Records in `stats` what it rejects: networks without a
-    /// location or with impossibly low RTTs, and clusters behind a proxy.
+    /// Computes the residuals and excess delays of all usable networks. Records in `stats` what it rejects:
+    /// networks without a location or with impossibly low RTTs, and clusters behind a proxy.
     pub(super) fn new(
         samples: CollectedSamples,
         locations: &LocationTable,
@@ -189,14 +187,12 @@ impl RttResiduals {
         )
     }
 
-    /// Returns the country, grid cell and carrier of the measured client network with this index.
     pub(super) fn region(&self, network_index: u32) -> NetworkRegion {
         self.regions[network_index as usize]
     }
 
-    /// Returns how many client subnets of `group` (a country, map grid cell or ISP) must have RTT samples for
-    /// a cluster before the group's typical RTT to it is trusted. For a small ISP, the minimum is capped at
-    /// its number of subnets.
+    /// Returns how many networks of `group` must have measured a route. For a small carrier, this is capped
+    /// at its number of networks.
     pub(super) fn min_networks(&self, group: NetworkGroup) -> usize {
         self.carrier_sizes.get(&group).map_or(MIN_NETWORKS, |size| MIN_NETWORKS.min(*size))
     }
@@ -207,8 +203,7 @@ fn group_by_network(min_rtts: &[MinRtt]) -> impl Iterator<Item = &[MinRtt]> {
     min_rtts.chunk_by(|a, b| a.route.network() == b.route.network())
 }
 
-/// Returns by how many ms a network's minimum measured RTT exceeds the estimate.
-/// The result is negative if the network is faster.
+/// The result is negative if the network is faster than the estimate.
 fn residual_ms(min_rtt: &MinRtt, estimate_ms: f64) -> f32 {
     (micros_to_ms(min_rtt.rtt_micros) - estimate_ms) as f32
 }

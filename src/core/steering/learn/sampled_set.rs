@@ -4,8 +4,8 @@ use crate::steering::slots::splitmix64;
 
 /// An item of a [`SampledSet`] set.
 pub(super) trait SampledItem: Copy + Ord {
-    /// Returns whether the item `greater`, which sorts after this one, is redundant and can be dropped from
-    /// the sample, such as a slower RTT for the same network and cluster.
+    /// Returns whether `greater`, which sorts after this item, is redundant, such as a slower RTT for the
+    /// same network and cluster.
     fn supersedes(&self, greater: &Self) -> bool;
 
     /// Returns the key whose hash decides whether the item is retained. Items with the same key are retained
@@ -25,15 +25,12 @@ pub(super) struct SampledSet<T> {
 }
 
 impl<T: SampledItem> SampledSet<T> {
-    /// Creates an empty size-limited sample that retains at most `max_items` items with at most `max_keys`
-    /// distinct sampling keys. Items with the same key, such as one client network's RTTs, are kept or
-    /// dropped together. Whenever a limit is exceeded, half of the keys are dropped by hash.
+    /// Retains at most `max_items` items with at most `max_keys` distinct sampling keys.
     pub(super) fn new(max_items: usize, max_keys: usize) -> SampledSet<T> {
         SampledSet { items: Vec::new(), sorted_len: 0, halvings: 0, max_items, max_keys }
     }
 
-    /// Adds `item` to this size-limited sample, unless downsampling has already discarded the items with its
-    /// sampling key. May downsample further to stay within the limits.
+    /// Adds `item`, unless downsampling has already discarded its sampling key. May downsample further.
     pub(super) fn insert(&mut self, item: T) {
         if is_sampled(item.sampling_key(), self.halvings) {
             self.items.push(item);
@@ -43,16 +40,15 @@ impl<T: SampledItem> SampledSet<T> {
         }
     }
 
-    /// Ends the sampling. Returns the retained items in ascending order, and the downsampling factor `n`: one
-    /// in `n` sampling keys was retained, with its items.
+    /// Returns the retained items in ascending order, and `n`, where one in `n` sampling keys was retained.
     pub(super) fn finish(mut self) -> (Vec<T>, u64) {
         self.compact();
         self.items.shrink_to_fit();
         (self.items, 1 << self.halvings)
     }
 
-    /// Shrinks this sample to its size limits: sorts the items, drops redundant ones, and then repeatedly
-    /// discards the items of half of the sampling keys, chosen by hash, until it fits.
+    /// Sorts the items, drops redundant ones, and then halves the sampling keys until the set fits its
+    /// limits.
     fn compact(&mut self) {
         self.items.sort_unstable();
         self.items.dedup_by(|greater, less| less.supersedes(greater));
@@ -66,7 +62,6 @@ impl<T: SampledItem> SampledSet<T> {
     }
 }
 
-/// Returns whether items with this `key` are still kept after the sampling rate was halved `halvings` times.
 /// The hash is fixed, so that the same logs always give the same learned RTT table.
 fn is_sampled(key: u64, halvings: u32) -> bool {
     splitmix64(key).trailing_zeros() >= halvings

@@ -43,7 +43,6 @@ impl SampleNetwork {
         }
     }
 
-    /// Returns the network's first address.
     pub(super) fn first_address(self) -> IpAddr {
         match self.0 & IPV6_FLAG {
             0 => Ipv4Addr::from((self.0 as u32) << 8).into(),
@@ -60,25 +59,20 @@ pub(super) struct RouteKey {
 }
 
 impl RouteKey {
-    /// Packs a client network (a /24 or /48) and a cluster into the key that identifies RTT samples between
-    /// the two, with the network in the high bits.
     fn new(network: SampleNetwork, cluster: ClusterId) -> RouteKey {
         let key = network.0 << CLUSTER_BITS | u64::from(cluster.0);
         RouteKey { high: (key >> 32) as u32, low: key as u32 }
     }
 
-    /// Returns this pair of a client network and a cluster as one integer: the cluster ID in the low
-    /// `CLUSTER_BITS` bits and the network above them.
+    /// The cluster ID is in the low `CLUSTER_BITS` bits, and the network above them.
     fn to_u64(self) -> u64 {
         u64::from(self.high) << 32 | u64::from(self.low)
     }
 
-    /// Returns the client network (a /24 or /48) that is packed into the key's high bits.
     pub(super) fn network(self) -> SampleNetwork {
         SampleNetwork(self.to_u64() >> CLUSTER_BITS)
     }
 
-    /// Returns the cluster ID that is packed into the key's low bits.
     pub(super) fn cluster(self) -> ClusterId {
         ClusterId((self.to_u64() & ((1 << CLUSTER_BITS) - 1)) as u16)
     }
@@ -92,14 +86,11 @@ pub(super) struct MinRtt {
 }
 
 impl SampledItem for MinRtt {
-    /// Returns whether `slower` is for the same client network and cluster, so that it can be dropped in
-    /// favor of this lower RTT.
     fn supersedes(&self, slower: &MinRtt) -> bool {
         self.route == slower.route
     }
 
-    /// Returns the client network as the key, so that downsampling keeps or drops all of a network's RTTs
-    /// together.
+    /// Downsampling keeps or drops all of a network's RTTs together.
     fn sampling_key(&self) -> u64 {
         self.route.network().0
     }
@@ -115,12 +106,12 @@ pub(super) struct TimedSample {
 }
 
 impl SampledItem for TimedSample {
-    /// Returns whether `other` is an exact duplicate of this sample, and can therefore be dropped.
+    /// Only exact duplicates are redundant.
     fn supersedes(&self, other: &TimedSample) -> bool {
         self == other
     }
 
-    /// Returns a hash of the whole sample, so that downsampling keeps or drops each sample independently.
+    /// Downsampling keeps or drops each sample independently.
     fn sampling_key(&self) -> u64 {
         splitmix64(self.route.to_u64()) ^ (u64::from(self.rtt_micros) << 32 | u64::from(self.timestamp))
     }
@@ -155,15 +146,12 @@ pub(super) struct CollectedSamples {
 }
 
 impl SampleCollector {
-    /// Creates an empty collector of client RTT samples. Those from the last `window_secs` seconds up to the
-    /// newest sample count as recent, and are used to detect routes that are slower than usual; 0 disables
-    /// that.
+    /// Samples from the last `window_secs` seconds up to the newest one count as recent, and are used to
+    /// detect slow routes; 0 disables that.
     pub fn new(window_secs: u32) -> SampleCollector {
         SampleCollector::with_limits(window_secs, DEFAULT_LIMITS)
     }
 
-    /// Creates an empty collector of RTT samples that retains no more than `limits` allows. Samples from the
-    /// last `window_secs` seconds up to the newest one count as recent.
     fn with_limits(window_secs: u32, limits: SampleLimits) -> SampleCollector {
         let min_rtts = SampledSet::new(limits.pairs, limits.networks);
         let all_time = SampledSet::new(limits.timed_samples, limits.timed_samples);
@@ -177,8 +165,7 @@ impl SampleCollector {
         }
     }
 
-    /// Adds an RTT sample from `address` to `cluster`. `timestamp` is the time of measurement in Unix
-    /// seconds, if known.
+    /// `timestamp` is the time of measurement in Unix seconds, if known.
     pub fn add_sample(
         &mut self,
         address: IpAddr,
@@ -205,8 +192,6 @@ impl SampleCollector {
         Some(self.newest_timestamp).filter(|newest| *newest > 0)
     }
 
-    /// Ends the collection of client RTT samples and returns those that were retained: the minimum RTT per
-    /// network and cluster, and the timestamped samples, sorted and split into past and recent ones.
     pub(super) fn finish(self) -> CollectedSamples {
         let (min_rtts, sampling_interval) = self.min_rtts.finish();
         let start_before = |windows: u32| {

@@ -14,7 +14,6 @@ use super::location::{Country, GeoPoint};
 use super::plausibility::LandPoints;
 use super::vector::UnitVector;
 
-/// The text of the graph.
 pub(crate) const GRAPH_TEXT: &str = include_str!("../../data/backbone.txt");
 
 /// The default ratio of a link's length to the great-circle distance between its hubs.
@@ -140,7 +139,6 @@ impl BackboneEntry {
         hubs.map(|(index, hub)| BackboneEntry { position: hub.position, hubs: [(index, 0.0); 2] })
     }
 
-    /// Returns the index of the nearest hub.
     pub(crate) fn nearest_hub(&self) -> usize {
         self.hubs[0].0
     }
@@ -187,7 +185,6 @@ impl BackbonePaths {
         (km, Some(hub))
     }
 
-    /// Returns the length of the shortest path from `from` to the site.
     #[inline]
     pub(crate) fn distance_km(&self, from: &BackboneEntry) -> f64 {
         self.shortest_path(from).0

@@ -5,7 +5,6 @@ use super::location::{Country, GeoPoint};
 use super::places::{self, cloud_regions::CloudProvider};
 use super::subdivisions::normalize_name;
 
-/// A city that has data centers.
 #[derive(Debug, PartialEq)]
 pub struct DataCenterCity {
     /// The English name, followed by a comma and the state where that is customary.
@@ -19,8 +18,6 @@ pub struct DataCenterCity {
     aliases: &'static str,
 }
 
-/// Creates a row of the built-in table of data center cities. `country` is an ISO code, and `aliases` holds
-/// alternative names, such as airport codes, separated by spaces.
 pub(super) const fn city(
     name: &'static str,
     country: &'static str,
@@ -48,7 +45,6 @@ impl DataCenterCity {
         self.aliases().next().unwrap_or_default()
     }
 
-    /// Iterates over the city's alternative names, which are stored separated by spaces.
     pub(super) fn aliases(&self) -> impl Iterator<Item = &'static str> {
         self.aliases.split(' ')
     }

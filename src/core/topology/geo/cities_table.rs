@@ -82,7 +82,6 @@ pub(super) const HUBS: &[DataCenterCity] = &[
     city("Zurich", "CH", 47.38, 8.54, "苏黎世", "zrh zurich eu-central-2"),
 ];
 
-/// Other cities.
 #[rustfmt::skip]
 pub(super) const OTHER_CITIES: &[DataCenterCity] = &[
     city("Abidjan", "CI", 5.36, -4.01, "阿比让", "abj"),

@@ -38,8 +38,6 @@ struct LengthBucket<A> {
 }
 
 impl CompactGeofeed {
-    /// Converts an RFC 8805 geofeed to a form that uses less memory: each distinct location is stored once,
-    /// and the entries are grouped by IP family and prefix length.
     pub fn new(feed: &Geofeed) -> CompactGeofeed {
         let (mut locations, mut ids) = (Vec::new(), HashMap::new());
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
@@ -58,7 +56,6 @@ impl CompactGeofeed {
         CompactGeofeed { name, skipped_lines, locations, v4: group_by_length(v4), v6: group_by_length(v6) }
     }
 
-    /// Returns the number of entries.
     pub fn entry_count(&self) -> usize {
         let (v4, v6) = (
             self.v4.iter().map(|bucket| bucket.addresses.len()),
@@ -96,7 +93,6 @@ impl CompactGeofeed {
         self.build_geofeed(entries)
     }
 
-    /// Builds a geofeed that contains `entries` and has this geofeed's name and count of skipped lines.
     fn build_geofeed(&self, entries: Vec<GeofeedEntry>) -> Geofeed {
         Geofeed { name: self.name.clone(), entries, skipped_lines: self.skipped_lines }
     }
@@ -114,8 +110,7 @@ fn group_by_length<A: Copy + Ord>(mut entries: Vec<(u8, A, u32)>) -> Vec<LengthB
 }
 
 impl<A: Copy + Into<IpAddr>> LengthBucket<A> {
-    /// Appends to `out` the geofeed entries of this prefix length that overlap the /24 or /56 of `address`.
-    /// `locations` resolves their location IDs.
+    /// Appends to `out` the entries that overlap the /24 or /56 of `address`.
     fn collect_overlapping(&self, address: IpAddr, locations: &[EntryLocation], out: &mut Vec<GeofeedEntry>) {
         let prefix = Prefix::new_masked(address, self.prefix_len.min(enclosing_subnet(address).prefix_len()));
         let start = self.addresses.partition_point(|first| (*first).into() < prefix.address());
@@ -123,8 +118,6 @@ impl<A: Copy + Into<IpAddr>> LengthBucket<A> {
         self.expand_entries(start..start + count, locations, out);
     }
 
-    /// Converts the compactly stored geofeed entries at `indexes`, which all have the same prefix length, to
-    /// full entries and appends them to `out`. `locations` resolves their location IDs.
     fn expand_entries(
         &self,
         indexes: Range<usize>,

@@ -29,14 +29,13 @@ pub fn subdivision_point(subdivision: Subdivision) -> Option<GeoPoint> {
     subdivisions::find_point(subdivision)
 }
 
-/// Returns whether `subdivision` is known not to exist: the built-in ISO 3166-2 table lists all subdivisions
-/// of its country, and this is not one of them.
+/// Returns `true` only if the built-in ISO 3166-2 table lists all subdivisions of the country, and this is
+/// not one of them.
 pub fn is_invalid_subdivision(subdivision: Subdivision) -> bool {
     subdivisions::COVERED_COUNTRIES.contains(&subdivision.country().code())
         && subdivisions::find_point(subdivision).is_none()
 }
 
-/// Looks up a country's code, continent, latitude and longitude.
 fn find_row(country: Country) -> Option<&'static (&'static str, Continent, f64, f64)> {
     let index = COUNTRIES.binary_search_by(|(code, ..)| (*code).cmp(country.code())).ok()?;
     Some(&COUNTRIES[index])

@@ -36,9 +36,8 @@ pub(super) fn decode_frames(
     rest.is_empty().then(|| LocationTable { locations, v4: v4.into(), v6: v6.into() })
 }
 
-/// Decodes one IP family's address ranges and their location IDs from the built-in GeoIP country table, and
-/// returns them with the remaining bytes. `A` is the family's address type. Returns `None` if the data is
-/// corrupt, such as an ID that is not below `location_count`.
+/// Returns one family's ranges and the remaining bytes, or `None` if the data is corrupt, such as an ID not
+/// below `location_count`.
 fn decode_ranges<A: TryFrom<u64>>(
     bytes: &[u8],
     location_count: usize,

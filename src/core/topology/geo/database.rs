@@ -35,14 +35,12 @@ pub struct GeoDatabase {
     record_table: Vec<u8>,
 }
 
-/// Metadata and statistics of a GeoIP database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseInfo {
     /// The database type from the file's metadata, such as `GeoLite2-City`.
     pub kind: String,
     /// Build time, in seconds since the Unix epoch.
     pub build_epoch: u64,
-    /// The file size.
     pub size_bytes: usize,
     /// Number of networks that have a record, over both families.
     pub network_count: u64,
@@ -54,19 +52,12 @@ pub struct DatabaseInfo {
     pub has_ipv6: bool,
 }
 
-/// Why a file cannot be used as a GeoIP database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DatabaseError {
     /// The file is corrupt or not a MaxMind database.
-    Corrupt {
-        /// The file name.
-        name: String,
-        /// What is wrong with the file.
-        cause: String,
-    },
+    Corrupt { name: String, cause: String },
     /// No record has any of the fields that we read.
     NoUsableFields {
-        /// The file name.
         name: String,
         /// The database type from the file's metadata.
         kind: String,
@@ -158,17 +149,14 @@ impl GeoDatabase {
         std::mem::replace(&mut self.locations, LocationTable::new_empty())
     }
 
-    /// Returns the name that identifies the database in messages.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the database's metadata and statistics.
     pub fn info(&self) -> &DatabaseInfo {
         &self.info
     }
 
-    /// Returns the location of every address.
     pub fn locations(&self) -> &LocationTable {
         &self.locations
     }

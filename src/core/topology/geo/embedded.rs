@@ -23,7 +23,6 @@ pub enum BuiltinTable {
     Regions,
 }
 
-/// Provenance and license of a built-in table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BuiltinTableInfo {
     /// The data that the table was generated from.
@@ -34,7 +33,6 @@ pub struct BuiltinTableInfo {
     pub build_epoch: u64,
     /// The license of the source data.
     pub license: &'static str,
-    /// The copyright holder.
     pub copyright: &'static str,
     /// The text and URL of the link that the license requires on web pages, if any.
     pub link: Option<(&'static str, &'static str)>,
@@ -51,14 +49,11 @@ impl BuiltinTable {
     pub const ALL: [(&str, BuiltinTable); 2] =
         [("countries", BuiltinTable::Countries), ("regions", BuiltinTable::Regions)];
 
-    /// Returns this built-in GeoIP table if it is used when `database_count` databases are configured. The
-    /// region table always is, and the country table only if there are none.
+    /// The region table is always used, and the country table only if there are no databases.
     pub fn effective_table(self, database_count: usize) -> Option<BuiltinTable> {
         (self == BuiltinTable::Regions || database_count == 0).then_some(self)
     }
 
-    /// Returns the display name of this built-in GeoIP table, such as `built-in country table`, for the
-    /// output of `explain` and `check`.
     pub fn name(self) -> &'static str {
         match self {
             BuiltinTable::Countries => "built-in country table",
@@ -71,13 +66,11 @@ impl BuiltinTable {
         self.bytes().len()
     }
 
-    /// Returns a value that identifies this built-in GeoIP table and its version, derived from the source
-    /// date and the compressed size.
+    /// Identifies the table and its version by the source date and the compressed size.
     pub fn fingerprint(self) -> u64 {
         self.info().build_epoch << 24 ^ self.size() as u64
     }
 
-    /// Returns the table's provenance and license.
     pub fn info(self) -> BuiltinTableInfo {
         parse_header(self.bytes()).expect("the built-in table has a valid header")
     }
@@ -87,8 +80,7 @@ impl BuiltinTable {
         self.decode(self.bytes()).expect("the built-in table is valid")
     }
 
-    /// Returns this built-in GeoIP table in the same form as a loaded .mmdb file. Decompresses the table on
-    /// every call.
+    /// Decompresses the table on every call.
     pub fn load_database(self) -> GeoDatabase {
         self.wrap_locations(self.load_locations())
     }
@@ -112,7 +104,6 @@ impl BuiltinTable {
         GeoDatabase::from_locations(self.name(), info, locations)
     }
 
-    /// Returns the encoded table that is compiled into the binary.
     fn bytes(self) -> &'static [u8] {
         match self {
             BuiltinTable::Countries => COUNTRIES,
@@ -120,8 +111,6 @@ impl BuiltinTable {
         }
     }
 
-    /// Decodes `bytes` in the format of this built-in GeoIP table (countries or regions) into the location of
-    /// every address. Returns `None` if they are corrupt.
     fn decode(self, bytes: &[u8]) -> Option<LocationTable> {
         self.decode_frames(&decompress_frames(bytes)?, ALL_ADDRESSES)
     }
@@ -154,8 +143,6 @@ impl DecompressedTable {
     }
 }
 
-/// Parses the `key: value` lines of a built-in GeoIP table's text header, which give its source, date and
-/// license.
 fn parse_header(table: &'static [u8]) -> Option<BuiltinTableInfo> {
     let (header, _) = split_header(table)?;
     let value = |key: &str| header.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));

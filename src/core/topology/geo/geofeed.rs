@@ -22,11 +22,8 @@ pub struct Geofeed {
 /// has one (RFC 8805 §2.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GeofeedEntry {
-    /// The prefix.
     pub prefix: Prefix,
-    /// The country.
     pub country: Option<Country>,
-    /// A subdivision of that country.
     pub subdivision: Option<Subdivision>,
 }
 
@@ -114,7 +111,6 @@ fn flatten_prefixes<A: TryFrom<u128>>(
     builder.finish()
 }
 
-/// Returns the first and last address of a prefix as integers.
 fn prefix_bounds(prefix: &Prefix) -> (u128, u128) {
     match prefix.address() {
         IpAddr::V4(first) => {

@@ -15,7 +15,6 @@ const CELL_HEIGHT_DEGREES: f64 = 1.5;
 /// Latitude of the northern edge.
 const NORTH_EDGE_LAT: f64 = 84.0;
 
-/// A cell of the grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WorldGridCell {
     row: u8,
@@ -37,12 +36,10 @@ impl WorldGridCell {
         if y < 0.0 { None } else { WorldGridCell::new(x as usize % COLUMNS, y as usize) }
     }
 
-    /// Returns the column, counted from the west.
     pub fn column(self) -> usize {
         self.column.into()
     }
 
-    /// Returns the row, counted from the north.
     pub fn row(self) -> usize {
         self.row.into()
     }
@@ -57,8 +54,7 @@ impl WorldGridCell {
     }
 }
 
-/// Returns the `(x, y)` position of a point on the world map's latitude and longitude grid, in cells from the
-/// northwest corner. Also works for points outside the grid.
+/// Returns `(x, y)` in cells from the northwest corner. Also works for points outside the grid.
 pub fn grid_position(point: GeoPoint) -> (f64, f64) {
     ((point.lon() + 180.0) / CELL_WIDTH_DEGREES, (NORTH_EDGE_LAT - point.lat()) / CELL_HEIGHT_DEGREES)
 }

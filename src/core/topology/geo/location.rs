@@ -21,7 +21,7 @@ impl std::fmt::Debug for GeoPoint {
 }
 
 impl GeoPoint {
-    /// Creates a point. Returns `None` if a coordinate is out of range.
+    /// Returns `None` if a coordinate is out of range.
     pub fn new(lat: f64, lon: f64) -> Option<GeoPoint> {
         let in_range = lat.abs() <= 90.0 && lon.abs() <= 180.0;
         in_range.then_some(GeoPoint { lat, lon })
@@ -64,13 +64,11 @@ impl Country {
         std::str::from_utf8(&self.0).expect("a country code consists of two ASCII letters")
     }
 
-    /// Returns the two ASCII bytes of the code.
     pub(super) fn to_bytes(self) -> [u8; 2] {
         self.0
     }
 
-    /// Parses the two bytes of an ISO country code, as returned by [`Country::to_bytes`]. Returns `None`
-    /// unless both are uppercase ASCII letters.
+    /// Returns `None` unless both bytes are uppercase ASCII letters.
     pub(super) fn from_bytes(bytes: [u8; 2]) -> Option<Country> {
         bytes.iter().all(u8::is_ascii_uppercase).then_some(Country(bytes))
     }
@@ -102,7 +100,6 @@ impl Subdivision {
         })
     }
 
-    /// Returns the country that the subdivision belongs to.
     pub fn country(&self) -> Country {
         self.country
     }
@@ -113,8 +110,6 @@ impl Subdivision {
         [a, b, c, d, e]
     }
 
-    /// Parses the output of [`Subdivision::to_bytes`]: an ISO 3166-2 code without the hyphen, padded with
-    /// zeros. Returns `None` if it is invalid.
     pub(super) fn from_bytes([a, b, part @ ..]: [u8; 5]) -> Option<Subdivision> {
         let len = part.iter().position(|byte| *byte == 0).unwrap_or(part.len());
         let text = std::str::from_utf8(&part[..len]).ok()?;
@@ -125,24 +120,17 @@ impl Subdivision {
 /// A continent, with the codes that GeoIP databases use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Continent {
-    /// Africa, `AF`.
     Africa,
-    /// Antarctica, `AN`.
     Antarctica,
-    /// Asia, `AS`.
     Asia,
-    /// Europe, `EU`.
     Europe,
-    /// North America (Central America and the Caribbean included), `NA`.
+    /// Includes Central America and the Caribbean.
     NorthAmerica,
-    /// Oceania, `OC`.
     Oceania,
-    /// South America, `SA`.
     SouthAmerica,
 }
 
 impl Continent {
-    /// All continents.
     pub const ALL: [Continent; 7] = [
         Continent::Africa,
         Continent::Antarctica,
@@ -158,7 +146,6 @@ impl Continent {
         Continent::ALL.into_iter().find(|continent| continent.code().eq_ignore_ascii_case(code))
     }
 
-    /// Returns the two-letter code.
     pub fn code(self) -> &'static str {
         match self {
             Continent::Africa => "AF",
@@ -175,15 +162,10 @@ impl Continent {
 /// Geolocation data for an address. Unknown fields are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct GeoLocation {
-    /// The continent.
     pub continent: Option<Continent>,
-    /// The country.
     pub country: Option<Country>,
-    /// The subdivision of the country.
     pub subdivision: Option<Subdivision>,
-    /// Coordinates.
     pub point: Option<GeoPoint>,
-    /// The autonomous system number.
     pub asn: Option<u32>,
 }
 
@@ -231,17 +213,14 @@ impl Prefix {
         Prefix::new(address.parse().ok()?, prefix_len.parse().ok().filter(|_| is_digits)?)
     }
 
-    /// Returns the first address of the prefix.
     pub fn address(&self) -> IpAddr {
         self.address
     }
 
-    /// Returns the prefix length in bits.
     pub fn prefix_len(&self) -> u8 {
         self.prefix_len
     }
 
-    /// Returns whether `address` is in the prefix.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.address.is_ipv4() == address.is_ipv4() && Prefix::new_masked(address, self.prefix_len) == *self
     }

@@ -26,8 +26,6 @@ const ASN: u8 = 16;
 pub(super) const LOCATION_BYTES_MAX: usize = 1 + 1 + 2 + 5 + 16 + 4;
 
 impl LocationTable {
-    /// Serializes this address-to-location table to the binary format that [`decode`](LocationTable::decode)
-    /// reads.
     pub fn encode(&self, sink: ByteSink<'_>) {
         BinaryWriter::stream(sink, |writer| {
             let count = self.locations.len();
@@ -40,8 +38,7 @@ impl LocationTable {
         });
     }
 
-    /// Deserializes an address-to-location table written by `encode`. Returns `None` if the input is
-    /// truncated, has trailing bytes, or is inconsistent.
+    /// Returns `None` if the input is truncated, has trailing bytes, or is inconsistent.
     pub fn decode(bytes: &[u8]) -> Option<LocationTable> {
         let reader = &mut BinaryReader(bytes);
         let (count, byte_len) = (reader.read_u32()? as usize, usize::try_from(reader.read_u64()?).ok()?);
@@ -62,8 +59,8 @@ impl LocationTable {
     }
 }
 
-/// Reads `count` serialized locations. Returns `None` unless they are valid, take up the whole input, and
-/// start with the unknown location (all fields empty).
+/// Returns `None` unless the locations are valid, take up the whole input, and start with the unknown
+/// location.
 fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<GeoLocation>> {
     let mut locations = Vec::with_capacity(count);
     for _ in 0..count {
@@ -72,7 +69,6 @@ fn decode_locations(mut reader: BinaryReader<'_>, count: usize) -> Option<Vec<Ge
     (reader.0.is_empty() && locations.first() == Some(&GeoLocation::default())).then_some(locations)
 }
 
-/// Writes a bit mask of the location's known fields, then those fields.
 pub(super) fn encode_location(location: &GeoLocation, writer: &mut BinaryWriter) {
     let GeoLocation { continent, country, subdivision, point, asn } = location;
     let field = |is_known: bool, field: u8| if is_known { field } else { 0 };
@@ -93,7 +89,6 @@ pub(super) fn encode_location(location: &GeoLocation, writer: &mut BinaryWriter)
     asn.iter().for_each(|asn| writer.write_u32(*asn));
 }
 
-/// Reads a location written by `encode_location`. Returns `None` if it is truncated or invalid.
 pub(super) fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocation> {
     let field_mask = reader.read_u8()?;
     let mut location = GeoLocation::default();
@@ -116,8 +111,8 @@ pub(super) fn decode_location(reader: &mut BinaryReader<'_>) -> Option<GeoLocati
     Some(location)
 }
 
-/// Serializes one IP family's address ranges, given as `(start, location ID)`: a header, the distances
-/// between consecutive starts, then the IDs. All IDs are below `location_count`.
+/// Writes a header, the distances between consecutive starts, then the location IDs, which are all below
+/// `location_count`.
 fn encode_ranges(
     ranges: impl Iterator<Item = (u64, u32)> + Clone,
     location_count: usize,
@@ -166,8 +161,7 @@ fn encode_delta(delta: u64, writer: &mut BinaryWriter) {
     writer.write_u8(byte);
 }
 
-/// Reads the distance from one address range's start to the next, as written by `encode_delta`. Invalid input
-/// yields a wrong value or 0, which the caller rejects.
+/// Invalid input yields a wrong value or 0, which the caller rejects.
 #[inline]
 fn decode_delta(bytes: &mut std::slice::Iter<'_, u8>) -> Option<u64> {
     let first = u64::from(*bytes.next()?);
@@ -190,8 +184,7 @@ struct RangeColumns<'o> {
 }
 
 impl<'o> RangeColumns<'o> {
-    /// Reads the header of one IP family's serialized address ranges, and borrows their two columns
-    /// (distances between range starts, and location IDs) without decoding them. Returns `None` if truncated.
+    /// Reads the header, and borrows the two columns without decoding them. Returns `None` if truncated.
     fn parse(reader: &mut BinaryReader<'o>) -> Option<RangeColumns<'o>> {
         let (count, id_width) = (reader.read_u32()? as usize, usize::from(reader.read_u8()?));
         let deltas = usize::try_from(reader.read_u64()?).ok()?;
@@ -204,9 +197,7 @@ impl<'o> RangeColumns<'o> {
         })
     }
 
-    /// Decodes one IP family's serialized address ranges and their location IDs. `start` converts a range's
-    /// numeric start to the family's address type. Returns `None` if the data is invalid, such as an ID that
-    /// is not below `location_count`.
+    /// Returns `None` if the data is invalid, such as an ID that is not below `location_count`.
     fn decode_ranges<A>(
         self,
         location_count: usize,
@@ -220,9 +211,7 @@ impl<'o> RangeColumns<'o> {
         }
     }
 
-    /// Decodes and validates one IP family's serialized address ranges, whose location IDs are `N` bytes wide
-    /// and must be below `location_count`. `start` converts a range's numeric start to the family's address
-    /// type.
+    /// Location IDs are `N` bytes wide and must be below `location_count`.
     fn decode_with_id_width<const N: usize, A>(
         self,
         location_count: usize,

@@ -28,7 +28,6 @@ pub struct LocationRange<A> {
 pub struct LocationTable {
     /// All distinct locations. The first is the unknown location, [`GeoLocation::default`].
     pub locations: Vec<GeoLocation>,
-    /// IPv4 ranges.
     pub v4: Arc<Vec<LocationRange<u32>>>,
     /// IPv6 ranges, keyed by the upper 64 bits. A /64 with several locations gets the one that covers most of
     /// its addresses.
@@ -45,12 +44,10 @@ impl LocationTable {
         }
     }
 
-    /// Returns the location of `address`.
     pub fn lookup(&self, address: IpAddr) -> &GeoLocation {
         &self.locations[self.lookup_id(address) as usize]
     }
 
-    /// Returns the location of `address` as an index into [`LocationTable::locations`].
     pub fn lookup_id(&self, address: IpAddr) -> u32 {
         match address {
             IpAddr::V4(v4) => self.v4[find_range_index(&self.v4, u32::from(v4))].location_id,
@@ -76,8 +73,7 @@ impl LocationTable {
         Prefix::new_masked(address, prefix_len)
     }
 
-    /// Merges this address-to-location table with the lower-priority table `lower`, which only fills in the
-    /// fields that an address's location lacks here. See [`merge_locations`].
+    /// `lower` only fills in the fields that an address's location lacks here. See [`merge_locations`].
     pub(super) fn merge_with_fallback(self, lower: LocationTable) -> LocationTable {
         let (v4, v6) = (Arc::unwrap_or_clone(lower.v4), Arc::unwrap_or_clone(lower.v6));
         self.overlay_ranges(v4, v6, |location, lower_id| {
@@ -146,8 +142,7 @@ fn upper_half(address: u128) -> u64 {
 /// Merges two locations field by field, preferring `upper`. Geographic fields of `lower` that conflict with
 /// `upper` are ignored, so one source's country is never paired with another's coordinates.
 pub(super) fn merge_locations(upper: GeoLocation, lower: GeoLocation) -> GeoLocation {
-    /// Returns whether two values of a location field, such as the country, do not contradict each other:
-    /// they are equal, or at least one is unknown.
+    /// Returns whether the values are equal, or at least one is unknown.
     fn is_compatible<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
         a.is_none() || b.is_none() || a == b
     }
@@ -187,7 +182,6 @@ impl LocationInterner {
         LocationInterner { locations, index }
     }
 
-    /// Returns the ID of `location`, assigning one if it is new.
     pub(super) fn intern(&mut self, location: GeoLocation) -> u32 {
         let id = self.index.find_or_add(&location, &self.locations);
         if id as usize == self.locations.len() {
@@ -225,8 +219,7 @@ fn hash_key(location: &GeoLocation) -> impl Eq + Hash {
     (location.continent, location.country, location.subdivision, point, location.asn)
 }
 
-/// Appends an address range that begins at `start` and has the location `location_id`, unless the last range
-/// has the same location and so simply continues.
+/// Appends a range, unless the last one has the same location and so simply continues.
 pub(super) fn push_range<A>(ranges: &mut Vec<LocationRange<A>>, start: A, location_id: u32) {
     if !matches!(ranges.as_slice(), [.., last] if last.location_id == location_id) {
         ranges.push(LocationRange { start, location_id });
@@ -282,8 +275,7 @@ fn remap_ranges<A>(ranges: &mut Vec<LocationRange<A>>, ids: &[u32]) {
     ranges.shrink_to_fit();
 }
 
-/// Returns the index of the address range that contains `address`. `ranges` must be sorted, and each extends
-/// to the start of the next.
+/// `ranges` must be sorted, and each extends to the start of the next.
 fn find_range_index<A: Copy + Ord>(ranges: &[LocationRange<A>], address: A) -> usize {
     ranges.partition_point(|range| address >= { range.start }) - 1
 }

@@ -53,7 +53,6 @@ impl TreeLayout {
     }
 }
 
-/// The binary search tree of an .mmdb file.
 pub(super) struct SearchTree<'f> {
     nodes: FileSection<'f>,
     layout: TreeLayout,

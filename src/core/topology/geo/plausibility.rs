@@ -13,8 +13,7 @@ const DEGREE_KM: f64 = 111.0;
 pub struct LandPoints(Vec<(GeoPoint, Country)>);
 
 impl LandPoints {
-    /// Collects coordinates known to be on land, each with its country, from the built-in world grid, country
-    /// and city data. They are used to check whether coordinates are plausible.
+    /// Uses the built-in world grid, country and city data.
     pub fn from_builtin_data() -> LandPoints {
         let cells = grid::land_cells().into_iter().filter_map(|(cell, country)| {
             let [west, north, east, south] = cell.bounds();

@@ -16,8 +16,6 @@ pub(super) struct RangeBuilder<A> {
 }
 
 impl RangeBuilder<u32> {
-    /// Creates an empty builder of the sorted IPv4 address ranges of an address-to-location table. Each
-    /// range's start is stored as an entire 32-bit address.
     pub(super) fn new_v4() -> RangeBuilder<u32> {
         RangeBuilder {
             ranges: Vec::new(),
@@ -30,8 +28,6 @@ impl RangeBuilder<u32> {
 }
 
 impl RangeBuilder<u64> {
-    /// Creates an empty builder of the sorted IPv6 address ranges of an address-to-location table. Each
-    /// range's start is stored as the upper 64 bits of its address.
     pub(super) fn new_v6() -> RangeBuilder<u64> {
         RangeBuilder {
             ranges: Vec::new(),
@@ -62,8 +58,7 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         }
     }
 
-    /// Gives the unknown location to the addresses after the last assigned range, and returns the sorted
-    /// address ranges with their location IDs.
+    /// Addresses after the last assigned range get the unknown location.
     pub(super) fn finish(mut self) -> Vec<LocationRange<A>> {
         if let Some(next) = self.next {
             self.append_run(next, self.max_address, 0);
@@ -72,8 +67,7 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         self.ranges
     }
 
-    /// Assigns `location_id` to the addresses `first..=last`. `first` must be `self.next`, the first address
-    /// that has no location yet.
+    /// `first` must be `self.next`.
     fn append_run(&mut self, first: u128, last: u128, location_id: u32) {
         let last = last.min(self.max_address);
         let low_mask = (1 << self.ignored_bits) - 1;
@@ -100,8 +94,8 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         self.add_partial_unit(location_id, first, last);
     }
 
-    /// Records the location of the addresses `first..=last`, which are only part of an IPv6 /64. Once the /64
-    /// is complete, assigns all of it the location that covers most of its addresses.
+    /// Records part of a /64. Once the /64 is complete, assigns all of it the location that covers most of
+    /// its addresses.
     fn add_partial_unit(&mut self, location_id: u32, first: u128, last: u128) {
         self.pieces.push((location_id, last - first + 1));
         self.next = last.checked_add(1).filter(|next| *next <= self.max_address);
@@ -113,8 +107,8 @@ impl<A: TryFrom<u128>> RangeBuilder<A> {
         }
     }
 
-    /// Appends an address range with `location_id` that starts at `address`, or in IPv6 at the /64 that
-    /// contains it. Does nothing if the previous range has the same location.
+    /// Starts a range at `address`, or in IPv6 at the /64 that contains it, unless the previous range has the
+    /// same location.
     fn emit_unit(&mut self, address: u128, location_id: u32) {
         let Ok(start) = A::try_from(address >> self.ignored_bits) else { return };
         push_range(&mut self.ranges, start, location_id);
@@ -173,7 +167,6 @@ mod tests {
     }
 
     proptest! {
-        /// Every /64 gets its majority location, however it is split.
         #[test]
         fn each_slash_64_gets_its_majority_location(pieces in prop::collection::vec((0..3_u32, 1..40_u128), 1..12)) {
             // Parts are sixteenths of a /64, so many of them end on a /64 boundary.

@@ -55,8 +55,7 @@ pub(super) struct GeoRecord<'a> {
 }
 
 impl GeoRecord<'_> {
-    /// Extracts the continent, country, subdivision, coordinates and ASN from this .mmdb record. `names`
-    /// resolves subdivisions (states or provinces) that are given by name rather than by code.
+    /// `names` resolves subdivisions that are given by name rather than by code.
     pub(super) fn to_location(&self, names: &SubdivisionNames) -> GeoLocation {
         let country = [self.country.code, self.country_code.value, self.country.value];
         let country = country
@@ -73,8 +72,7 @@ impl GeoRecord<'_> {
         GeoLocation { continent, country, subdivision, point, asn }
     }
 
-    /// Returns the subdivision (state or province) of `country` that this .mmdb record names, by its code or
-    /// else by looking up its name in `subdivisions`. Returns `None` if neither identifies one.
+    /// Tries the subdivision's code, and then its name.
     fn resolve_subdivision(&self, country: Country, subdivisions: &SubdivisionNames) -> Option<Subdivision> {
         let codes = [self.subdivisions.code, self.region_code.value];
         let names = [self.state1.value, self.region.value];
@@ -145,7 +143,6 @@ struct RecordField<'a> {
     asn: ScalarValue<'a>,
 }
 
-/// Deserializes any value into a [`RecordField`].
 struct RecordFieldVisitor;
 
 impl<'a> RecordField<'a> {
@@ -156,8 +153,7 @@ impl<'a> RecordField<'a> {
 }
 
 impl<'de: 'a, 'a> Deserialize<'de> for RecordField<'a> {
-    /// Deserializes a field of an .mmdb data record, accepting any type because the layout differs between
-    /// databases.
+    /// Accepts any type, because the layout differs between databases.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RecordField<'a>, D::Error> {
         deserializer.deserialize_any(RecordFieldVisitor)
     }
@@ -166,48 +162,38 @@ impl<'de: 'a, 'a> Deserialize<'de> for RecordField<'a> {
 impl<'de> Visitor<'de> for RecordFieldVisitor {
     type Value = RecordField<'de>;
 
-    /// Writes the expected type for serde's error messages: a field of an .mmdb record may have any value.
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("any value")
     }
 
-    /// Stores a string from an .mmdb record as the field's text value, without copying it.
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Text(text))
     }
 
-    /// Stores a floating-point number from an .mmdb record as the field's numeric value.
     fn visit_f64<E>(self, number: f64) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Number(number))
     }
 
-    /// Stores an unsigned integer from an .mmdb record as the field's numeric value, an `f64`.
     fn visit_u64<E>(self, number: u64) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Number(number as f64))
     }
 
-    /// Stores a signed integer from an .mmdb record as the field's numeric value, an `f64`.
     fn visit_i64<E>(self, number: i64) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Number(number as f64))
     }
 
-    /// Ignores a 128-bit integer in an .mmdb record: the field's value is unknown.
     fn visit_u128<E>(self, _: u128) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Unknown)
     }
 
-    /// Ignores a Boolean in an .mmdb record: the field's value is unknown.
     fn visit_bool<E>(self, _: bool) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Unknown)
     }
 
-    /// Ignores a byte string in an .mmdb record: the field's value is unknown.
     fn visit_bytes<E>(self, _: &[u8]) -> Result<RecordField<'de>, E> {
         RecordField::from_scalar(ScalarValue::Unknown)
     }
 
-    /// Reads a map in an .mmdb record, keeping its `code` or `iso_code`, `latitude`, `longitude` and
-    /// `autonomous_system_number` entries and skipping all others.
     fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<RecordField<'de>, M::Error> {
         let mut field = RecordField::default();
         while let Some(key) = map.next_key()? {
@@ -226,8 +212,7 @@ impl<'de> Visitor<'de> for RecordFieldVisitor {
         Ok(field)
     }
 
-    /// Reads a list in an .mmdb record, such as `subdivisions`. Keeps the map entries (code, coordinates and
-    /// ASN) of its first element and skips the other elements.
+    /// Keeps the map entries of the first element, and skips the other elements.
     fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<RecordField<'de>, S::Error> {
         let first: RecordField = list.next_element()?.unwrap_or_default();
         while list.next_element::<IgnoredAny>()?.is_some() {}

@@ -42,8 +42,7 @@ const REGION_BYTES: usize = 10;
 /// The bits of a [`LocationRange::start`] within one unit, in both families.
 const HOST_BITS: u32 = 8;
 
-/// Decodes the built-in GeoIP region table into the region (country or subdivision, with coordinates) of
-/// every address. Returns `None` if it is corrupt.
+/// Returns `None` if the table is corrupt.
 pub fn decode_table(table: &[u8]) -> Option<LocationTable> {
     split_header(table).filter(|(header, _)| header.lines().next() == Some(FORMAT))?;
     decode_frames(&decompress_frames(table)?, ALL_ADDRESSES)
@@ -89,9 +88,8 @@ fn decode_region(
     })
 }
 
-/// Decodes one IP family's address ranges from the three columns of the built-in GeoIP region table; `A` is
-/// the family's address type. `country_offsets` holds the location ID of each country's first region. Returns
-/// `None` if the data is corrupt, such as an ID that is not below `location_count`.
+/// `country_offsets` holds the location ID of each country's first region. Returns `None` if the data is
+/// corrupt, such as an ID that is not below `location_count`.
 fn decode_ranges<A: TryFrom<u64>>(
     [starts, countries, regions]: &[Vec<u8>; 3],
     country_offsets: &[u32],

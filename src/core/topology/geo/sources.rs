@@ -63,8 +63,8 @@ pub fn lookup_in_each_source<'a>(
     geofeeds.iter().map(lookup_geofeed).chain(databases.into_iter().map(lookup_database)).collect()
 }
 
-/// Fills in a location's missing fields from its known ones: the country from the subdivision, the continent
-/// from the country, and the coordinates from the subdivision or country.
+/// Derives a missing country from the subdivision, continent from the country, and coordinates from the
+/// subdivision or country.
 fn fill_derived_fields(location: GeoLocation) -> GeoLocation {
     let country = location.country.or(location.subdivision.map(|subdivision| subdivision.country()));
     let point = || {
@@ -294,7 +294,6 @@ mod tests {
     }
 
     proptest! {
-        /// The merged table agrees with looking up the address in each file in turn.
         #[test]
         fn merged_table_matches_per_file_lookups(
             files in prop::collection::vec(arb_database(), 1..4),

@@ -10,7 +10,6 @@ use std::collections::HashMap;
 
 use super::location::{Country, GeoPoint, Subdivision};
 
-/// One subdivision.
 struct SubdivisionRow {
     code: &'static str,
     /// Semicolon-separated names, for databases that have no codes. Empty for obsolete ISO codes and for US
@@ -23,20 +22,18 @@ struct SubdivisionRow {
     population: f64,
 }
 
-/// Returns the coordinates of the most populous city of a subdivision (state or province), or `None` if the
-/// built-in table does not list it.
+/// Returns the coordinates of the subdivision's most populous city, or `None` if the table does not list it.
 pub(super) fn find_point(subdivision: Subdivision) -> Option<GeoPoint> {
     let row = TABLE.iter().find(|row| Subdivision::parse(row.code) == Some(subdivision))?;
     GeoPoint::new(row.lat, row.lon)
 }
 
-/// Iterates over the names of the subdivision (state or province) with the ISO 3166-2 `code`.
 pub(super) fn find_names(code: &str) -> impl Iterator<Item = &'static str> {
     TABLE.iter().find(|row| row.code == code).into_iter().flat_map(|row| row.names.split(';'))
 }
 
-/// Returns the population-weighted mean coordinates of a country's subdivisions (states or provinces), or
-/// `None` if the built-in table of subdivisions does not cover the country.
+/// Returns the population-weighted mean of the country's subdivisions, or `None` if the table does not cover
+/// the country.
 pub(super) fn population_center(country: Country) -> Option<GeoPoint> {
     let rows = || country_rows(country);
     let population: f64 = rows().map(|row| row.population).sum();
@@ -52,8 +49,6 @@ pub(super) struct SubdivisionNames {
 }
 
 impl SubdivisionNames {
-    /// Builds an index from the normalized names of all states and provinces in the built-in table to their
-    /// ISO 3166-2 codes.
     pub(super) fn new() -> SubdivisionNames {
         let parsed = TABLE.iter().filter_map(|row| Some((Subdivision::parse(row.code)?, row.names)));
         let named = parsed.flat_map(|(subdivision, names)| {
@@ -64,8 +59,8 @@ impl SubdivisionNames {
         SubdivisionNames { by_name: named.collect() }
     }
 
-    /// Looks up a subdivision (state or province) of `country` by `name`, ignoring case and accents. Tries
-    /// the full name first, and then the name without generic words such as `Oblast`.
+    /// Ignores case and accents. Tries the full name first, and then the name without generic words such as
+    /// `Oblast`.
     pub(super) fn find(&self, country: Country, name: &str) -> Option<Subdivision> {
         if name.is_empty() || !COVERED_COUNTRIES.contains(&country.code()) {
             return None;
@@ -76,10 +71,8 @@ impl SubdivisionNames {
     }
 }
 
-/// The countries that the table covers.
 pub(super) const COVERED_COUNTRIES: [&str; 7] = ["AU", "BR", "CA", "CN", "IN", "RU", "US"];
 
-/// Iterates over the subdivisions (states or provinces) of `country` in the built-in table.
 fn country_rows(country: Country) -> impl Iterator<Item = &'static SubdivisionRow> {
     TABLE.iter().filter(move |row| row.code.starts_with(country.code()))
 }
@@ -109,8 +102,6 @@ pub(super) fn normalize_name(name: &str, ignored_words: &[&str]) -> String {
     words.filter(|word| !ignored_words.contains(word)).collect()
 }
 
-/// Creates a row of the built-in table of subdivisions (states and provinces), with the ISO 3166-2 code,
-/// names, coordinates and population.
 const fn row(code: &'static str, names: &'static str, lat: f64, lon: f64, population: f64) -> SubdivisionRow {
     SubdivisionRow { code, names, lat, lon, population }
 }

@@ -28,9 +28,7 @@ pub struct SubnetLocations {
 /// Consecutive addresses with the same location.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SubnetSegment {
-    /// The first address.
     pub first: IpAddr,
-    /// The merged location.
     pub location: GeoLocation,
     /// Each source's data for the queried address if it is in this segment, otherwise for the segment's first
     /// address.
@@ -38,9 +36,6 @@ pub struct SubnetSegment {
 }
 
 impl SubnetLocations {
-    /// Divides the /24 or /56 that contains `address` into ranges with the same location in `locations`. Each
-    /// range also stores what every GeoIP database and geofeed says about it, which `lookup_sources` returns
-    /// for an address.
     pub fn new(
         address: IpAddr,
         locations: &LocationTable,
@@ -62,8 +57,7 @@ impl SubnetLocations {
         SubnetLocations { segments: starts.into_iter().enumerate().map(segment).collect() }
     }
 
-    /// Returns the range of equally located addresses that contains `address`, which should be in this /24 or
-    /// /56.
+    /// `address` should be in this subnet.
     pub fn find_segment(&self, address: IpAddr) -> &SubnetSegment {
         &self.segments[self.segments.partition_point(|segment| segment.first <= address).saturating_sub(1)]
     }

@@ -9,7 +9,6 @@ use super::location::{EARTH_RADIUS_KM, GeoPoint};
 pub(crate) struct UnitVector([f64; 3]);
 
 impl UnitVector {
-    /// Converts coordinates to a unit vector.
     pub(crate) fn from_point(point: GeoPoint) -> UnitVector {
         let (lat_sin, lat_cos) = point.lat().to_radians().sin_cos();
         let (lon_sin, lon_cos) = point.lon().to_radians().sin_cos();
@@ -25,7 +24,6 @@ impl UnitVector {
         (meters + ROUNDING_BIAS) - ROUNDING_BIAS
     }
 
-    /// Returns [`UnitVector::distance_meters`] in kilometers.
     #[inline]
     pub(crate) fn distance_km(self, other: UnitVector) -> f64 {
         self.distance_meters(other) / 1000.0

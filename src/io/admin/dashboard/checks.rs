@@ -7,8 +7,7 @@ use steerdns_core::health::verdict::PARTIAL_LAYER;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{TargetStatus, format_client_count};
 
-/// Returns the distinct values of `field` across the health check results in `targets`, in order of first
-/// appearance.
+/// The values are in order of first appearance.
 pub(super) fn distinct_values<'t>(
     targets: &[&'t TargetStatus],
     field: impl Fn(&'t TargetStatus) -> &'t str,
@@ -22,8 +21,8 @@ pub(super) fn distinct_values<'t>(
     values
 }
 
-/// Returns the health check results in `targets` (one per node address and check) that are not up or report a
-/// failure. Groups them by state, cause, and whether they are held down for flapping.
+/// Groups the `targets` that are not up or report a failure by state, cause, and whether they are held down
+/// for flapping.
 fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
     let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
     let problem =
@@ -45,8 +44,7 @@ fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
     (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
 }
 
-/// Renders a node's health check failures, overrides and warnings for the dashboard. `targets` has one status
-/// for each combination of the node's addresses and health checks.
+/// `targets` has one status for each combination of the node's addresses and health checks.
 pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
     let (problems, address_count) =
         (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());

@@ -12,8 +12,7 @@ use steerdns_core::observability::status::ClusterStatus;
 /// The maximum number of clusters that are named as sources of a cluster's additional traffic.
 const MAX_NAMED_SOURCES: usize = 10;
 
-/// Renders the content of the dashboard for the cluster named `name`, or an error if there is none, which
-/// happens when a reload removes a cluster.
+/// Renders an error if there is no cluster `name`, which happens when a reload removes it.
 pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup {
     let summary = &data.status.account;
     html! {
@@ -46,8 +45,6 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup 
     }
 }
 
-/// Renders a cluster's region, node count, share of traffic and load, and the traffic that it lost to or
-/// took over from other clusters.
 fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
     let (params, count) = (&data.params, cluster.count_nodes());
     let mut sources = Vec::new();

@@ -76,7 +76,6 @@ fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Ve
     rows
 }
 
-/// Renders the filter form and one page of the clusters.
 pub(super) fn render_clusters(data: &DashboardData) -> Markup {
     let (status, params) = (&data.status, &data.params);
     let (rows, total) = (select_clusters(status, params), status.clusters.len());
@@ -154,9 +153,8 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
     }
 }
 
-/// Returns the notes below a cluster's row in the dashboard's cluster list: the nodes that match the search
-/// or else those with problems, which clusters took over its traffic, and why it has no clients although it
-/// is up.
+/// Returns the notes below a cluster's row: the nodes that match the search or else those with problems,
+/// which clusters took over its traffic, and why it has no clients although it is up.
 fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
     let (cluster, params) = (row.cluster, &data.params);
     let mut notes = Vec::new();
@@ -176,8 +174,8 @@ fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
     notes
 }
 
-/// Renders the names and states of the first few `nodes` in one line, such as `sin-1, sin-2 down (connect:
-/// refused)`. Consecutive nodes with the same state and error are grouped. Returns `None` if there are none.
+/// Renders the first few `nodes`, such as `sin-1, sin-2 down (connect: refused)`. Groups consecutive nodes
+/// with the same state and error.
 fn render_node_summary(nodes: &[NodeRow]) -> Option<Markup> {
     let named = &nodes[..nodes.len().min(MAX_NAMED)];
     let groups = named.chunk_by(|a, b| a.badge.label == b.badge.label && a.cause() == b.cause());
@@ -192,8 +190,8 @@ fn render_node_summary(nodes: &[NodeRow]) -> Option<Markup> {
     (!nodes.is_empty()).then_some(summary)
 }
 
-/// Renders why a cluster gets no clients although its nodes are up, for the service that the dashboard's
-/// world map shows. Returns `None` if it has clients, or if it is not up, which is explanation enough.
+/// Renders why a cluster gets no clients of the map's service. Returns `None` if it has clients, or is not
+/// up, which is explanation enough.
 pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus) -> Option<Markup> {
     let served =
         data.map.as_ref().ok()?.clusters.iter().find(|served| *served.cluster == *cluster.cluster)?;

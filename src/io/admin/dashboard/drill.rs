@@ -9,8 +9,6 @@ use crate::admin::responses::{DrillState, DrillStatus};
 /// The maximum number of addresses that are listed.
 const MAX_ADDRESSES: usize = 20;
 
-/// Renders the dashboard section for the running or most recent drill (a failover test that makes chosen
-/// nodes fail), with how long each address took to be removed from DNS answers and to return.
 pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
     let format_seconds =
         |seconds: Option<f64>| seconds.map_or("pending".into(), |seconds| format!("{seconds:.1} s"));

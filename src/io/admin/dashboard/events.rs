@@ -53,8 +53,8 @@ pub fn strip_digits(cause: &str) -> String {
     cause.chars().filter(|c| !c.is_ascii_digit()).collect()
 }
 
-/// Renders one page of the dashboard's list of events, newest first: for the whole server, or those that concern
-/// `cluster`. Omits minor health changes, such as a node that was only briefly suspected of being down.
+/// Renders one page of events, newest first, for the whole server or for `cluster`. Omits minor health
+/// changes.
 pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let now_ms = parse_rfc3339(&data.timestamp).map_or(0, saturating_millis);
     let buffered: Vec<ActivityEvent> =
@@ -103,15 +103,12 @@ pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus
     }
 }
 
-/// Returns the Unix time in milliseconds of an event from `/events`.
 fn event_time_ms(event: &Value) -> u64 {
     // An ID is the event's time in milliseconds, or slightly more.
     parse_rfc3339(json_str(&event["at"])).map(saturating_millis).or(event["id"].as_u64()).unwrap_or(0)
 }
 
-/// Converts a server event in the JSON form of `GET /events` to an entry for the dashboard's event list, the
-/// form that events from the on-disk history also have. The message of an operator's override includes who
-/// set it and why.
+/// Converts an event from `GET /events`. The message of an override includes who set it and why.
 fn parse_event(event: &Value) -> ActivityEvent {
     // An oversized event has no details.
     let payload = EventPayload::deserialize(event).ok();
@@ -124,8 +121,8 @@ fn parse_event(event: &Value) -> ActivityEvent {
     ActivityEvent { ms: event_time_ms(event), kind: json_str(&event["kind"]).into(), message, subject }
 }
 
-/// Returns whether the dashboard lists `event`. It omits alerts that repeat another event. The detail view of
-/// `cluster` lists only the events about that cluster, configuration changes and server starts.
+/// Omits alerts that repeat another event. For `cluster`, lists only its own events, configuration changes
+/// and server starts.
 fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
     match (&event.subject, cluster) {
         (ActivitySubject::Alert(name), _) if REDUNDANT_ALERTS.contains(&name.as_str()) => false,
@@ -143,8 +140,8 @@ fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
     }
 }
 
-/// Groups `events`, which are ordered newest first, into at most `max_rows` dashboard rows, so that similar
-/// health changes in one cluster share a row. Also returns whether there are further rows.
+/// Groups `events` (newest first) so that similar health changes in one cluster share a row. Also returns
+/// whether there are more than `max_rows` rows.
 fn group_events<'e>(
     events: impl Iterator<Item = &'e ActivityEvent>,
     max_rows: usize,
@@ -180,8 +177,7 @@ fn is_similar_health_change(one: &ActivityEvent, other: &ActivityEvent) -> bool 
     }
 }
 
-/// Returns the text of the dashboard row for `group`, which is one event, or several similar health changes in
-/// one cluster: `sin-1, sin-2 and sin-3 in sin are down: connect: refused`.
+/// Describes one event, or several similar ones: `sin-1, sin-2 and sin-3 in sin are down: connect: refused`.
 fn describe_group(group: &[&ActivityEvent]) -> String {
     let (ActivitySubject::Health { cluster, to, cause, .. }, 2..) = (&group[0].subject, group.len()) else {
         return group[0].message.clone();
@@ -208,8 +204,7 @@ fn describe_group(group: &[&ActivityEvent]) -> String {
     }
 }
 
-/// Returns the dashboard's label for the `kind` field of a server event, such as `health` for `verdict`. Most
-/// kinds are shown unchanged.
+/// Returns a label such as `health` for `verdict`. Most kinds are shown unchanged.
 fn kind_label(kind: &str) -> &str {
     match kind {
         "verdict" => "health",

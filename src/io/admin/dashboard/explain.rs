@@ -6,8 +6,6 @@ use super::format::{render_command, render_message, strip_trailing_dot};
 use super::{DashboardParams, MAX_LISTED_SERVICES, render_heading, render_state};
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster};
 
-/// Renders the dashboard form that asks which DNS answer a client gets and why, with fields for a name, a
-/// client and a record type.
 pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup {
     let example = services.first().copied().unwrap_or_default();
     html! {
@@ -23,13 +21,10 @@ pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup
     }
 }
 
-/// Returns `text`, or `None` if it is empty.
 fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Renders the dashboard's explanation of why a client gets its DNS answer, or the error if the lookup
-/// failed. Renders nothing for `None`.
 pub(super) fn render_explanation(
     explanation: Option<&Result<AnswerExplanation, String>>,
     params: &DashboardParams,
@@ -81,8 +76,8 @@ fn describe_skipped_best(explanation: &AnswerExplanation) -> String {
     format!("top-ranked cluster {} {reason}; ", best.cluster)
 }
 
-/// Returns the dashboard's description of a code for why a cluster was chosen for an answer, such as `first`
-/// or `fallback`. The code itself is the same in `explain`, dig, metrics and logs.
+/// Describes a reason code such as `first` or `fallback`. The code itself is the same in `explain`, dig,
+/// metrics and logs.
 fn describe_reason(reason: &str) -> &'static str {
     match reason {
         "first" => "this is the client’s top-ranked cluster",
@@ -160,8 +155,7 @@ fn is_chosen(entry: &ExplainedCluster, explanation: &AnswerExplanation) -> bool 
     explanation.cluster.as_ref() == Some(&entry.cluster)
 }
 
-/// Renders `entries`, the clusters in a client's order of preference, as HTML list items, and highlights the
-/// one that `explanation` says was chosen. `show_costs` adds the RTT by which each is ranked.
+/// Highlights the cluster that `explanation` says was chosen.
 fn render_ranked_entries(
     entries: &[ExplainedCluster],
     explanation: &AnswerExplanation,

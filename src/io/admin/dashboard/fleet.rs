@@ -7,8 +7,7 @@ use super::{render_heading, render_state};
 use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::status::{FleetStatus, NameserverStatus};
 
-/// Renders a row for each nameserver: whether it is reachable, has all changes, and runs the same
-/// configuration as this one. Unreachable nameservers come first.
+/// Unreachable nameservers come first.
 pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
     let mut servers: Vec<(usize, &NameserverStatus)> = fleet.servers.iter().enumerate().collect();
     servers.sort_by_key(|(_, server)| server.heard);
@@ -48,8 +47,8 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
     }
 }
 
-/// Returns a phrase for each way in which another nameserver of the fleet differs from `local`, the one that
-/// serves the dashboard. State that the other nameserver has not reported is ignored.
+/// Returns a phrase for each way in which `server` differs from `local`. Ignores state that it has not
+/// reported.
 fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: &FleetStatus) -> Vec<String> {
     let mut differences = Vec::new();
     if server.lacks > 0 {

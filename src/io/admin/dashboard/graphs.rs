@@ -64,8 +64,6 @@ pub struct RecordedData {
 }
 
 impl Default for RecordedData {
-    /// Returns empty time series and an empty event history for the dashboard, as for a server that has
-    /// recorded nothing.
     fn default() -> RecordedData {
         let series = SeriesView::new(&SeriesStore::default(), &SeriesRequest::default(), Duration::ZERO);
         RecordedData { series, activity: Ok(Arc::default()) }
@@ -73,8 +71,7 @@ impl Default for RecordedData {
 }
 
 impl RecordedData {
-    /// Collects the time series and history for the period and cluster in the dashboard's URL. An unknown
-    /// period selects the last hour, and an unknown cluster selects all. Reads the disk.
+    /// An unknown period selects the last hour, and an unknown cluster selects all. Reads the disk.
     pub(crate) fn collect(
         backend: &dyn AdminBackend,
         params: &DashboardParams,
@@ -91,14 +88,11 @@ impl RecordedData {
         Ok(RecordedData { series, activity: backend.activity().map_err(|error| error.message) })
     }
 
-    /// Returns the time series of the cluster `name`, or `None` if nothing was recorded for it in the period.
     fn find_cluster(&self, name: &str) -> Option<&ClusterSeries> {
         self.series.clusters.iter().find(|series| *series.cluster == *name)
     }
 }
 
-/// Renders the dashboard section with graphs and health timelines: for the whole server, or for the detail
-/// view of `cluster`.
 pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let view = &data.recorded.series;
     let (axis, selected) = (TimeAxis::from_view(view), GraphPeriod::from_params(&data.params));

@@ -23,7 +23,6 @@ pub(super) enum HealthCategory {
     Drained,
     /// Without a health check result yet.
     Pending,
-    /// In rotation.
     Healthy,
     /// Not used by any service.
     Unused,
@@ -48,7 +47,6 @@ impl HealthCategory {
     }
 }
 
-/// The state of a cluster or node as the dashboard shows it.
 #[derive(Clone, Copy)]
 pub(super) struct HealthBadge {
     pub(super) category: HealthCategory,
@@ -58,8 +56,7 @@ pub(super) struct HealthBadge {
 }
 
 impl HealthBadge {
-    /// Creates the dashboard's health indicator (icon and label) for a cluster or node in `state`. If the
-    /// state is `up` but `utilization` exceeds the capacity, it shows an overload instead.
+    /// Shows an overload instead of `up` if `utilization` exceeds the capacity.
     pub(super) fn new(state: DisplayState, utilization: Option<ClusterUtilization>) -> HealthBadge {
         let overload_label = match utilization.filter(|utilization| utilization.is_overloaded()) {
             Some(ClusterUtilization::Reported(_)) => Some("overloaded"),
@@ -84,8 +81,8 @@ impl HealthBadge {
         HealthBadge { category, icon, label: state.display_name() }
     }
 
-    /// Returns the badge for a cluster. A cluster whose nodes are all up counts as healthy only if it is also
-    /// in rotation and within its capacity.
+    /// A cluster whose nodes are all up counts as healthy only if it is also in rotation and within its
+    /// capacity.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> HealthBadge {
         let degraded = |label| HealthBadge { category: HealthCategory::Degraded, icon: "partly", label };
         match cluster.effective_state() {
@@ -96,7 +93,6 @@ impl HealthBadge {
         }
     }
 
-    /// Renders the dashboard's health indicator for a cluster or node as an icon followed by its label.
     pub(super) fn to_markup(self) -> Markup {
         render_state(self.icon, self.label)
     }
@@ -114,8 +110,7 @@ pub(super) enum ClusterUtilization {
 }
 
 impl ClusterUtilization {
-    /// Computes the fraction of a cluster's capacity that is in use, whether reported or estimated, for the
-    /// dashboard. Returns `None` if load balancing is disabled.
+    /// Returns `None` if load balancing is disabled.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
         let load = cluster.load.as_ref()?;
         Some(match load.known {
@@ -129,7 +124,7 @@ impl ClusterUtilization {
         })
     }
 
-    /// Returns the fraction of the capacity that is in use, or 0 if there is no capacity.
+    /// Returns 0 if there is no capacity.
     pub(super) fn fraction(self) -> f64 {
         match self {
             ClusterUtilization::Reported(fraction) | ClusterUtilization::Estimated(fraction) => fraction,
@@ -137,13 +132,11 @@ impl ClusterUtilization {
         }
     }
 
-    /// Returns whether the reported or estimated load exceeds the capacity.
     pub(super) fn is_overloaded(self) -> bool {
         self.fraction() >= OVERLOAD_UTILIZATION
     }
 
-    /// Formats how much of the capacity is in use for the dashboard, marking estimates as such. Returns a
-    /// dash if there is no capacity.
+    /// Marks estimates as such. Returns a dash if there is no capacity.
     pub(super) fn to_label(self) -> String {
         match self {
             ClusterUtilization::Reported(fraction) => format!("{} used", format_percent(fraction)),

@@ -15,7 +15,6 @@ const MAX_SEARCH_TERMS: usize = 8;
 pub(super) struct SearchTerms(Vec<String>);
 
 impl SearchTerms {
-    /// Splits the text of a search field into words.
     pub(super) fn parse(text: &str) -> SearchTerms {
         SearchTerms(text.split_whitespace().take(MAX_SEARCH_TERMS).map(str::to_lowercase).collect())
     }
@@ -31,7 +30,6 @@ impl SearchTerms {
     }
 }
 
-/// Returns whether a cluster or node in `category` passes the `state` filter in the dashboard's URL.
 pub(super) fn matches_state(params: &DashboardParams, category: HealthCategory) -> bool {
     match params.get("state") {
         "" => true,
@@ -40,16 +38,15 @@ pub(super) fn matches_state(params: &DashboardParams, category: HealthCategory) 
     }
 }
 
-/// Renders a labeled dashboard search field for the query parameter `key`, with `hint` as its placeholder
-/// text. With JavaScript, it searches while the user types.
+/// `hint` is the placeholder text. With JavaScript, the field searches while the user types.
 pub(super) fn render_search_field(params: &DashboardParams, key: &str, label: &str, hint: &str) -> Markup {
     html! {
         label.search { (label) input type="search" name=(key) value=(params.get(key)) placeholder=(hint) autocomplete="off" spellcheck="false"; }
     }
 }
 
-/// Renders a labeled drop-down list for the query parameter `key`, with `choices` as pairs of value and text.
-/// If the URL has any other value, it is listed too, so that the form shows the filter that is in effect.
+/// `choices` are pairs of value and text. Any other value in the URL is listed too, so that the form shows
+/// the filter in effect.
 pub(super) fn render_select(
     params: &DashboardParams,
     key: &str,
@@ -65,15 +62,14 @@ pub(super) fn render_select(
     }
 }
 
-/// Renders the drop-down list that filters clusters or nodes by state.
 pub(super) fn render_state_select(params: &DashboardParams) -> Markup {
     let mut choices = vec![("", "all states"), (ATTENTION_FILTER, "needs attention")];
     choices.extend(HealthCategory::ALL.map(|(_, name)| (name, name)));
     render_select(params, "state", "State", &choices)
 }
 
-/// Renders the end of the form that filters clusters or nodes: its button, a link that clears the filters,
-/// and the fields that preserve the rest of the view. `section` is the HTML ID of the list's section.
+/// Also renders a link that clears the filters, and the fields that preserve the rest of the view. `section`
+/// is the list's HTML ID.
 pub(super) fn render_filter_buttons(params: &DashboardParams, section: &str) -> Markup {
     let keys = ["q", "state", "region", "sort", "page"];
     html! {
@@ -85,9 +81,7 @@ pub(super) fn render_filter_buttons(params: &DashboardParams, section: &str) -> 
     }
 }
 
-/// The part of a list that the dashboard displays.
 pub(super) struct ListPage<'l, T> {
-    /// The items on this page.
     pub(super) items: &'l [T],
     /// The query parameter that holds the page number.
     key: &'static str,
@@ -100,8 +94,7 @@ pub(super) struct ListPage<'l, T> {
 }
 
 impl<'l, T> ListPage<'l, T> {
-    /// Selects the page of `all` whose number is in the query parameter `key`, with `size` items on each
-    /// page. A number beyond the end selects the last page, because lists shrink while they are displayed.
+    /// A page number beyond the end selects the last page, because lists shrink while they are displayed.
     pub(super) fn new(all: &'l [T], params: &DashboardParams, key: &'static str, size: usize) -> Self {
         let last = all.len().div_ceil(size).max(1);
         let number = params.get(key).parse::<usize>().unwrap_or(1).clamp(1, last);
@@ -109,8 +102,8 @@ impl<'l, T> ListPage<'l, T> {
         ListPage { items, key, number, size, total: all.len() }
     }
 
-    /// Renders the range of displayed items and links to the other pages, or nothing if there is only one
-    /// page. `noun` names the items in the plural, and `section` is the HTML ID of the list's section.
+    /// Renders nothing if there is only one page. `noun` names the items in the plural, and `section` is the
+    /// list's HTML ID.
     pub(super) fn render_links(&self, params: &DashboardParams, noun: &str, section: &str) -> Markup {
         let (last, skipped) = (self.total.div_ceil(self.size), (self.number - 1) * self.size);
         let links = [("First", 1), ("Previous", self.number - 1), ("Next", self.number + 1), ("Last", last)];
@@ -141,8 +134,6 @@ pub(super) struct OptionalColumn {
 }
 
 impl OptionalColumn {
-    /// Creates a dashboard table column that is omitted if all of its `cells` are empty. `title` is its
-    /// heading, and `class` is the CSS class of its cells.
     pub(super) fn new(title: &'static str, class: &'static str, cells: impl Iterator<Item = Markup>) -> Self {
         let mut cells: Vec<Markup> = cells.collect();
         if cells.iter().all(|cell| cell.0.is_empty()) {
@@ -151,18 +142,14 @@ impl OptionalColumn {
         OptionalColumn { title, class, cells }
     }
 
-    /// Returns whether this column of a dashboard table is displayed, which requires at least one nonempty
-    /// cell.
     pub(super) fn is_shown(&self) -> bool {
         !self.cells.is_empty()
     }
 
-    /// Renders the column's heading cell, or nothing if the column is omitted.
     pub(super) fn render_header(&self) -> Markup {
         html! { @if self.is_shown() { th class=(self.class) scope="col" { (self.title) } } }
     }
 
-    /// Renders the column's cell in the row with index `row`, or nothing if the column is omitted.
     pub(super) fn render_cell(&self, row: usize) -> Markup {
         html! { @if let Some(cell) = self.cells.get(row) { td class=(self.class) { (cell) } } }
     }

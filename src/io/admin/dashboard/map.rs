@@ -34,8 +34,6 @@ const MAX_MARKERS: usize = 40;
 /// How many countries are listed as query sources.
 const MAX_LISTED_COUNTRIES: usize = 12;
 
-/// Renders the dashboard section with the world map of which cluster serves each area: a selector for one of
-/// `services`, the map, and its text version.
 pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Markup {
     let title = "Routing map";
     let map = match &data.map {
@@ -69,9 +67,8 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
     }
 }
 
-/// Renders the dashboard form that selects the service and record type shown on the world map. `selected` may
-/// be missing from `services`, because a service may have been renamed. If there are too many services for a
-/// drop-down list, the user types the name.
+/// `selected` may be missing from `services`, because a service may have been renamed. If there are too many
+/// for a drop-down list, the user types the name.
 fn render_service_selector(services: &[&str], selected: &str, params: &DashboardParams) -> Markup {
     let choices =
         || services.iter().flat_map(|service| ["A", "AAAA"].map(|family| format!("{service} {family}")));
@@ -93,8 +90,6 @@ fn render_service_selector(services: &[&str], selected: &str, params: &Dashboard
     }
 }
 
-/// Renders the text version of the dashboard's world map: the countries that each cluster in `markers`
-/// serves, and where queries come from.
 fn render_text_summary(map: &CoverageMap, markers: &[MapMarker]) -> Markup {
     let is_main_cluster = |part: &AreaCoverage, cluster: &str| {
         part.by.first().is_some_and(|(by, _)| by.as_deref() == Some(cluster)) && part.country.is_some()
@@ -117,7 +112,6 @@ fn render_text_summary(map: &CoverageMap, markers: &[MapMarker]) -> Markup {
     }
 }
 
-/// A cluster's marker on the map.
 struct MapMarker<'m> {
     key: &'m str,
     /// The cluster's index in [`CoverageMap::clusters`].
@@ -131,8 +125,6 @@ struct MapMarker<'m> {
 }
 
 impl MapMarker<'_> {
-    /// Returns the radius of a cluster's marker on the dashboard's world map, in SVG units. A cluster that is
-    /// down has a larger one.
     fn radius(&self) -> f64 {
         if self.icon == "down" { DOWN_MARKER_RADIUS } else { MARKER_RADIUS }
     }
@@ -146,8 +138,7 @@ struct LabelPosition {
     anchor: &'static str,
 }
 
-/// Renders the dashboard's world map as SVG: land colored by the cluster that serves it, circles for query
-/// sources, and `markers`, which show clusters' health. `hues` has the color index of every cluster.
+/// `hues` has the color index of every cluster.
 fn render_svg(map: &CoverageMap, markers: &[MapMarker], hues: &[usize], params: &DashboardParams) -> Markup {
     let labels = layout_labels(markers);
     let (width, height) = (180.0 * CELL_SIZE, ROW_COUNT * CELL_SIZE);
@@ -217,15 +208,13 @@ fn sort_for_drawing<'m>(
     pairs
 }
 
-/// Projects a geographic point to SVG coordinates.
 fn project_point(point: GeoPoint) -> (f64, f64) {
     let (x, y) = grid_position(point);
     ((x * CELL_SIZE).round(), (y * CELL_SIZE).round())
 }
 
-/// Builds the clusters' markers for the dashboard's world map, with their positions, colors (from `hues`) and
-/// health, and moves overlapping markers apart. If there are too many clusters, those with problems and then
-/// those that serve the most address space get one.
+/// If there are too many clusters, those with problems and then those that serve the most address space get a
+/// marker.
 fn build_markers<'m>(map: &'m CoverageMap, hues: &[usize], status: &ServerStatus) -> Vec<MapMarker<'m>> {
     let by_name: HashMap<&str, &ClusterStatus> =
         status.clusters.iter().map(|cluster| (&*cluster.cluster, cluster)).collect();
@@ -257,15 +246,13 @@ fn build_markers<'m>(map: &'m CoverageMap, hues: &[usize], status: &ServerStatus
 /// Where clusters without a location are drawn: in the empty South Pacific.
 const FALLBACK_LOCATION: [f64; 2] = [-50.0, -130.0];
 
-/// Returns a cluster's position on the dashboard's world map in SVG coordinates, before [`separate_markers`]
-/// moves overlapping markers apart.
+/// Returns SVG coordinates, before [`separate_markers`] moves overlapping markers apart.
 fn cluster_position(served: &ClusterCoverage) -> (f64, f64) {
     let [lat, lon] = served.place.unwrap_or(FALLBACK_LOCATION);
     GeoPoint::new(lat, lon).map_or((0.0, 0.0), project_point)
 }
 
-/// Returns a color index for each cluster on the dashboard's world map. Each cluster in turn gets the hue
-/// whose nearest existing use is farthest away, so that neighbors differ.
+/// Each cluster in turn gets the hue whose nearest existing use is farthest away, so that neighbors differ.
 pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     let mut assigned: Vec<((f64, f64), usize)> = Vec::new();
     for pos in map.clusters.iter().map(cluster_position) {
@@ -280,7 +267,6 @@ pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     assigned.into_iter().map(|(_, hue)| hue).collect()
 }
 
-/// Moves overlapping cluster markers on the dashboard's world map apart.
 fn separate_markers(markers: &mut [MapMarker]) {
     for _ in 0..SEPARATION_PASSES {
         for index in 1..markers.len() {
@@ -344,8 +330,7 @@ fn layout_labels(markers: &[MapMarker]) -> Vec<LabelPosition> {
     markers.iter().map(label).collect()
 }
 
-/// Returns the SVG path for the world map's land cells whose owner (a cluster, no cluster, or unknown)
-/// `is_included` accepts. Each run of adjacent cells is one line, which is stroked as dots.
+/// Each run of adjacent cells is one line, which is stroked as dots.
 fn land_path(map: &CoverageMap, is_included: impl Fn(CellOwner) -> bool) -> String {
     use std::fmt::Write;
     let mut cells =

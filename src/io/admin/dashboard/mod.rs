@@ -78,7 +78,6 @@ const MAX_LISTED_SERVICES: usize = 100;
 /// The data shown on the dashboard. Each field names the route that it comes from.
 #[derive(Debug)]
 pub struct DashboardData {
-    /// The query parameters in the dashboard's URL.
     pub params: DashboardParams,
     /// `/status`
     pub status: ServerStatus,
@@ -98,7 +97,6 @@ pub struct DashboardData {
     pub has_operate_token: bool,
 }
 
-/// Renders the whole dashboard: the overview, or the detail view of the cluster that the URL names.
 pub fn render_dashboard(data: &DashboardData) -> Markup {
     let (status, cluster) = (&data.status, data.params.get("cluster"));
     let title = problems::tab_title(status);
@@ -131,8 +129,7 @@ fn render_shell(title: &str, body: Markup) -> Markup {
     render_document(title, &html! { link rel="icon" href="data:,"; }, &body)
 }
 
-/// Renders an HTML document with the dashboard's style sheet and icons. `head` holds additional elements for
-/// the document's head.
+/// `head` holds additional elements for the document's head.
 fn render_document(title: &str, head: &Markup, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
@@ -150,7 +147,6 @@ fn render_document(title: &str, head: &Markup, body: &Markup) -> Markup {
     }
 }
 
-/// Renders the sections of the dashboard's main view, which covers all clusters.
 fn render_overview(data: &DashboardData) -> Markup {
     let status = &data.status;
     let services: Vec<&str> = status.services.iter().map(|service| &*service.service).collect();
@@ -190,7 +186,6 @@ fn render_attribution() -> Markup {
     }
 }
 
-/// Renders the server's name, uptime and configuration version.
 fn render_header(status: &ServerStatus) -> Markup {
     html! {
         h1 { a href="/" { "steerdns" } @if let Some(server) = &status.server { " " b { (server) } } }
@@ -225,8 +220,7 @@ fn render_icon_definitions() -> Markup {
     }
 }
 
-/// Renders a status indicator for the dashboard: the icon named `state`, such as `up` or `down`, followed by
-/// `label`.
+/// Renders the icon named `state`, such as `up` or `down`, followed by `label`.
 fn render_state(state: &str, label: &str) -> Markup {
     html! { span class={ "state " (state) } { svg aria-hidden="true" { use href={ "#s-" (state) } {} } (label) } }
 }

@@ -29,8 +29,7 @@ pub(super) struct NodeRow<'s> {
 }
 
 impl<'s> NodeRow<'s> {
-    /// Returns the nodes of `cluster` with their health check results. Nodes with problems come first, and
-    /// the order is otherwise that of the configuration.
+    /// Nodes with problems come first, and the order is otherwise that of the configuration.
     pub(super) fn collect(cluster: &'s ClusterStatus) -> Vec<NodeRow<'s>> {
         let mut by_node: HashMap<&str, Vec<&TargetStatus>> = HashMap::new();
         for target in &cluster.targets {
@@ -48,7 +47,6 @@ impl<'s> NodeRow<'s> {
         rows
     }
 
-    /// Returns the error of the node's first failing health check, if any.
     pub(super) fn cause(&self) -> Option<&str> {
         self.targets.iter().find_map(|target| target.cause.as_deref())
     }
@@ -65,7 +63,6 @@ impl<'s> NodeRow<'s> {
     }
 }
 
-/// Renders the filter form and one page of the nodes of `cluster`, with the output of failing health checks.
 pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
     let (params, mut rows) = (&data.params, NodeRow::collect(cluster));
     let (total, search) = (rows.len(), SearchTerms::parse(params.get("q")));
@@ -86,7 +83,6 @@ pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Mar
     }
 }
 
-/// Renders the table of `rows`, which are nodes of `cluster`.
 fn render_node_table(data: &DashboardData, cluster: &ClusterStatus, rows: &[NodeRow]) -> Markup {
     let loads = rows.iter().map(|row| row.utilization.map(render_load).unwrap_or_default());
     let timelines = rows.iter().map(|row| graphs::render_node_timeline(data, cluster, &row.status.node));

@@ -11,8 +11,7 @@ use steerdns_core::observability::status::{ClusterStatus, OverrideStatus};
 /// The number of overrides on one page.
 const OVERRIDES_PER_PAGE: usize = 10;
 
-/// Renders one page of the overrides (drain, down or up) that operators set on nodes at run time: all of
-/// them, or those that apply to nodes of `cluster`.
+/// Renders one page of the runtime overrides: all of them, or those that apply to nodes of `cluster`.
 pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let mut entries: Vec<&OverrideStatus> = data.status.overrides.iter().collect();
     if let Some(cluster) = cluster {
@@ -42,8 +41,6 @@ pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterSta
     }
 }
 
-/// Renders what an override does, who set it and why, when it starts and expires, and what remains before its
-/// nodes can be stopped.
 fn render_description(entry: &OverrideStatus) -> Markup {
     html! {
         p { b { (entry.verdict) } ": " (render_message(&entry.why)) }

@@ -36,7 +36,6 @@ const VIEW_KEYS: &[&str] = &[
 /// fit.
 const MAX_VALUE_CHARS: usize = 300;
 
-/// The query parameters in the dashboard's URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DashboardParams {
     values: BTreeMap<&'static str, String>,
@@ -111,7 +110,6 @@ impl DashboardParams {
         query.finish()
     }
 
-    /// Returns the request for the world map of the service and record type selected on the dashboard.
     pub(crate) fn map_request(&self) -> MapRequest {
         let mut words = self.get("map").split_whitespace().map(str::to_owned);
         MapRequest { service: words.next(), rtype: words.next() }

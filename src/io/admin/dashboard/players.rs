@@ -16,8 +16,6 @@ pub fn format_throughput(bits_per_s: Option<f64>) -> String {
     bits_per_s.map(|bits| format!("{:.1} Mbit/s", bits / 1e6)).unwrap_or_default()
 }
 
-/// Renders the table of the throughput that viewers' media players report, with a row for each cluster and
-/// country.
 pub(super) fn render_players(players: &[PlayerReportStatus]) -> Markup {
     let mut rows: Vec<&PlayerReportStatus> = players.iter().collect();
     rows.sort_by_key(|row| Reverse(row.reports));

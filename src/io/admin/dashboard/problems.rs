@@ -38,8 +38,6 @@ pub(super) fn favicon_url(summary: &ProblemSummary) -> &'static str {
     }
 }
 
-/// Renders the dashboard's summary of the server's health: a headline, the impact on clients, and the current
-/// problems.
 pub(super) fn render_problems(data: &DashboardData) -> Markup {
     let (status, summary) = (&data.status, &data.status.account);
     let has_problems = summary.problem_count() > 0;
@@ -61,9 +59,8 @@ pub(super) fn render_problems(data: &DashboardData) -> Markup {
     }
 }
 
-/// Renders one page of the current problems, most severe first, followed by the resolved alerts whose
-/// notification has not been sent yet. Lists only those of `cluster`, if given. A list that needs more than
-/// one page gets a search field.
+/// Renders one page of the problems (of `cluster`, if given), most severe first, followed by the resolved
+/// alerts whose notification has not been sent yet.
 pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let (status, params) = (&data.status, &data.params);
     let resolved = status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending);
@@ -98,8 +95,8 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
     }
 }
 
-/// Renders the share of address space that gets no answer or gets nodes that are down, for the service that
-/// the world map `map` shows. If there is none, `confirm_healthy` adds a line that says so.
+/// Renders the share of address space that gets no answer or down nodes. If there is none, `confirm_healthy`
+/// adds a line that says so.
 fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
     let service = format!("{} {}", strip_trailing_dot(&map.service), map.family);
     html! {
@@ -109,8 +106,7 @@ fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
     }
 }
 
-/// Returns the HTML ID of the dashboard entry for `problem`, made of its alert name and label values.
-/// `page.js` uses it to find the entry after a refresh.
+/// `page.js` uses this ID to find the entry after a refresh.
 fn element_id(problem: &ActiveProblem) -> String {
     std::iter::once(&*problem.alert)
         .chain(problem.labels.values().map(|value| &**value))
@@ -128,8 +124,6 @@ fn severity_badge(problem: &ActiveProblem) -> (&'static str, &'static str) {
     }
 }
 
-/// Renders a dashboard entry for one problem that the server has detected, with its alert severity, start
-/// time and impact on clients.
 fn render_problem(problem: &ActiveProblem, params: &DashboardParams) -> Markup {
     let is_resolved = problem.stage == AlertStage::Ending;
     let (icon, label) = severity_badge(problem);

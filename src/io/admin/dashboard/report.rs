@@ -25,7 +25,6 @@ const PLOT_HEIGHT: usize = 150;
 /// The height of a row of bars with its label, in pixels.
 const LANE_HEIGHT: usize = 32;
 
-/// Renders an incident report as an HTML page: the summary, a timeline chart, and then the tables.
 pub fn render_report_html(document: &ReportDocument) -> String {
     let page = html! {
         (DOCTYPE)
@@ -55,8 +54,8 @@ pub fn render_report_html(document: &ReportDocument) -> String {
     page.into_string() + "\n"
 }
 
-/// Renders an incident report's timeline as inline SVG. Horizontal positions are percentages and vertical
-/// ones are pixels, so the chart fills any width while its text keeps its size.
+/// Horizontal positions are percentages and vertical ones are pixels, so the chart fills any width while its
+/// text keeps its size.
 fn render_chart(chart: &ReportChart) -> Markup {
     let plot_height = if chart.steps.is_empty() { 0 } else { PLOT_TOP + PLOT_HEIGHT };
     let axis_y = plot_height + chart.lanes.len() * LANE_HEIGHT + 8;
@@ -90,8 +89,6 @@ fn render_chart(chart: &ReportChart) -> Markup {
     }
 }
 
-/// Renders the upper part of an incident report's timeline, with its axis: a plot of the share of traffic
-/// that did not get healthy nodes of its preferred cluster.
 fn render_share_plot(chart: &ReportChart) -> Markup {
     let rerouted = area_path(chart, |step| step.affected_share);
     let failed = area_path(chart, |step| step.failed_share);
@@ -110,8 +107,7 @@ fn render_share_plot(chart: &ReportChart) -> Markup {
     }
 }
 
-/// Returns the SVG path of a filled plot of a share of traffic over an incident's timeline, in a box 1000
-/// wide and 100 high. `share` selects the value to plot from each time interval. The path omits the times in
+/// Returns the SVG path of a filled plot of `share`, in a box 1000 wide and 100 high. Omits the times in
 /// which it is zero.
 fn area_path(chart: &ReportChart, share: fn(&ReportChartStep) -> f64) -> String {
     let mut path = String::new();
@@ -131,7 +127,7 @@ fn area_path(chart: &ReportChart, share: fn(&ReportChartStep) -> f64) -> String 
     path
 }
 
-/// Renders one labeled row of bars of an incident report's timeline, starting `top` pixels from its top.
+/// `top` is in pixels.
 fn render_lane(lane: &ReportChartLane, top: usize) -> Markup {
     let class = match lane.kind {
         ReportLaneKind::Failures => "bars failures",
@@ -156,8 +152,7 @@ fn format_position(position: f64) -> String {
     format!("{:.2}%", position * 100.0)
 }
 
-/// Renders the section with `index` of an incident report as an HTML table and remarks. On a phone, a
-/// checkbox opens the table.
+/// On a phone, a checkbox opens the table.
 fn render_section(section: &ReportSection, index: usize) -> Markup {
     let (id, count) = (format!("section-{index}"), section.rows.len());
     let count_label = format!("{count} {}", if count == 1 { "row" } else { "rows" });

@@ -11,8 +11,7 @@ use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 /// The reported utilization above which the load bar is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;
 
-/// Renders a cluster's share of traffic, labeled as a share of queries (measured) or of client IP address
-/// space (estimated). For a cluster that is out of rotation, renders the share that it had before.
+/// For a cluster that is out of rotation, renders the share that it had before.
 pub(super) fn render_share(cluster: &ClusterStatus) -> Markup {
     let before = cluster.failover.as_ref().map(|failover| failover.before);
     html! {
@@ -23,8 +22,8 @@ pub(super) fn render_share(cluster: &ClusterStatus) -> Markup {
     }
 }
 
-/// Returns a sentence for the dashboard that says whether the clusters' shares of traffic are measured from
-/// recent queries (how many, and over what time) or estimated from the clients' IP address space.
+/// Says whether the shares are measured from recent queries (how many, and over what time) or estimated from
+/// address space.
 pub(super) fn describe_share_basis(status: &ServerStatus) -> String {
     match status.share_window {
         Some(window) => format!(

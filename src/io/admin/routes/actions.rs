@@ -39,7 +39,6 @@ const MAX_STORED_RESULTS: usize = 32;
 /// The length of the shortest token that the configuration accepts.
 const MIN_TOKEN_LEN: usize = 16;
 
-/// What the handlers of `/action` share.
 struct ActionState {
     /// Limits how many slow requests, such as predictions, run concurrently.
     permits: Arc<Semaphore>,
@@ -55,8 +54,6 @@ struct FormRejection {
     needs_confirmation: bool,
 }
 
-/// Returns the routes of the dashboard's drain and clear form. `permits` limits how many slow requests run
-/// concurrently.
 pub(super) fn routes(permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let for_get = Arc::new(ActionState { permits: Arc::clone(permits), results: Mutex::default() });
     let for_post = Arc::clone(&for_get);
@@ -182,8 +179,7 @@ fn may_contain_token(text: &str) -> bool {
     text.as_bytes().split(|byte| !byte.is_ascii_graphic()).any(|word| word.len() >= MIN_TOKEN_LEN)
 }
 
-/// Converts the dashboard's `form` for draining nodes or clearing their override to the body of the
-/// equivalent `POST /overrides` request. The audit log records it.
+/// Converts `form` to the body of the equivalent `POST /overrides` request, which the audit log records.
 fn to_api_params(form: &ActionForm) -> Map<String, Value> {
     let mut params = Map::new();
     params.insert("target".into(), form.target.as_str().into());
@@ -205,8 +201,6 @@ fn parse_subject(encoded: Option<&str>) -> Result<(OverrideAction, String), ApiE
     })
 }
 
-/// Builds the error page that says why the operator's request in `form`, to drain nodes or clear their
-/// override, is not possible.
 fn error_response(form: &ActionForm, error: &ApiError) -> Response {
     let title = match form.action {
         OverrideAction::Drain => "Cannot drain the nodes",
@@ -229,8 +223,6 @@ fn html_response(status: StatusCode, page: Markup) -> Response {
 }
 
 impl ActionState {
-    /// Predicts, on a background thread, which clients would move to other clusters if the operator's request
-    /// in `form`, to drain nodes or clear their override, were applied.
     async fn predict_effect(
         &self,
         backend: SharedBackend,
@@ -246,8 +238,7 @@ impl ActionState {
         prediction.await
     }
 
-    /// Stores the outcome of a dashboard request to drain nodes or clear their override, for the result page,
-    /// discarding the oldest one if necessary. Returns its ID, which is based on the time so that a link from
+    /// Discards the oldest result if necessary. The returned ID is based on the time, so that a link from
     /// before a restart does not show another result.
     fn store_result(&self, result: ActionResult) -> u64 {
         let mut results = lock_ignore_poison(&self.results);
@@ -260,8 +251,6 @@ impl ActionState {
         id
     }
 
-    /// Returns the stored outcome of a dashboard request to drain nodes or clear their override, or `None` if
-    /// `id` is unknown or the outcome has been discarded.
     fn find_result(&self, id: u64) -> Option<ActionResult> {
         let results = lock_ignore_poison(&self.results);
         results.iter().find(|(stored, _)| *stored == id).map(|(_, result)| result.clone())

@@ -25,7 +25,7 @@ use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
 
-/// Returns the dashboard routes. `disk_permits` limits how many requests read the disk concurrently.
+/// `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, map_permits) = (Arc::clone(disk_permits), Arc::clone(disk_permits));
     let style = async || ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], STYLESHEET);
@@ -37,8 +37,6 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         .route("/map", get(move |access, backend, query| get_map(access, backend, query, map_permits)))
 }
 
-/// Handles `GET /map`: returns which cluster serves which parts of the world, for the service and record type
-/// in the query.
 async fn get_map(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -50,7 +48,6 @@ async fn get_map(
     run_with_permit(&disk_permits, move || backend.routing_map(&request)).await.map(Json)
 }
 
-/// Handles `GET /`: collects the dashboard's data and renders it.
 async fn get_dashboard(
     access: Result<ReadAccess, ApiError>,
     State(backend): State<SharedBackend>,

@@ -34,8 +34,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// and resumes where it left off.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the admin API's `/events` route, which lists or streams server events such as reloads and health
-/// changes.
 pub(super) fn routes() -> Router<SharedBackend> {
     let subscriber_permits = Arc::new(Semaphore::new(MAX_SUBSCRIBERS));
     Router::new().route(
@@ -46,9 +44,8 @@ pub(super) fn routes() -> Router<SharedBackend> {
     )
 }
 
-/// Handles `GET /events`: returns server events, such as reloads and health changes, as a JSON array if the
-/// client requests JSON, and as a stream of server-sent events otherwise. `subscriber_permits` limits the
-/// number of open streams.
+/// Returns a JSON array if the client requests JSON, and server-sent events otherwise. `subscriber_permits`
+/// limits the open streams.
 async fn get_events(
     ReadAccess(peer): ReadAccess,
     State(backend): State<SharedBackend>,
@@ -92,7 +89,6 @@ async fn get_events(
     Ok((headers, Body::new(body)).into_response())
 }
 
-/// A client that is streaming events.
 struct EventSubscriber {
     /// The ID of the last event sent to the client.
     last_id: u64,
@@ -101,8 +97,7 @@ struct EventSubscriber {
 }
 
 impl EventSubscriber {
-    /// Sends the entries of the server's event log to an HTTP client as server-sent events, until the client
-    /// disconnects or is too slow, or the server stops.
+    /// Runs until the client disconnects or is too slow, or the server stops.
     async fn stream_events(mut self, events: Arc<EventLog>, mut sender: Sender<Bytes>) {
         // Sent immediately, so that a browser knows that it is connected.
         let mut text = String::from("retry: 2000\n\n");

@@ -42,14 +42,11 @@ struct LoadAccepted {
     code: u8,
 }
 
-/// Returns the admin API's `/load/...` routes, through which nodes report how much of their capacity is in
-/// use.
 pub(super) fn routes() -> Router<SharedBackend> {
     Router::new().route("/load/{cluster}/{node}", put(put_load)).route("/load/srs", post(post_srs_heartbeat))
 }
 
-/// Handles `PUT /load/CLUSTER/NODE`, by which a node reports the fraction of its capacity that is in use. The
-/// body is JSON such as `{"load": 0.42}`.
+/// The body is JSON such as `{"load": 0.42}`, the fraction of the node's capacity that is in use.
 async fn put_load(
     State(backend): State<SharedBackend>,
     peer: AdminPeer,
@@ -84,15 +81,14 @@ async fn post_srs_heartbeat(
     submit_load(&backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
 }
 
-/// Deserializes the JSON object in the body of a node's load report. Any other body gives `T::default()`,
-/// which contains no load value.
+/// A body that is not such a JSON object gives `T::default()`, which contains no load value.
 fn parse_body<T: DeserializeOwned + Default>(body: &str) -> T {
     let object = serde_json::from_str::<Map<String, Value>>(body);
     object.and_then(|object| serde_json::from_value(object.into())).unwrap_or_default()
 }
 
-/// Checks that `peer` may submit a node's load report: it uses the control socket, or `token` grants the push
-/// role. The Host header is not checked, because nodes do not know this server's host names.
+/// Requires the control socket, or a `token` with the push role. The Host header is not checked, because
+/// nodes do not know this server's host names.
 fn authorize_push(backend: &SharedBackend, peer: &AdminPeer, token: Option<&str>) -> Result<(), ApiError> {
     match peer {
         AdminPeer::ControlSocket(_) => Ok(()),
@@ -102,8 +98,8 @@ fn authorize_push(backend: &SharedBackend, peer: &AdminPeer, token: Option<&str>
     }
 }
 
-/// Passes a node's load report to the backend. `utilization` is the fraction of the node's capacity in use,
-/// or a message with which to reject the request as invalid.
+/// `utilization` is the fraction of the node's capacity in use, or a message with which to reject the request
+/// as invalid.
 fn submit_load(
     backend: &SharedBackend,
     reporter: LoadReporter,

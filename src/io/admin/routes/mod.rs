@@ -34,14 +34,12 @@ use super::backend::SharedBackend;
 use super::error::AdminError;
 use super::problem::ApiError;
 
-/// The maximum size of a request body.
 pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
 /// How many requests may read the disk concurrently. A database may be large.
 const MAX_CONCURRENT_DISK_READS: usize = 2;
 /// The OpenAPI 3.1 description of all routes.
 pub(crate) const OPENAPI_SPEC: &str = include_str!("openapi.json");
 
-/// Builds the router for all admin routes, which call into `backend`.
 pub(super) fn build_router(backend: SharedBackend) -> Router {
     let disk_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_DISK_READS));
     Router::new()
@@ -60,7 +58,6 @@ pub(super) fn build_router(backend: SharedBackend) -> Router {
         .with_state(backend)
 }
 
-/// Adds the header that stops browsers from overriding a response's Content-Type by MIME sniffing.
 async fn add_nosniff_header(mut response: Response) -> Response {
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
@@ -74,19 +71,16 @@ async fn handle_not_found(uri: Uri) -> Response {
     ApiError::new(StatusCode::NOT_FOUND, message).into_response()
 }
 
-/// Returns a 405 error that names the method and path and refers to `/openapi.json`.
 async fn handle_method_not_allowed(method: Method, uri: Uri) -> ApiError {
     let message = format!("method `{method}` is not allowed for `{}`; see /openapi.json", uri.path());
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, message)
 }
 
-/// An extractor for the request body as text.
 struct TextBody(String);
 
 impl<S: Send + Sync> FromRequest<S> for TextBody {
     type Rejection = ApiError;
 
-    /// Reads the request body as UTF-8 text, and reports a failure as an `ApiError`.
     async fn from_request(request: Request, state: &S) -> Result<TextBody, ApiError> {
         let text = String::from_request(request, state).await;
         text.map(TextBody).map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))
@@ -102,13 +96,12 @@ fn deserialize_query<T: DeserializeOwned>(query: Option<&str>) -> Result<T, Admi
     serde_json::from_value(params.into()).map_err(|error| AdminError::invalid(error.to_string()))
 }
 
-/// Returns the value of `key` in a URL query string.
 fn query_param(query: Option<&str>, key: &str) -> Option<String> {
     let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
     pairs.find(|(name, _)| name == key).map(|(_, value)| value.into_owned())
 }
 
-/// Parses the value of `key` in a URL query string as a number. Returns `None` if the key is missing.
+/// Returns `None` if the key is missing.
 fn query_param_u64(query: Option<&str>, key: &str) -> Result<Option<u64>, ApiError> {
     let invalid = |value| {
         ApiError::new(

@@ -36,7 +36,6 @@ const MAX_CONCURRENT_HISTORY_READS: usize = 8;
 /// health check results, so they must not queue up there.
 const MAX_CONCURRENT_LIVE_STATE_READS: usize = 1;
 
-/// Returns the admin API's read-only HTTP routes, such as `/status`, `/metrics` and `/explain`.
 /// `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, audit_permits, records_permits) =
@@ -92,17 +91,15 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         )
 }
 
-/// Builds a response from serialized JSON.
 pub(super) fn json_response(text: impl Into<Body>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
 }
 
-/// Serializes `value` as JSON. Returns an empty body if serialization fails.
+/// Returns an empty body if serialization fails.
 fn serialize_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }
 
-/// Handles `GET /metrics`: returns all metrics as text. Concurrent requests share one response.
 async fn get_metrics(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -112,7 +109,6 @@ async fn get_metrics(
     Ok(([(header::CONTENT_TYPE, Exposition::MEDIA_TYPE)], Body::from(text)).into_response())
 }
 
-/// Handles `GET /status`: returns the full server state as JSON. Concurrent requests share one response.
 async fn get_status(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -121,7 +117,6 @@ async fn get_status(
     coalescer.get_or_build("status", move || serialize_json(&backend.status())).await.map(json_response)
 }
 
-/// Handles `GET /plan`: returns the compiled configuration as JSON. Concurrent requests share one response.
 async fn get_plan(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -139,7 +134,6 @@ async fn get_readiness(State(backend): State<SharedBackend>) -> Result<&'static 
         .map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.message))
 }
 
-/// Handles `GET /nodes`: returns the health of all nodes, or of those that the `target` parameter selects.
 async fn get_nodes(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -153,7 +147,6 @@ async fn get_nodes(
     body.map(json_response).map_err(ApiError::from)
 }
 
-/// Handles `GET /overrides`: lists the overrides (drain, down or up) that operators set on nodes at run time.
 async fn get_overrides(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -162,8 +155,6 @@ async fn get_overrides(
     coalescer.build_unshared(move || serialize_json(&backend.overrides())).await.map(json_response)
 }
 
-/// Handles `GET /drill`: returns the status of the drill (failover test) given by the `id` parameter, or of
-/// the latest one.
 async fn get_drill(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -177,9 +168,6 @@ async fn get_drill(
         .map_err(|error| ApiError::new(StatusCode::NOT_FOUND, error.message))
 }
 
-/// Handles `GET /live-state`: returns as JSON the run-time state that DNS answers are based on: node health,
-/// operator overrides, and the nodes from service discovery. `permits` limits how many of these requests run
-/// concurrently.
 async fn get_live_state(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -190,7 +178,6 @@ async fn get_live_state(
     run_in_background(move || serialize_json(&state)).await.map(json_response)
 }
 
-/// Handles `GET /explain`: explains which DNS answer a client gets and why, as JSON or text.
 async fn get_explanation(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -221,7 +208,6 @@ async fn get_audit_log(
     .map(Json)
 }
 
-/// Handles `GET /records`: lists the records added at run time that match the query parameters.
 async fn get_dynamic_records(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
@@ -234,9 +220,7 @@ async fn get_dynamic_records(
         .map(json_response)
 }
 
-/// Returns a page of the recorded history that incident reports are built from, for this server or for the
-/// fleet member in the `server` query parameter. `since` and `until` are RFC 3339 times, and `from` is the
-/// page cursor.
+/// `since` and `until` are RFC 3339 times, `from` is the page cursor, and `server` selects a fleet member.
 async fn get_history(
     _: ReadAccess,
     State(backend): State<SharedBackend>,

@@ -20,7 +20,6 @@ use steerdns_core::observability::series::view::SeriesRequest;
 /// How many responses are built concurrently. Each takes several megabytes if there are hundreds of clusters.
 const MAX_CONCURRENT_RESPONSES: usize = 2;
 
-/// Returns the admin API's route `GET /series`.
 pub(super) fn routes() -> Router<SharedBackend> {
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_RESPONSES));
     Router::new().route(
@@ -29,8 +28,6 @@ pub(super) fn routes() -> Router<SharedBackend> {
     )
 }
 
-/// Handles `GET /series`: returns the recorded traffic and health for the period in the `range` parameter,
-/// for all clusters or for the one in the `cluster` parameter.
 async fn get_series(
     _: ReadAccess,
     State(backend): State<SharedBackend>,

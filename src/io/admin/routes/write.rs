@@ -27,8 +27,6 @@ struct MalformedRequest {
     audit_action: Option<&'static str>,
 }
 
-/// Returns the admin API's HTTP routes that change the server's state, such as `/reload`, `/overrides` and
-/// `/rollback`.
 pub(super) fn routes() -> Router<SharedBackend> {
     Router::new()
         .route("/reload", post_change(parse_reload))
@@ -42,24 +40,18 @@ pub(super) fn routes() -> Router<SharedBackend> {
         .route("/drill", post_change(parse_start_drill).merge(delete_change(parse_stop_drill)))
 }
 
-/// Returns a POST route that applies an operator's change. `parse` converts the JSON body to the change
-/// request.
 fn post_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     post(move |operator: OperatorAccess, backend, JsonParams(params)| {
         handle_change(parse, operator, backend, params)
     })
 }
 
-/// Returns a DELETE route that applies an operator's change. `parse` converts the query parameters to the
-/// change request.
 fn delete_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     delete(move |operator: OperatorAccess, backend, query| {
         handle_change(parse, operator, backend, parse_query_params(query))
     })
 }
 
-/// Handles an admin API request that changes the server's state, such as a reload or an override, and responds
-/// with JSON. `parse` converts `params` to the change request.
 async fn handle_change(
     parse: RequestParser,
     operator: OperatorAccess,
@@ -79,8 +71,7 @@ pub(super) async fn execute_override_with_reason(
     execute_change(parse_override_with_reason, operator, backend, params).await
 }
 
-/// Converts `params` to an operator's change request with `parse`, applies it, and records it in the audit log.
-/// Overwrites the `who` parameter with the operator's full identity.
+/// Applies and audits a change. Overwrites the `who` parameter with the operator's full identity.
 async fn execute_change(
     parse: RequestParser,
     operator: OperatorAccess,
@@ -112,28 +103,23 @@ async fn post_replace(
     handle_change(parse_replace, operator, backend, params).await
 }
 
-/// Handles `GET /replace`: returns the state of the current or latest handover to a new server process.
 async fn get_replace(_: ReadAccess, State(backend): State<SharedBackend>) -> Json<ReplaceStatus> {
     Json(backend.replace_status())
 }
 
-/// Parses the body of `POST /replace` into a request to hand over to a new server process.
 fn parse_replace(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "replace", Some("replace")).map(ChangeRequest::Replace)
 }
 
-/// Parses the body of `POST /reload` into a request to reload the configuration.
 fn parse_reload(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "reload", Some("reload")).map(ChangeRequest::Reload)
 }
 
-/// Parses the body of `POST /overrides` into a request to drain nodes, force them up or down, or clear such
-/// an override.
 fn parse_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "override", Some("override")).map(ChangeRequest::Override)
 }
 
-/// Parses a request to set or clear an override, and rejects it if its reason (`why`) is blank.
+/// Rejects a request whose reason (`why`) is blank.
 fn parse_override_with_reason(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     let reason = params["why"].as_str().unwrap_or_default();
     if reason.chars().all(|c| c.is_whitespace() || c.is_control()) {
@@ -143,7 +129,6 @@ fn parse_override_with_reason(params: &mut Value) -> Result<ChangeRequest, Malfo
     parse_override(params)
 }
 
-/// Parses the query of a DELETE request that clears an operator's override (drain, down or up) of nodes.
 /// Rewrites `params` to the equivalent POST body, so that the logged request can be replayed if the saved
 /// overrides are lost.
 fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
@@ -152,59 +137,48 @@ fn parse_clear_override(params: &mut Value) -> Result<ChangeRequest, MalformedRe
     parse_override(params)
 }
 
-/// Parses the parameters of `/challenges` into a request to publish or remove an ACME challenge.
 fn parse_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "ACME challenge", Some("challenge")).map(ChangeRequest::Challenge)
 }
 
-/// Parses the query of `DELETE /challenges` into a request to remove an ACME challenge. Sets `stands`
-/// (whether to publish it) to false in `params`.
+/// Sets `stands` (whether to publish the challenge) to false in `params`.
 fn parse_remove_challenge(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     params["stands"] = false.into();
     parse_challenge(params)
 }
 
-/// Parses the body of `POST /rollback` into a request to serve an earlier Git commit, or to resume following
-/// the branch.
 fn parse_rollback(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "rollback", Some("rollback")).map(ChangeRequest::Rollback)
 }
 
-/// Parses the body of `POST /withdrawal` into a request to make `/readyz` fail.
 fn parse_withdraw(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "withdrawal", Some("withdraw")).map(ChangeRequest::Withdraw)
 }
 
-/// Parses the query of `DELETE /withdrawal` into a request to let `/readyz` succeed again.
 fn parse_announce(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "withdrawal", Some("announce")).map(ChangeRequest::Announce)
 }
 
-/// Parses the query of `DELETE /records` into a request to delete the matching dynamic records.
 fn parse_delete_records(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "record deletion", Some("records")).map(ChangeRequest::DeleteRecords)
 }
 
-/// Parses the body of `POST /fleet/remove` into a request to remove a nameserver from the fleet.
 fn parse_remove_server(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "nameserver removal", Some("fleet")).map(ChangeRequest::RemoveServer)
 }
 
-/// Parses the body of `POST /drill` into a request to start a drill (a failover test that makes chosen nodes
-/// fail).
 fn parse_start_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     // A dry run is never audited.
     let audit_action = (params["dry"] != true).then_some("drill");
     deserialize(params, "drill", audit_action).map(ChangeRequest::StartDrill)
 }
 
-/// Parses the query of `DELETE /drill` into a request to stop a drill (failover test).
 fn parse_stop_drill(params: &mut Value) -> Result<ChangeRequest, MalformedRequest> {
     deserialize(params, "drill", Some("drill")).map(ChangeRequest::StopDrill)
 }
 
-/// Deserializes the parameters of an operator's change request. On failure, `request_name` appears in the
-/// error message, and `audit_action`, if given, is the action under which the audit log records it.
+/// On failure, `request_name` appears in the error message, and the audit log records `audit_action`, if
+/// given.
 fn deserialize<T: DeserializeOwned>(
     params: &Value,
     request_name: &str,
@@ -216,7 +190,6 @@ fn deserialize<T: DeserializeOwned>(
     })
 }
 
-/// Parses a URL query string into a JSON object.
 fn parse_query_params(RawQuery(query): RawQuery) -> Map<String, Value> {
     let pairs = form_urlencoded::parse(query.as_deref().unwrap_or_default().as_bytes());
     pairs.map(|(key, value)| (key.into_owned(), value.into_owned().into())).collect()
@@ -228,7 +201,6 @@ struct JsonParams(Map<String, Value>);
 impl<S: Send + Sync> FromRequest<S> for JsonParams {
     type Rejection = ApiError;
 
-    /// Parses the request body as a JSON object. An empty body counts as an empty object.
     async fn from_request(request: Request, state: &S) -> Result<JsonParams, ApiError> {
         let TextBody(text) = TextBody::from_request(request, state).await?;
         if text.trim().is_empty() {

@@ -51,12 +51,10 @@ impl BpfMap<4> {
 }
 
 impl<const KEY: usize> BpfMap<KEY> {
-    /// Creates a BPF hash map in the kernel with room for `max_entries` entries.
     pub(crate) fn new_hash_map(max_entries: u32) -> io::Result<BpfMap<KEY>> {
         BpfMap::new(MAP_TYPE_HASH, max_entries)
     }
 
-    /// Creates a kernel map with keys of `KEY` bytes and `u32` values.
     fn new(map_type: u32, max_entries: u32) -> io::Result<BpfMap<KEY>> {
         // SAFETY: the command returns a new descriptor, and its attributes (type, key size, value size,
         // entries) contain no pointers.
@@ -93,7 +91,6 @@ impl<const KEY: usize> BpfMap<KEY> {
 }
 
 impl<const KEY: usize> AsFd for BpfMap<KEY> {
-    /// Borrows the file descriptor of the BPF map.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

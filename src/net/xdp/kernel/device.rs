@@ -34,7 +34,6 @@ impl NetDevice {
         Ok(NetDevice { name, socket: Socket::new(Domain::IPV4, Type::DGRAM, None)? })
     }
 
-    /// Queries the kernel for the interface index.
     pub(crate) fn ifindex(&self) -> io::Result<u32> {
         // SAFETY: the request fills this field.
         Ok(unsafe { self.ioctl(libc::SIOCGIFINDEX, &mut [])?.ifr_ifru.ifru_ifindex } as u32)

@@ -48,7 +48,6 @@ impl MmapRegion {
 }
 
 impl Drop for MmapRegion {
-    /// Unmaps the memory with munmap(2).
     fn drop(&mut self) {
         // SAFETY: the range is this mapping, and no borrow of it outlives `self`.
         unsafe { libc::munmap(self.start.cast(), self.len) };
@@ -137,8 +136,8 @@ impl<T: Copy> XskRing<T> {
         count
     }
 
-    /// Returns a pointer to the entry of this AF_XDP ring that this process writes next (in a ring that it
-    /// produces) or reads next (in a ring that the kernel produces).
+    /// Points to the entry that this process writes next (in a ring that it produces) or reads next (in one
+    /// that the kernel produces).
     #[inline]
     fn next_entry_ptr(&self) -> *mut T {
         let entries = self.mapping.start.wrapping_add(self.offsets.desc as usize).cast::<T>();

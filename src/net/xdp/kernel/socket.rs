@@ -219,7 +219,6 @@ impl XdpSocket {
 }
 
 impl AsFd for XdpSocket {
-    /// Borrows the file descriptor of the AF_XDP socket.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }

@@ -46,8 +46,7 @@ struct KernelLink {
     vlan: Option<(u32, u16)>,
 }
 
-/// Returns the interfaces whose frames can leave through the XDP interface with index `xdp_index`: that
-/// interface, its bond, and the VLAN interfaces on either.
+/// Returns theDP interface, its bond, and the VLAN interfaces on either.
 pub(super) fn read_egress_links(client: &mut NetlinkClient, xdp_index: u32) -> io::Result<Vec<EgressLink>> {
     let mut links = Vec::new();
     client.dump(libc::RTM_GETLINK, &[0; LINK_HEADER_LEN], |message| {
@@ -57,7 +56,6 @@ pub(super) fn read_egress_links(client: &mut NetlinkClient, xdp_index: u32) -> i
     Ok(select_egress_links(&links, xdp_index))
 }
 
-/// Parses the payload of an `RTM_NEWLINK` message. Returns `None` if it is malformed.
 fn parse_link(message: &[u8]) -> Option<KernelLink> {
     let (header, attributes) = message.split_at_checked(LINK_HEADER_LEN)?;
     let number = |kind| parse_u32(find_attribute(attributes, kind)?).ok();
@@ -220,8 +218,8 @@ fn parse_prefix(attributes: &[u8], kind: u16, prefix_len: u8) -> Option<KeyRange
     Some((address_key(address) & !host_bits, address_key(address) | host_bits))
 }
 
-/// Asks the kernel for the route of a UDP datagram from `source` to the client with the [`address_key`]
-/// `client_key`. Only next hops on `links` are listed.
+/// Asks the kernel for the route of a UDP datagram from `source` to `client_key`. Only next hops on `links`
+/// are listed.
 fn look_up_route(
     client: &mut NetlinkClient,
     links: &[EgressLink],
@@ -284,8 +282,8 @@ fn parse_route(message: &[u8], links: &[EgressLink]) -> KernelRoute {
     KernelRoute::NextHops(next_hops.into())
 }
 
-/// Parses the `attributes` of a next hop on the interface with index `link_index`. Returns `None` if that
-/// interface is not in `links`, or packets must be encapsulated, as with MPLS.
+/// Returns `None` if the interface `link_index` is not in `links`, or packets must be encapsulated, as with
+/// MPLS.
 fn parse_next_hop(link_index: u32, attributes: &[u8], links: &[EgressLink]) -> Option<NextHop> {
     let link = *links.iter().find(|link| link.index == link_index)?;
     if find_attribute(attributes, RTA_ENCAP).is_some() {

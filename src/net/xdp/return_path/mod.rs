@@ -96,8 +96,8 @@ pub(super) struct ReturnPaths {
 }
 
 impl ReturnPaths {
-    /// Decides how to deliver a response from the listen address `local` to `peer`, whose query arrived in an
-    /// Ethernet frame from `sender`.
+    /// Decides for a response from the listen address `local` to `peer`, whose query arrived in a frame from
+    /// `sender`.
     #[inline]
     pub(super) fn select_delivery(
         &self,
@@ -142,8 +142,7 @@ impl ReturnPaths {
         }
     }
 
-    /// Returns the route from the listen address `local` to the client whose [`address_key`] is `peer_key`,
-    /// or `None` if the routes from that address have not been read yet.
+    /// Returns `None` if the routes from `local` have not been read yet.
     #[inline]
     fn find_route(&self, local: SocketAddr, peer_key: u128) -> Option<&KernelRoute> {
         let ranges = &self.routes[self.routes.binary_search_by_key(&local, |(source, _)| *source).ok()?].1;
@@ -151,8 +150,7 @@ impl ReturnPaths {
         Some(&ranges[following.checked_sub(1)?].1)
     }
 
-    /// Returns the neighbor with the [`address_key`] `key` on the interface with index `link_index`, or
-    /// `None` if the kernel does not know its MAC address.
+    /// Returns `None` if the kernel does not know the neighbor's MAC address.
     #[inline]
     fn find_neighbor(&self, link_index: u32, key: u128) -> Option<&NeighborEntry> {
         let position = self.neighbors.binary_search_by_key(&(link_index, key), |neighbor| neighbor.key);

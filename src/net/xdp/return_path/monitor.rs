@@ -79,8 +79,7 @@ impl RouteMonitor {
         self.outdated == TableChange::None
     }
 
-    /// Reads the kernel's neighbors, and also its links and its routes from the listen addresses `sources` if
-    /// they may have changed. Returns the new copy.
+    /// Reads the neighbors, and also the links and routes if they may have changed. Returns the new copy.
     fn read_outdated_tables(&mut self, sources: &BTreeSet<SocketAddr>) -> io::Result<ReturnPaths> {
         let mut client = NetlinkClient::open()?;
         if self.outdated == TableChange::Neighbors {

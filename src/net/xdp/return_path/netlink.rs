@@ -23,7 +23,6 @@ pub(super) struct NetlinkClient {
 }
 
 impl NetlinkClient {
-    /// Opens a routing netlink socket in this thread's network namespace.
     pub(super) fn open() -> io::Result<NetlinkClient> {
         let socket = open_socket()?;
         socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
@@ -94,7 +93,6 @@ impl NetlinkClient {
 /// Which of the kernel's tables have changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TableChange {
-    /// None of them.
     #[default]
     None,
     /// Only the neighbor table.
@@ -154,12 +152,10 @@ impl RouteNotifications {
     }
 }
 
-/// Opens a netlink socket with the protocol `NETLINK_ROUTE`, which is 0.
 fn open_socket() -> io::Result<Socket> {
     Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, None)
 }
 
-/// Iterates over the netlink messages in `datagram`.
 fn split_messages(mut datagram: &[u8]) -> impl Iterator<Item = NetlinkBuffer<&[u8]>> {
     std::iter::from_fn(move || {
         let message = NetlinkBuffer::new(datagram).ok()?;

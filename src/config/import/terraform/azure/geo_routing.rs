@@ -15,8 +15,7 @@ use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivision};
 
-/// Combines the `endpoints` of an Azure Traffic Manager profile with geographic routing into rules by client
-/// location. The most specific location wins, and its clients get no other endpoint.
+/// The most specific location wins, and its clients get no other endpoint.
 pub(super) fn convert_geographic_routing(
     endpoints: Vec<(&SourceValue, SiteRouting)>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -66,8 +65,8 @@ pub(super) fn convert_geographic_routing(
     combined
 }
 
-/// Combines the `endpoints` of an Azure Traffic Manager profile with performance routing into a rule that sends
-/// each client to the nearest one. `state` has the regions of the resources that endpoints point to.
+/// Sends each client to the nearest endpoint. `state` has the regions of the resources that endpoints point
+/// to.
 pub(super) fn convert_performance_routing(
     endpoints: Vec<(&SourceValue, SiteRouting)>,
     state: &TerraformState,
@@ -113,9 +112,7 @@ pub(super) fn convert_performance_routing(
     SiteRouting::from_nearest(routings)
 }
 
-/// Combines the `endpoints` of an Azure Traffic Manager profile with subnet routing into rules by client
-/// network. An endpoint without subnets serves all other clients, and is the fallback for endpoints that are
-/// down.
+/// An endpoint without subnets serves all other clients, and is the fallback for endpoints that are down.
 pub(super) fn convert_subnet_routing(
     endpoints: Vec<(&SourceValue, SiteRouting)>,
     diagnostics: &mut Vec<Diagnostic>,
@@ -142,8 +139,7 @@ pub(super) fn convert_subnet_routing(
     combined
 }
 
-/// Returns the IP prefixes that cover the `subnet` block of an Azure Traffic Manager endpoint: the address
-/// range from `first` to `last`, or `first` with the prefix length `scope`.
+/// Covers the range from `first` to `last`, or `first` with the prefix length `scope`.
 fn subnet_to_prefixes(subnet: &SourceValue) -> Option<Vec<Prefix>> {
     let first: IpAddr = string_attr(subnet, "first")?.parse().ok()?;
     let address_bits: u8 = if first.is_ipv4() { 32 } else { 128 };

@@ -38,8 +38,7 @@ pub(super) const ENDPOINT_TYPES: [&str; 4] = [
     "azurerm_traffic_manager_endpoint",
 ];
 
-/// Adds an Azure DNS record set from Terraform to the zone being imported. An alias gets the data of its
-/// target resource in `state`, or becomes a service (steered name) if the target is one of the
+/// An alias gets the data of its target resource, or becomes a service if the target is one of the
 /// `traffic_managers`.
 pub(super) fn import_record_set(
     record: RecordInZone<'_>,
@@ -87,7 +86,7 @@ pub(super) fn import_record_set(
     }
 }
 
-/// Returns the RDATA of each record in an Azure DNS record set's Terraform attributes, in master file syntax.
+/// Returns the RDATA of each record in master file syntax.
 fn format_rdatas(record_type: &str, value: &SourceValue) -> Vec<String> {
     let format_record = |record: &SourceValue| {
         let field = |key: &str| record.get_str(key).unwrap_or_default();

@@ -45,16 +45,13 @@ pub(in crate::import::terraform) struct TrafficManagers<'s> {
     part_spans: Vec<SourceSpan>,
 }
 
-/// Returns an Azure Traffic Manager profile's DNS name under `trafficmanager.net`, in lowercase and without
-/// the trailing dot.
+/// Returns the name in lowercase and without the trailing dot.
 fn profile_fqdn(profile: &TerraformResource) -> Option<String> {
     let relative = string_attr(nested_blocks(&profile.value, "dns_config").first()?, "relative_name")?;
     Some(format!("{}.{TRAFFIC_MANAGER_DOMAIN}", relative.to_ascii_lowercase()))
 }
 
 impl<'s> TrafficManagers<'s> {
-    /// Creates the converter that turns the Azure Traffic Manager profiles in the Terraform `state` into
-    /// steered names. Indexes the profiles by domain name, and their endpoints by profile.
     pub(in crate::import::terraform) fn new(state: &'s TerraformState) -> TrafficManagers<'s> {
         let by_name = state
             .managed_resources(&PROFILE_TYPES)
@@ -81,7 +78,7 @@ impl<'s> TrafficManagers<'s> {
         }
     }
 
-    /// Returns the Azure Traffic Manager profile whose DNS name or resource ID is `target`.
+    /// `target` is a DNS name or a resource ID.
     fn find_profile(&self, target: &str) -> Option<&'s TerraformResource> {
         let named = self.by_name.get(&target.trim_end_matches('.').to_ascii_lowercase()).copied();
         named.or_else(|| {
@@ -91,8 +88,7 @@ impl<'s> TrafficManagers<'s> {
         })
     }
 
-    /// Adds a service (steered name) for `owner` to `zone` if `target`, the name or ID that its `record`
-    /// points to, is a known Azure Traffic Manager profile. Returns whether it is.
+    /// Adds a service for `owner` if `target` is the name or ID of a known profile. Returns whether it is.
     pub(in crate::import::terraform) fn try_add_service(
         &mut self,
         zone: &mut ImportedZoneBuilder,
@@ -119,8 +115,8 @@ impl<'s> TrafficManagers<'s> {
         true
     }
 
-    /// Adds a service (steered name) for each Azure Traffic Manager profile that no DNS record points to, in
-    /// `default_zone` or else in `trafficmanager.net`.
+    /// Adds a service for each profile that no record points to, in `default_zone` or else in
+    /// `trafficmanager.net`.
     pub(in crate::import::terraform) fn add_unreferenced_profiles(
         mut self,
         zones: &mut TerraformZones,
@@ -178,15 +174,14 @@ impl<'s> TrafficManagers<'s> {
         }
     }
 
-    /// Returns the child Azure Traffic Manager profile that `endpoint` points to by ID or DNS name, if any.
+    /// Returns the profile that `endpoint` points to by ID or DNS name.
     fn nested_profile(&self, endpoint: &SourceValue) -> Option<&'s TerraformResource> {
         ["target_resource_id", "target"]
             .into_iter()
             .find_map(|key| self.find_profile(string_attr(endpoint, key)?))
     }
 
-    /// Converts an Azure Traffic Manager profile into its endpoints' addresses and the rules that assign
-    /// clients to them. `depth` counts the enclosing profiles.
+    /// `depth` counts the enclosing profiles.
     fn convert_profile(
         &mut self,
         profile: &'s TerraformResource,
@@ -283,9 +278,8 @@ impl<'s> TrafficManagers<'s> {
         combined
     }
 
-    /// Converts an endpoint of the Azure Traffic Manager `profile` into one site (address group), or into the
-    /// sites and rules of the profile that it points to. The result has no sites if the endpoint is skipped
-    /// with a warning.
+    /// Returns one site, or the routing of a nested profile. The result has no sites if the endpoint is
+    /// skipped with a warning.
     fn convert_endpoint(
         &mut self,
         endpoint: &TerraformResource,
@@ -353,8 +347,7 @@ impl<'s> TrafficManagers<'s> {
     }
 }
 
-/// Converts an Azure Traffic Manager profile's `monitor_config` into a health check, adding the custom HTTP
-/// headers of `endpoint`.
+/// Adds the custom HTTP headers of `endpoint` to the check.
 fn convert_monitor(
     monitor: &SourceValue,
     endpoint: &SourceValue,

@@ -26,8 +26,7 @@ struct BalancerPools<'a> {
 }
 
 impl<'a> BalancerPools<'a> {
-    /// Returns the indexes of the sites (address groups) for the Cloudflare load balancer pools `ids`,
-    /// converting each pool on first use. Warns about pools that are not in the imported files.
+    /// Converts each pool on first use. Warns about pools that are not in the imported files.
     fn find_or_add_sites(&mut self, ids: &[&'a str], diagnostics: &mut Vec<Diagnostic>) -> Vec<usize> {
         let site = |id: &&'a str| {
             self.ids.iter().position(|known| known == id).or_else(|| {
@@ -48,8 +47,8 @@ impl<'a> BalancerPools<'a> {
         ids.iter().filter_map(site).collect()
     }
 
-    /// Forces the nodes of the Cloudflare pools without a monitor up, because Cloudflare treats those pools as
-    /// healthy. Does nothing if no pool has a monitor, so that all of them get the default health check.
+    /// Cloudflare treats pools without a monitor as healthy. Does nothing if no pool has one, so that all get
+    /// the default check.
     fn force_unmonitored_pools_up(&mut self) {
         if self.unmonitored.len() == self.sites.len() {
             return;
@@ -61,16 +60,14 @@ impl<'a> BalancerPools<'a> {
     }
 }
 
-/// Returns whether a Cloudflare load balancer `pool` is health-checked, even if a plan does not know by which
-/// monitor.
+/// True even if a plan does not know which monitor it is.
 fn has_monitor(pool: &TerraformResource) -> bool {
     ["monitor", "monitor_group"].into_iter().any(|key| {
         pool.value.get(key).is_some_and(is_set) || pool.pending.iter().any(|pending| pending == key)
     })
 }
 
-/// Converts a Cloudflare load balancer into a service (steered name) at `owner`. Returns `None`, with a
-/// warning, if it is disabled.
+/// Returns `None`, with a warning, if the load balancer is disabled.
 pub(super) fn build_service(
     owner: Name,
     balancer: &SourceValue,
@@ -184,9 +181,8 @@ pub(super) fn build_service(
     })
 }
 
-/// Returns the (country or region code, pool IDs) pairs in the attribute `key` of a Cloudflare load balancer.
-/// They are blocks with the code in `code_key` or, since Terraform provider version 5, a map. Skips lists
-/// whose pools are unknown in a plan.
+/// Returns (country or region code, pool IDs) pairs, from blocks with the code in `code_key` or, since
+/// provider version 5, a map. Skips lists whose pools are unknown in a plan.
 fn pool_lists<'v>(balancer: &'v SourceValue, key: &str, code_key: &str) -> Vec<(&'v str, Vec<&'v str>)> {
     let mut lists = Vec::new();
     for block in nested_blocks(balancer, key) {
@@ -201,8 +197,7 @@ fn pool_lists<'v>(balancer: &'v SourceValue, key: &str, code_key: &str) -> Vec<(
     lists
 }
 
-/// Converts a Cloudflare load balancer's `country_pools`, followed by its `region_pools`, into steering
-/// rules. `default_sites` are the indexes of the converted pools that serve all other clients.
+/// Converts `country_pools`, then `region_pools`. `default_sites` serve all other clients.
 fn build_geo_rules(
     pools: &mut BalancerPools<'_>,
     default_sites: &[usize],

@@ -20,8 +20,7 @@ pub(super) const HELPER_TYPES: [&str; 2] =
 /// The TTL that Cloudflare uses for TTL 1 ("automatic").
 const AUTOMATIC_TTL_SECS: u32 = 300;
 
-/// Adds a Cloudflare DNS record or load balancer from Terraform to the zone being imported. A load balancer
-/// becomes a service (steered name). Warns if Cloudflare proxies the name, which steerdns does not do.
+/// Adds a record or load balancer. Warns if Cloudflare proxies the name, which steerdns does not do.
 pub(super) fn import_resource(
     record: RecordInZone<'_>,
     state: &TerraformState,
@@ -68,8 +67,7 @@ pub(super) fn import_resource(
     }
 }
 
-/// Returns the RDATA of a Cloudflare record in master file syntax, built from the fields of its Terraform
-/// `data` block or from its `content` attribute.
+/// Builds RDATA in master file syntax from the `data` block or the `content` attribute.
 fn format_rdata(record_type: &str, value: &SourceValue) -> Option<String> {
     let keys = match record_type {
         "SRV" => "priority weight port target",

@@ -10,7 +10,6 @@ use crate::text::wording::format_value;
 use steerdns_core::health::check::{CheckKind, HttpMethod, IcmpCheck};
 use steerdns_core::topology::geo::location::GeoPoint;
 
-/// Converts a Cloudflare load balancer pool into a site (a future cluster) with one node per origin server.
 /// Disabled origins, and all origins of a disabled pool, get a `down` override.
 pub(super) fn convert_pool(
     pool: &SourceValue,
@@ -81,8 +80,8 @@ pub(super) fn convert_pool(
     site
 }
 
-/// Returns the name and first value of each HTTP header of a Cloudflare health monitor or origin server.
-/// Headers are blocks with `header` and `values` or, since Terraform provider version 5, a map of lists.
+/// Returns the name and first value of each header, from blocks with `header` and `values` or, since provider
+/// version 5, a map of lists.
 fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
     let mut headers = Vec::new();
     for block in nested_blocks(parent, "header") {
@@ -102,8 +101,7 @@ fn parse_headers(parent: &SourceValue) -> Vec<(&str, &str)> {
     headers
 }
 
-/// Converts a Cloudflare load balancer monitor into a health check. `host` overrides its Host header. Returns
-/// `None`, with a warning, if its type is unsupported.
+/// `host` overrides the Host header. Returns `None`, with a warning, if the monitor's type is unsupported.
 fn convert_monitor(
     monitor: &SourceValue,
     host: Option<&str>,

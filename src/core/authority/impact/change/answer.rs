@@ -18,9 +18,7 @@ pub(super) struct ListAnswer {
 }
 
 impl ListAnswer {
-    /// Returns which clients change cluster if a configuration change replaces the clusters in this DNS
-    /// answer with those in `new`. Each entry has the old and new cluster, and the largest fraction of the
-    /// clients that makes the move.
+    /// Returns each old and new cluster with the largest fraction of the clients that makes that move.
     ///
     /// If the first cluster changes, all clients move with it, as they do if resolvers preserve the record
     /// order. Otherwise, clients move from the clusters whose part of the answer shrinks to those whose part
@@ -37,14 +35,12 @@ impl ListAnswer {
         moves.collect()
     }
 
-    /// Iterates over the clusters whose addresses appear in this simulated DNS answer, starting with the
-    /// chosen one.
+    /// Starts with the chosen cluster.
     fn clusters(&self) -> impl Iterator<Item = KeyedAssignment> {
         std::iter::once(self.first).chain(self.others.iter().copied())
     }
 
-    /// Returns the fraction of the clients with this DNS answer that connect to `cluster` if resolvers
-    /// shuffle the records: an equal part for each cluster in the answer, and 0 for any other.
+    /// Assumes that resolvers shuffle the records, so that each cluster in the answer gets an equal part.
     fn fraction_of(&self, cluster: KeyedAssignment) -> f64 {
         if self.clusters().any(|listed| listed == cluster) {
             1.0 / (self.others.len() + 1) as f64
@@ -53,8 +49,7 @@ impl ListAnswer {
         }
     }
 
-    /// Returns the clusters that get a larger fraction of the clients from this DNS answer than from `other`,
-    /// each with the difference. Assumes that clients spread evenly over the clusters in an answer.
+    /// Returns the clusters that get a larger fraction than in `other`, each with the difference.
     fn surplus_over(&self, other: &ListAnswer) -> Vec<(KeyedAssignment, f64)> {
         let differences =
             self.clusters().map(|cluster| (cluster, self.fraction_of(cluster) - other.fraction_of(cluster)));

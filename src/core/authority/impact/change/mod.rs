@@ -29,7 +29,6 @@ use crate::topology::geo::location_table::LocationTable;
 pub struct DiffSide<'s> {
     /// The plan, as a snapshot in which no node is in slow start.
     pub snapshot: &'s Snapshot,
-    /// The client locations.
     pub locations: &'s LocationTable,
     /// The zones with all of their records.
     pub zones: &'s [(Name, Vec<Record>)],
@@ -54,11 +53,9 @@ pub struct ChangeReport {
     pub moves: Vec<ServiceMoves>,
     /// Changed records, grouped by name and type.
     pub records: Vec<ObjectChange>,
-    /// Changed services.
     pub services: Vec<ObjectChange>,
     /// Changed clusters and nodes.
     pub clusters: Vec<ObjectChange>,
-    /// Changed health checks.
     pub checks: Vec<ObjectChange>,
     /// Changed server settings. See [`ChangeReport::compare_settings`].
     pub settings: Vec<ObjectChange>,
@@ -72,7 +69,6 @@ pub struct ChangeReport {
 /// The client moves of a group of services that have the same answers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServiceMoves {
-    /// The services' names.
     pub services: Vec<String>,
     /// `A`, `AAAA` or both.
     pub types: Vec<&'static str>,
@@ -147,7 +143,6 @@ pub struct ObjectChange {
     /// The object: a name and record type, a service name, or a cluster key.
     #[serde(rename = "what")]
     pub object: String,
-    /// The kind of change.
     #[serde(rename = "how")]
     pub kind: ObjectChangeKind,
     /// Details that were removed.
@@ -162,13 +157,10 @@ pub struct ObjectChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ObjectChangeKind {
-    /// The object was added.
     #[serde(rename = "new")]
     Added,
-    /// The object was removed.
     #[serde(rename = "gone")]
     Removed,
-    /// The object's details changed.
     #[serde(rename = "other")]
     Modified,
 }
@@ -181,9 +173,7 @@ impl ServiceMoves {
 }
 
 impl ChangeReport {
-    /// Compares two configurations and reports which clients move to another cluster, and which records,
-    /// services, clusters and DNSSEC settings change. `answer_counts`, a running server's number of answers
-    /// per cluster, adds the share of queries that move.
+    /// `answer_counts`, a running server's answers per cluster, adds the share of queries that move.
     pub fn new(
         before: &DiffSide<'_>,
         after: &DiffSide<'_>,
@@ -230,16 +220,14 @@ impl ChangeReport {
         self.settings = objects::diff_details(&old, &new, String::clone);
     }
 
-    /// Returns the group of services for which the configuration change moves the largest share of clients to
-    /// another cluster, weighted by queries if those are known. Returns `None` if no client moves.
+    /// Returns the group with the largest share of moved clients, weighted by queries if those are known, or
+    /// `None` if no client moves.
     pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
         let weight = |group: &ServiceMoves| group.moved.queries.unwrap_or(group.moved.share);
         let moved = self.moves.iter().filter(|group| group.moved.share > 0.0);
         moved.max_by(|a, b| weight(a).total_cmp(&weight(b)))
     }
 
-    /// Returns whether the configuration change has no visible effect: it moves no clients, and changes no
-    /// records, services, clusters, checks or settings.
     pub fn is_empty(&self) -> bool {
         let ChangeReport { moves, records, services, clusters, checks, settings, signing, broken, .. } = self;
         moves.is_empty()
@@ -253,9 +241,8 @@ impl ChangeReport {
     }
 }
 
-/// Fills in the share of queries affected by each of `moves`, the clients that a configuration change sends
-/// to another cluster. `answer_counts` is a running server's number of answers per cluster under the old
-/// configuration, `before`. Assumes that a cluster's queries are spread evenly over its clients.
+/// Fills in each move's share of queries from `answer_counts`, which are per cluster under `before`. Assumes
+/// that a cluster's queries are spread evenly over its clients.
 fn add_query_shares(
     moves: &mut [ServiceMoves],
     before: &DiffSide<'_>,

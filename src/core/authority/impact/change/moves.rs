@@ -23,8 +23,8 @@ use crate::topology::geo::location_table::{LocationRange, LocationTable};
 /// Maximum number of countries, and of autonomous systems, listed for a move.
 const ORIGINS_MAX: usize = 5;
 
-/// Computes which clients a configuration change moves to another cluster, for all services that exist both
-/// `before` and `after` it. Services that give each client the same clusters share one entry.
+/// Covers the services that exist on both sides. Services that give each client the same clusters share one
+/// entry.
 pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ServiceMoves> {
     let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
     let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
@@ -98,8 +98,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
     moves.collect()
 }
 
-/// Returns a message if the old and new client-to-cluster maps in `sides` are based on different tables of
-/// measured round-trip times.
+/// Returns a message if the two maps are based on different RTT tables.
 fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<String> {
     let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
     let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
@@ -118,14 +117,10 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
 }
 
 impl DiffSide<'_> {
-    /// Returns the `spread_answers` setting of the service behind `route`: the maximum number of clusters
-    /// whose addresses appear in one DNS answer.
     fn spread_answers(&self, route: &ServiceRoute) -> u8 {
         self.snapshot.plan.services[route.service.0 as usize].spread_answers
     }
 
-    /// Returns the steering policy in this (old or new) configuration from which the client-to-cluster `map`
-    /// was compiled.
     fn policy(&self, map: &RoutingMap) -> &Policy {
         let mut policies = self.snapshot.plan.policies.iter();
         policies
@@ -133,8 +128,6 @@ impl DiffSide<'_> {
             .expect("every map is compiled from a policy in the plan")
     }
 
-    /// Returns a calculator for the latency from clients to the clusters of `map`, under its policy in this
-    /// (old or new) configuration.
     fn path_costs<'m>(&'m self, map: &'m RoutingMap) -> PathCosts<'m> {
         let plan = &*self.snapshot.plan;
         PathCosts::new(self.policy(map), &map.candidates, &plan.inventory)
@@ -153,8 +146,7 @@ struct MoveGroupKey {
 /// A representative route of a group, and the record types of each service by name.
 type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>>);
 
-/// Returns all routes (the steering settings of one service and address family) that choose a cluster for
-/// clients, by service name and family.
+/// Returns the routes that choose a cluster, by service name and family.
 pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
     let named = plan.routes.iter().filter_map(|route| {
         let service = &plan.services[route.service.0 as usize];
@@ -181,9 +173,6 @@ struct DiffAssigner<'s> {
 }
 
 impl<'s> DiffAssigner<'s> {
-    /// Creates a simulator of which clusters clients get under the old and new configurations in `sides`, to
-    /// find the clients that a configuration change moves. Numbers the clusters by name, so that a cluster
-    /// has the same index in both configurations.
     fn new(sides: [&'s DiffSide<'s>; 2]) -> DiffAssigner<'s> {
         let mut keys: Vec<Arc<str>> = Vec::new();
         let key_indexes = sides.map(|side| {
@@ -200,9 +189,8 @@ impl<'s> DiffAssigner<'s> {
         DiffAssigner { sides, keys, key_indexes, cache: HashMap::new() }
     }
 
-    /// Returns the clusters in a service's DNS answer for each distinct cluster preference order of its
-    /// clients, under the old (`side` 0) or new (1) configuration. Without slow starts, all clients with
-    /// the same order get the same clusters.
+    /// Returns the answer for each ranked list, under the old (`side` 0) or new (1) plan. Without slow
+    /// starts, all clients of a list get the same clusters.
     fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[ListAnswer]> {
         let DiffAssigner { sides, key_indexes, cache, .. } = self;
         let (snapshot, spread) = (sides[side].snapshot, sides[side].spread_answers(route));
@@ -221,14 +209,12 @@ impl<'s> DiffAssigner<'s> {
         Rc::clone(assignments)
     }
 
-    /// Returns the configured name of the assigned cluster, or `None` if the assignment has no cluster.
     fn assigned_cluster_name(&self, assignment: KeyedAssignment) -> Option<String> {
         assignment.cluster().map(|index| self.keys[usize::from(index)].to_string())
     }
 
-    /// Converts a cluster assignment from the numbering shared by both compared configurations to the cluster
-    /// IDs of the old (`side` 0) or new (1) one. Returns `ServFail` if that configuration does not have the
-    /// cluster.
+    /// Converts a shared cluster index to the ID in the old (`side` 0) or new (1) plan. Returns `ServFail` if
+    /// that plan lacks the cluster.
     fn resolve_in_plan(&self, side: usize, assignment: KeyedAssignment) -> ClientAssignment {
         let id = |key_index| {
             self.key_indexes[side]
@@ -242,8 +228,6 @@ impl<'s> DiffAssigner<'s> {
             .map_or(ClientAssignment::ServFail, |id| assignment.map_cluster(|_| id))
     }
 
-    /// Returns whether the cluster in `assignment` has the same geographic location in the old and the new
-    /// configuration.
     fn has_same_location(&self, assignment: KeyedAssignment) -> bool {
         let location = |side: usize| {
             let id = self.resolve_in_plan(side, assignment).cluster()?;
@@ -252,9 +236,8 @@ impl<'s> DiffAssigner<'s> {
         location(0) == location(1)
     }
 
-    /// Returns the fraction of the clients in the client-to-cluster `map` that each cluster serves, by
-    /// cluster name. `assignments` has the DNS answer for each of the map's cluster preference orders; only
-    /// its first cluster counts. The fractions add up to 1 unless some clients get no healthy cluster.
+    /// Returns each cluster's share by name, counting only the first cluster of each answer. The shares add
+    /// up to 1 unless some clients get no healthy cluster.
     fn cluster_shares(&self, map: &RoutingMap, assignments: &[ListAnswer]) -> BTreeMap<String, f64> {
         let mut shares = BTreeMap::new();
         for (list, assignment) in assignments.iter().map(|answer| &answer.first).enumerate() {
@@ -293,8 +276,7 @@ struct MapSweep<'s> {
 }
 
 impl MapSweep<'_> {
-    /// Compares the old and new client-to-cluster maps in `policy_map` over the address `ranges` of one
-    /// family, and records the clients whose cluster changes. `total` is the family's client count.
+    /// Records the clients in `ranges` whose cluster changes. `total` is the family's client count.
     fn sweep_family(
         &mut self,
         family: IpFamily,
@@ -323,10 +305,8 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Records which clients in an address `range` change cluster between the `old` and `new`
-    /// client-to-cluster maps, if the range's traffic is split between clusters by percentage. Compares each
-    /// old part of the split with the new parts that it overlaps. `from` and `to` index the range's old and
-    /// new cluster preference lists, and `total` is the client count of the address family.
+    /// For a range whose traffic is split by percentage, compares each old part with the new parts that it
+    /// overlaps. `from` and `to` index its old and new ranked lists.
     fn add_split_range(
         &mut self,
         family: IpFamily,
@@ -346,9 +326,7 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Records which clients in an address range change cluster between the old and new configuration, as a
-    /// share of `total` clients. `from` and `to` are the indexes of the range's old and new cluster
-    /// preference lists.
+    /// `from` and `to` index the range's old and new ranked lists. `total` is the family's client count.
     fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], range: (u64, u64), total: f64) {
         let (old_answers, new_answers) = (self.old_assignments, self.new_assignments);
         let (old, new) = (&old_answers[from as usize], &new_answers[to as usize]);
@@ -359,8 +337,8 @@ impl MapSweep<'_> {
         }
     }
 
-    /// Records that the clients in the address range `first..=last` move between the old and new cluster
-    /// assignments in `key`, as a share of `total` clients. `first_cluster` came first in their old answer.
+    /// Records that `first..=last` moves between the assignments in `key`. `first_cluster` came first in the
+    /// old answer.
     fn add_range(
         &mut self,
         family: IpFamily,
@@ -421,12 +399,8 @@ fn for_each_location_range<A: Copy>(
     }
 }
 
-/// Builds the report of how a configuration change moves the clients of identically steered services, from
-/// `flows`, the moved clients by old and new cluster. The caller fills in the service names.
-///
-/// `route` is one of those services in the new configuration, `after`. `path_costs` gives client-to-cluster
-/// latencies under the old and new configurations, and `has_clients` says whether IPv4 and IPv6 have known
-/// clients.
+/// Builds one group's report from `flows`. `route` is one of its services in the new plan. The caller fills
+/// in the service names.
 fn summarize_flows(
     flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
     path_costs: &mut [PathCosts<'_>; 2],
@@ -503,9 +477,8 @@ fn summarize_flows(
     }
 }
 
-/// Returns the countries or autonomous systems that contribute the most clients to a move between clusters
-/// (`flow`), largest first. `name` maps a location ID to its country or AS. `has_clients` says whether IPv4
-/// and IPv6 have known clients; a family without any is ignored.
+/// Returns the countries or autonomous systems with the most clients in `flow`, largest first. `name` maps a
+/// location ID to one.
 fn top_origins(
     flow: &DiffFlow,
     has_clients: [bool; 2],
@@ -525,8 +498,7 @@ fn top_origins(
     origins
 }
 
-/// Returns, by cluster name, the fraction of the clients that each cluster serves under one configuration
-/// (`side`), summed over all services. The clients of each service count as 1 per address family.
+/// Sums each cluster's share over all services. The clients of each service count as 1 per address family.
 pub(super) fn total_cluster_shares(side: &DiffSide<'_>) -> BTreeMap<String, f64> {
     let plan = &*side.snapshot.plan;
     let (mut assigner, mut totals) = (DiffAssigner::new([side, side]), BTreeMap::new());

@@ -56,7 +56,6 @@ fn clear_serial(record: &Record) -> Record {
     record
 }
 
-/// Looks up the zone with this origin in `side`, the old or the new configuration of a comparison.
 fn find_served_zone<'s>(side: &DiffSide<'s>, origin: &Name) -> Option<&'s ServedZone> {
     let plan = &side.snapshot.plan;
     plan.apexes.get(origin).map(|zone| &plan.served_zones[*zone as usize])
@@ -93,8 +92,7 @@ fn find_stale_serials(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String
     messages.collect()
 }
 
-/// Returns the services (steered DNS names) whose settings differ between the configurations `before` and
-/// `after`, by name. Excludes their HTTPS, SVCB and SRV records.
+/// Excludes the services' HTTPS, SVCB and SRV records.
 pub(super) fn diff_services(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
     let [old, new] = [before, after].map(|side| describe_services(&side.snapshot.plan));
     diff_details(&old, &new, String::clone)
@@ -136,8 +134,8 @@ fn describe_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
     details.collect()
 }
 
-/// Returns descriptions of the zones, services and service record types that the configuration `before`
-/// answers but `after` does not. A service that a static record replaces does not count.
+/// Describes the zones, services and record types that are no longer answered. A service that a static record
+/// replaces does not count.
 pub(super) fn find_unanswered(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String> {
     let is_served = |name: &Name| after.zones.iter().any(|(origin, _)| name.is_within(origin));
     let zones = before.zones.iter().map(|(origin, _)| origin).filter(|origin| !is_served(origin));
@@ -183,8 +181,6 @@ pub(super) fn find_unanswered(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Ve
     unanswered
 }
 
-/// Returns the clusters and nodes that were added, removed or modified between the configurations `before`
-/// and `after`, ordered by name.
 pub(super) fn diff_clusters(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
     let [old, new] = [before, after].map(|side| describe_clusters(&side.snapshot.plan.inventory));
     diff_details(&old, &new, String::clone)
@@ -269,8 +265,6 @@ fn describe_check(check: &HealthCheck) -> Vec<String> {
     details
 }
 
-/// Returns the zones whose DNS UPDATE permissions (`[dynamic]`) differ between the configurations `before`
-/// and `after`.
 pub(super) fn diff_dynamic_settings(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ObjectChange> {
     let details =
         |zone: &ServedZone| Some((zone.origin.to_string(), zone.dynamic.as_ref()?.describe_permissions()));
@@ -303,14 +297,12 @@ fn describe_dnssec_settings(plan: &Plan) -> BTreeMap<String, Vec<String>> {
     details.collect()
 }
 
-/// Returns the configuration keyword that the table `keywords` pairs with `value`, or an empty string if
-/// there is none.
+/// Returns an empty string if `value` has no keyword.
 fn find_keyword<T: Copy + PartialEq>(keywords: &[(&'static str, T)], value: T) -> &'static str {
     keywords.iter().find(|(_, candidate)| *candidate == value).map_or("", |(keyword, _)| keyword)
 }
 
-/// Compares old and new configuration objects, each given as a key and a list of its settings as strings.
-/// Returns the added, removed and modified objects with only the strings that differ. `label` formats a key
+/// Returns the added, removed and modified objects with only the details that differ. `label` formats a key
 /// for display.
 pub(super) fn diff_details<K: Ord>(
     old: &BTreeMap<K, Vec<String>>,

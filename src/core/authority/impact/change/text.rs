@@ -19,8 +19,7 @@ const LISTED_MAX: usize = 40;
 const ORIGIN_SHARE_MIN: f64 = 0.005;
 
 impl ChangeReport {
-    /// Returns a one-line summary of a configuration change: names no longer served, clients that move or
-    /// lose their answer, and the numbers of changed objects.
+    /// Returns a one-line summary.
     pub fn summary(&self) -> String {
         let mut parts = Vec::new();
         if !self.gone.is_empty() {
@@ -61,7 +60,6 @@ impl ChangeReport {
         text
     }
 
-    /// Formats the report for a terminal.
     pub fn format_text(&self) -> String {
         let mut out = format!("{}\n", self.summary());
         for group in &self.moves {
@@ -120,8 +118,8 @@ impl ChangeReport {
         out
     }
 
-    /// Formats this report of a configuration change as Markdown for a pull request. Text from the
-    /// configuration is either escaped or follows a `+` or `-` in a code block, so it cannot close the block.
+    /// Text from the configuration is either escaped or follows a `+` or `-` in a code block, so it cannot
+    /// close the block.
     pub fn format_markdown(&self) -> String {
         let mut out = format!("### {}\n", escape_sentence(&self.summary()));
         if !self.broken.is_empty() {
@@ -184,8 +182,7 @@ impl ChangeReport {
         out
     }
 
-    /// Returns the nonempty lists of objects that the configuration change affects, each with its title in
-    /// the report.
+    /// Returns the nonempty sections, each with its title.
     fn change_sections(&self) -> impl Iterator<Item = (&'static str, &[ObjectChange])> {
         let all = [
             ("server settings", &self.settings),
@@ -204,8 +201,6 @@ pub(super) fn abbreviate_names(names: &[String], noun: &str) -> String {
     names.first().map(|first| format_and_others(first, names.len() - 1, noun)).unwrap_or_default()
 }
 
-/// Formats a message that says what share of these services' clients no longer get a usable answer after a
-/// configuration change.
 pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
     format!(
@@ -214,8 +209,7 @@ pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
     )
 }
 
-/// Returns a note for the change report that gives the old and new `spread_answers` (clusters per DNS
-/// answer), and explains why it moves clients although their nearest cluster may be unchanged.
+/// Explains why a change of `spread_answers` moves clients although their nearest cluster may be unchanged.
 fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
     let value =
         if before == after { format!("is {after}") } else { format!("changes from {before} to {after}") };
@@ -228,9 +222,8 @@ fn describe_spread(SpreadChange { before, after }: SpreadChange) -> String {
 /// Number of moves to list if all of them are small.
 const SMALL_LISTED: usize = 5;
 
-/// Selects which moves of clients between clusters get their own line in a configuration change report, and
-/// counts the rest. Moves of less than 0.1% of the clients between working clusters are omitted. If all moves
-/// are that small, as when a single carrier moves, the largest few are listed.
+/// Selects the moves that get their own line, and counts the rest: those of less than 0.1% between working
+/// clusters. If all moves are that small, as when a single carrier moves, the largest few are listed.
 fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
     let mut listed: Vec<&ConfigMove> = moves
         .iter()
@@ -243,8 +236,7 @@ fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
     (listed, others)
 }
 
-/// Formats the countries and autonomous systems of the clients that a configuration change moves between two
-/// clusters: `ID 62%, MY 20%; AS7713 58%`.
+/// Formats text such as `ID 62%, MY 20%; AS7713 58%`.
 fn format_origins(movement: &ConfigMove) -> String {
     let list = |origins: &[OriginShare]| {
         let visible = origins.iter().filter(|origin| origin.part >= ORIGIN_SHARE_MIN);
@@ -257,8 +249,7 @@ fn format_origins(movement: &ConfigMove) -> String {
     lists.into_iter().filter(|list| !list.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// Formats a configuration change to one object, such as an RRset or a cluster, as one line: `~
-/// www.live.example.com. CNAME: 3600 play -> 3600 watch`.
+/// Formats a line such as `~ www.live.example.com. CNAME: 3600 play -> 3600 watch`.
 fn format_change_line(change: &ObjectChange) -> String {
     let [removed, added] = [&change.removed, &change.added].map(|details| details.join(", "));
     match (change.kind, removed.is_empty(), added.is_empty()) {

@@ -6,7 +6,6 @@
 
 use super::split_string;
 
-/// The POSIX character classes.
 const POSIX_CLASSES: [&str; 12] = [
     "[:alnum:]",
     "[:alpha:]",
@@ -32,8 +31,7 @@ pub(super) fn has_valid_regexp(rdata: &[u8]) -> bool {
     regexp().is_some_and(|regexp| regexp.is_empty() || check_substitution(regexp).is_some())
 }
 
-/// Validates the substitution expression in a NAPTR record's REGEXP field: `!expression!replacement!flags`,
-/// where `!` is any delimiter. Returns `None` if it is invalid.
+/// Validates `!expression!replacement!flags`, where `!` is any delimiter.
 fn check_substitution(text: &[u8]) -> Option<()> {
     let (&delimiter, rest) = text.split_first()?;
     if matches!(delimiter, b'0'..=b'9' | b'\\' | b'i') || text.contains(&0) {
@@ -73,8 +71,7 @@ enum PreviousToken {
     Unrepeatable,
 }
 
-/// Counts the parenthesized groups in the POSIX regular expression of a NAPTR record. Returns `None` if the
-/// expression is invalid.
+/// Returns `None` if the expression is invalid.
 fn count_groups(mut text: &[u8]) -> Option<u8> {
     use PreviousToken::{Atom, GroupStart, Nothing, Unrepeatable};
     let (mut groups, mut open, mut previous) = (0u8, 0u8, Nothing);
@@ -111,8 +108,8 @@ fn count_groups(mut text: &[u8]) -> Option<u8> {
     (open == 0 && previous != Nothing).then_some(groups)
 }
 
-/// Skips a repetition count in a regular expression; `text` starts after the `{`, with `m}`, `m,}` or `m,n}`.
-/// Returns the text after the `}`, or `None` if the count is invalid.
+/// `text` starts after the `{`, with `m}`, `m,}` or `m,n}`. Returns the text after the `}`, or `None` if the
+/// count is invalid.
 fn skip_bound(text: &[u8]) -> Option<&[u8]> {
     let end = text.iter().position(|byte| *byte == b'}')?;
     let bound = std::str::from_utf8(&text[..end]).ok().filter(|bound| !bound.contains('+'))?;
@@ -121,8 +118,7 @@ fn skip_bound(text: &[u8]) -> Option<&[u8]> {
     (high.is_empty() || high.parse::<u8>().ok()? >= low).then_some(&text[end + 1..])
 }
 
-/// Skips a bracket expression, such as `[a-z]`, in a regular expression; `text` starts after the `[`. Returns
-/// the text after the `]`, or `None` if the expression is invalid.
+/// `text` starts after the `[`. Returns the text after the `]`, or `None` if the expression is invalid.
 fn skip_brackets(text: &[u8]) -> Option<&[u8]> {
     let mut text = text.strip_prefix(b"^").unwrap_or(text);
     let (mut is_first, mut is_after_range) = (true, false);

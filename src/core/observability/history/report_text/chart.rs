@@ -31,14 +31,13 @@ struct ChartTimeRange {
 }
 
 impl ChartTimeRange {
-    /// Returns the horizontal position of the Unix time `ms`, from 0 at the left edge to 1 at the right.
     fn position(self, ms: u64) -> f64 {
         (ms.clamp(self.since_ms, self.until_ms) - self.since_ms) as f64
             / (self.until_ms - self.since_ms) as f64
     }
 
-    /// Builds a labeled row of the incident report's timeline chart, with a bar for each of `spans` (a start
-    /// and an end) that is within this time range. Joins bars that touch.
+    /// Builds a lane with a bar for each of `spans` (a start and an end) within this range. Joins bars that
+    /// touch.
     fn build_lane(
         self,
         label: String,
@@ -59,8 +58,7 @@ impl ChartTimeRange {
 }
 
 impl ReportSectionBuilder<'_> {
-    /// Lays out the incident report's chart of the affected share of traffic, node failures, changes, alerts
-    /// and data gaps. It covers the incident and not the whole period, and is `None` without an incident.
+    /// The chart covers the incident and not the whole period, and is `None` without an incident.
     pub(super) fn build_chart(&self) -> Option<ReportChart> {
         let (report, traffic) = (self.report, &self.report.summary.traffic);
         let (since, until) = (report.summary.since?.max(report.since), report.summary.until?);
@@ -103,9 +101,8 @@ impl ReportSectionBuilder<'_> {
         })
     }
 
-    /// Builds a row of the incident report's timeline chart for each cluster that had nodes down, with bars
-    /// for those times, in the order of their first failures. If there are too many clusters, the last ones
-    /// share a row.
+    /// Builds a lane for each cluster that had nodes down, in the order of their first failures. If there are
+    /// too many, the last share one.
     fn cluster_lanes(&self, range: ChartTimeRange) -> Vec<ReportChartLane> {
         let mut by_cluster: BTreeMap<&str, Vec<&NodeFailure>> = BTreeMap::new();
         for failure in &self.report.failures {

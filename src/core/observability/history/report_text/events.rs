@@ -15,8 +15,7 @@ const INVENTORY_MERGE_WINDOW_MS: u64 = 300_000;
 type EventGroup<'s> = Vec<&'s MergedEntry<ReportEvent>>;
 
 impl ReportSectionBuilder<'_> {
-    /// Builds the incident report's "Other events" table, of the logged events that have no section of
-    /// their own. The steps in which a cluster scaled up or down share a row.
+    /// The steps in which a cluster scaled up or down share a row.
     pub(super) fn events_section(&self) -> ReportSection {
         let rows = group_events(&self.report.events).into_iter().map(|group| {
             let cells = vec![group[0].content.kind.clone(), describe_events(&group)];
@@ -47,9 +46,8 @@ fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
     groups
 }
 
-/// Returns the text for one row of the incident report's event table: a single event, or the total of several
-/// changes to a cluster's discovered nodes, such as `inventory of cluster sin: 8 nodes draining, 8 nodes
-/// removed within 25.0 s`.
+/// Describes a single event, or a total such as `inventory of cluster sin: 8 nodes draining, 8 nodes removed
+/// within 25.0 s`.
 fn describe_events(group: &[&MergedEntry<ReportEvent>]) -> String {
     let (first, last) = (group[0], group[group.len() - 1]);
     let Some(first_change) = inventory_change(&first.content).filter(|_| group.len() > 1) else {

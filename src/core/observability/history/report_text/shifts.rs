@@ -66,8 +66,6 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
-    /// Builds the incident report's table of all periods in which clients did not get healthy nodes of their
-    /// preferred cluster.
     pub(super) fn traffic_shifts_section(&self) -> ReportSection {
         let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
         let rows = self.traffic_shift_rows(&shifts);
@@ -158,9 +156,8 @@ impl ReportSectionBuilder<'_> {
     }
 }
 
-/// Merges the `groups` of traffic shifts (periods in which clients did not get healthy nodes of their
-/// preferred cluster) that overlap in time or follow each other closely. The earliest shift comes first in
-/// each group, in both the input and the result.
+/// Merges the groups that overlap or follow each other closely. The earliest shift comes first in each group,
+/// in input and result.
 fn merge_adjacent_groups(mut groups: Vec<Vec<&TrafficShift>>) -> Vec<Vec<&TrafficShift>> {
     groups.sort_by_key(|group| group[0].since);
     let (mut merged, mut until_ms): (Vec<Vec<&TrafficShift>>, u64) = (Vec::new(), 0);
@@ -175,15 +172,12 @@ fn merge_adjacent_groups(mut groups: Vec<Vec<&TrafficShift>>) -> Vec<Vec<&Traffi
     merged
 }
 
-/// Returns for how many seconds of the incident report's period at least one of `shifts` kept clients from
-/// healthy nodes of their preferred cluster. Overlapping times count once.
+/// Counts only time within the report's period, and overlapping times once.
 fn total_duration_secs(shifts: &[&TrafficShift]) -> f64 {
     let phases: Vec<_> = shifts.iter().map(|shift| shift.as_phased()).collect();
     TrafficImpact::measure_address_space(&phases).duration_s
 }
 
-/// Returns the incident report's text for what the clients in a traffic shift got instead of healthy nodes of
-/// their preferred cluster: another cluster's name, unhealthy nodes, NODATA or no answer.
 fn describe_destination(key: &TrafficShiftKey) -> String {
     match (&key.to, &*key.gets) {
         (Some(to), "answered") => to.clone(),
@@ -201,8 +195,7 @@ fn describe_reason(key: &TrafficShiftKey) -> String {
     cause.into_iter().chain(idle.map(describe_idle_cluster)).collect::<Vec<_>>().join("; ")
 }
 
-/// Returns the incident report's text on why a cluster with healthy nodes did not get the clients that prefer
-/// it: "sin was operational but …".
+/// Returns a phrase such as "sin was operational but …".
 fn describe_idle_cluster(idle: &IdleCluster) -> String {
     let reason = describe_skip_reason(idle.why);
     format!("{} was operational but {}", idle.cluster, reason.strip_prefix("was ").unwrap_or(reason))

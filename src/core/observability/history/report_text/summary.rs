@@ -11,8 +11,6 @@ use crate::authority::impact::text::format_percent;
 use crate::observability::history::report::NodeFailure;
 
 impl ReportSectionBuilder<'_> {
-    /// Returns the incident report's summary as labels and sentences: what failed, when, the time to detect,
-    /// the time to fail over, and the share of traffic affected.
     pub(super) fn summary_lines(&self) -> Vec<(&'static str, String)> {
         vec![
             ("Failure", self.describe_failure()),
@@ -23,7 +21,6 @@ impl ReportSectionBuilder<'_> {
         ]
     }
 
-    /// Says which nodes were down and why, or else why clients were rerouted.
     fn describe_failure(&self) -> String {
         let summary = &self.report.summary;
         match (self.report.failures.first(), self.report.moves.first()) {
@@ -71,7 +68,6 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
-    /// Says when the first node failure or rerouting started, and when the last one ended.
     fn describe_time(&self) -> String {
         let summary = &self.report.summary;
         let Some((since, until)) = summary.since.zip(summary.until) else {
@@ -85,8 +81,6 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
-    /// Returns the incident report's sentence on how long it took from a node's first failed probe until it
-    /// was marked down.
     fn describe_detection(&self) -> String {
         match self.report.summary.detection_s {
             Some(seconds) => {
@@ -97,8 +91,6 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
-    /// Says how long it took to remove failed nodes from DNS answers, and how many were removed late or
-    /// never.
     fn describe_failover(&self) -> String {
         let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
             let failures = self.report.failures.iter().filter(|failure| predicate(failure));
@@ -126,7 +118,6 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
-    /// Says which share of traffic did not get healthy nodes of its preferred cluster, and for how long.
     fn describe_traffic(&self) -> String {
         let traffic = &self.report.summary.traffic;
         if traffic.timeline.is_empty() {

@@ -38,8 +38,8 @@ pub(super) fn match_qualified_city(words: &[String]) -> PlaceMatch {
     match_city(words, |_| false)
 }
 
-/// Finds the city in the `words` of a name such as `edge-ams-2`, ignoring numbers, roles such as `edge`,
-/// compass directions and the names of hosting providers.
+/// Finds the city in a name such as `edge-ams-2`, ignoring numbers, roles, compass directions and hosting
+/// providers.
 pub(super) fn match_city_in_label(words: &[String]) -> PlaceMatch {
     match_city(words, |word| is_neutral_word(word) || is_listed(tables::CITY_COMPANION_WORDS, word))
 }
@@ -55,9 +55,8 @@ pub(super) fn is_ordinary_word(code: &str) -> bool {
     is_listed(tables::WORDLIKE_CODES, code)
 }
 
-/// Finds the cities whose name or airport code occurs in the `words` of a location name, such that each other
-/// word either describes the city (its state or country, for example) or satisfies `is_ignorable`. The
-/// longest such name wins.
+/// Finds the cities whose name or airport code occurs in `words`, such that each other word describes the
+/// city (its state or country, for example) or satisfies `is_ignorable`. The longest such name wins.
 fn match_city(words: &[String], is_ignorable: fn(&str) -> bool) -> PlaceMatch {
     let words: Vec<String> = split_at_digits(words).into_iter().flat_map(split_country_prefix).collect();
     let mut mentioned = Vec::new();
@@ -115,8 +114,8 @@ fn describes_city(words: &[String], city: &'static DataCenterCity, is_ignorable:
     is_covered[words.len()]
 }
 
-/// Returns the names and codes of the state, country and continent of `city`, each in lowercase and without
-/// spaces or accents, for matching against the words of a location name.
+/// Returns the names and codes of the city's state, country and continent, in lowercase and without spaces or
+/// accents.
 fn area_names(city: &DataCenterCity) -> Vec<String> {
     let mut names = country_names(city);
     for (state, _) in tables::STATES.iter().filter(|(_, codes)| is_listed(codes, city.airport_code())) {
@@ -137,16 +136,15 @@ fn area_names(city: &DataCenterCity) -> Vec<String> {
     names
 }
 
-/// Returns the ISO code and the names of the country of `city`, each in lowercase and without spaces or
-/// accents, for matching against the words of a location name.
+/// Returns the ISO code and the names of the city's country, in lowercase and without spaces or accents.
 fn country_names(city: &DataCenterCity) -> Vec<String> {
     let country = city.country();
     let row = tables::COUNTRY_NAMES.split('|').find(|row| row.split(';').next() == Some(country.code()));
     row.unwrap_or(country.code()).split(';').map(to_single_word).collect()
 }
 
-/// Returns whether `word`, a part of a location name, is a number or a single letter. Such words only
-/// distinguish data centers in one city, as in `fra-2` or `fra-b`.
+/// Returns whether `word` is a number or a single letter, which only distinguishes data centers in one city:
+/// `fra-2`, `fra-b`.
 fn is_numbering(word: &str) -> bool {
     word.len() == 1 || word.bytes().all(|byte| byte.is_ascii_digit())
 }

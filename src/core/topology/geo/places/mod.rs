@@ -24,7 +24,6 @@ const WORDS_MAX: usize = 12;
 /// Locations this close together give most clients the same nearest cluster.
 const NEARBY_KM: f64 = 500.0;
 
-/// The result of looking for a city in a text.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PlaceMatch {
     /// The text identifies this city.
@@ -43,8 +42,7 @@ pub enum PlaceMatch {
 }
 
 impl PlaceMatch {
-    /// Returns the city that a location name was matched to, or `None` if the name is ambiguous or unknown,
-    /// so that the operator must be asked.
+    /// Returns `None` if the name is ambiguous or unknown, so that the operator must be asked.
     pub fn city(&self) -> Option<&'static DataCenterCity> {
         match *self {
             PlaceMatch::Found(city) | PlaceMatch::Assumed { city, .. } => Some(city),
@@ -52,8 +50,7 @@ impl PlaceMatch {
         }
     }
 
-    /// Returns all cities that the looked-up location name may refer to: the match, the alternatives if it is
-    /// ambiguous, or the near matches if it is unknown.
+    /// Returns the match, the alternatives if the name is ambiguous, or the near matches if it is unknown.
     pub fn candidates(&self) -> Vec<&'static DataCenterCity> {
         match self {
             PlaceMatch::Found(city) => vec![*city],
@@ -93,9 +90,8 @@ pub fn find_provider_region(provider: CloudProvider, region: &str) -> Option<&'s
     (words.len() <= WORDS_MAX).then(|| match_region(&words, Some(provider))?.city())?
 }
 
-/// Finds the city of the cloud region, such as `us-east-1`, that the `words` of a location name contain, and
-/// returns `None` if they contain none. Only the regions of `provider` count, or else those of the provider
-/// that one of the words names.
+/// Returns `None` if `words` contain no cloud region. Only the regions of `provider` count, or else those of
+/// the provider that one of the words names.
 fn match_region(words: &[String], provider: Option<CloudProvider>) -> Option<PlaceMatch> {
     let provider = provider.or_else(|| words.iter().find_map(|word| CloudProvider::from_word(word)));
     let found = words::spans_longest_first(words.len()).find_map(|span| {
@@ -144,7 +140,6 @@ fn city_by_code(code: &str) -> &'static DataCenterCity {
     known_cities().find(|city| city.airport_code() == code).expect("built-in tables refer to known cities")
 }
 
-/// Appends those of `more` to `cities` that it does not contain yet.
 fn extend_unique(
     cities: &mut Vec<&'static DataCenterCity>,
     more: impl IntoIterator<Item = &'static DataCenterCity>,

@@ -51,22 +51,18 @@ pub struct PrefixMap {
 struct RootEntry(u32);
 
 impl RootEntry {
-    /// Creates an entry of the prefix trie's root table that holds a lookup result directly: `value` in the
-    /// upper 24 bits and `prefix_len` in the low byte.
     fn new_leaf(value: u32, prefix_len: u8) -> RootEntry {
         RootEntry(value << 8 | u32::from(prefix_len))
     }
 
-    /// Creates an entry of the prefix trie's root table that points to the trie node at `index`, marked by
-    /// bit 7. Panics if `index` exceeds 31 bits.
+    /// Panics if `index` exceeds 31 bits.
     fn from_node_index(index: usize) -> RootEntry {
         let index = u32::try_from(index).ok().filter(|index| index >> 31 == 0);
         let index = index.expect("the prefix map has fewer than 2^31 nodes");
         RootEntry(index >> 7 << 8 | 0x80 | index & 0x7f)
     }
 
-    /// Returns the index of the prefix trie node that this root table entry points to, or `None` if the entry
-    /// holds a lookup result directly.
+    /// Returns `None` for a leaf.
     #[inline]
     fn node_index(self) -> Option<usize> {
         (self.0 & 0x80 != 0).then_some((self.0 >> 8 << 7 | self.0 & 0x7f) as usize)
@@ -98,7 +94,6 @@ enum RunTable {
     Wide(Arc<[u32]>),
 }
 
-/// The decoded entry of a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunEntry {
     Value(u32),
@@ -110,8 +105,6 @@ const NARROW_NODE_FLAG: u16 = 1 << 15;
 const WIDE_NODE_FLAG: u32 = 1 << 31;
 
 impl RunTable {
-    /// Returns what the prefix trie stores for the run (adjacent subnetworks with the same entry) at `index`:
-    /// a value or a child node.
     #[inline]
     fn get_entry(&self, index: usize) -> RunEntry {
         match self {
@@ -124,7 +117,6 @@ impl RunTable {
         }
     }
 
-    /// Returns the heap memory, in bytes, that this table of prefix trie entries occupies.
     fn size_bytes(&self) -> usize {
         match self {
             RunTable::Narrow(runs) => size_of_val(&**runs),
@@ -134,17 +126,14 @@ impl RunTable {
 }
 
 impl TrieNode {
-    /// Returns one 64-bit word of the `run_starts` bitmap, which has a bit for each of the node's
-    /// subnetworks, set where a run of equal entries starts.
     #[inline]
     fn bitmap_word(&self, index: usize) -> u64 {
         let [low, high] = self.run_starts[index];
         u64::from(high) << 32 | u64::from(low)
     }
 
-    /// Finds the run (adjacent subnetworks with the same entry) that contains this node's subnetwork number
-    /// `index`. Returns the run's index within the node, and log2 of the size of the largest aligned block
-    /// around `index` that fits in the run.
+    /// Returns the index within the node of the run that contains network `index`, and log2 of the size of
+    /// the largest aligned block around `index` that fits in the run.
     #[inline]
     fn find_run(&self, index: u32) -> (u32, u32) {
         let (word_index, bit) = ((index / 64) as usize, index % 64);
@@ -170,15 +159,12 @@ impl TrieNode {
 pub(crate) struct MappedPrefix {
     /// The leading 64 bits of the first address.
     pub key: u64,
-    /// The prefix length.
     pub prefix_len: u8,
-    /// The value of all addresses in the prefix.
     pub value: u32,
 }
 
 impl PrefixMap {
-    /// Builds a prefix trie that maps every IP address of one family to a value. Each `(start, value)` in
-    /// `runs` applies from the address `start` up to the next start. Addresses are given as their leading 64
+    /// Each `(start, value)` in `runs` applies up to the next start. Addresses are given as their leading 64
     /// bits, which for IPv4 is `u64::from(address) << 32`.
     ///
     /// The starts must be sorted, the first must be 0, and each must be aligned to `max_prefix_len`
@@ -190,7 +176,6 @@ impl PrefixMap {
         builder.finish()
     }
 
-    /// Creates a map with the value 0 for every address.
     pub fn new_zeroed() -> PrefixMap {
         PrefixMap::new([], 16)
     }
@@ -301,7 +286,6 @@ impl PrefixMap {
         }
     }
 
-    /// Deserializes a prefix trie written by `encode`. Returns `None` if the input is truncated.
     pub(crate) fn decode(reader: &mut BinaryReader<'_>) -> Option<PrefixMap> {
         /// Reads `count` items of `N` bytes each and converts them. Returns `None` if the input is truncated.
         fn read_table<const N: usize, T>(
@@ -335,7 +319,6 @@ impl PrefixMap {
         Some(PrefixMap { root, nodes, entries, prefix_count, view: None })
     }
 
-    /// Returns the number of IP prefixes into which this map divides the address space.
     pub fn prefix_count(&self) -> usize {
         self.prefix_count
     }
@@ -473,8 +456,7 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Maps the next prefix in address order to `value`, and finishes every trie node that it fills up. `key`
-    /// is the leading 64 bits of the prefix's first address.
+    /// Prefixes come in address order. Finishes every trie node that this one fills up.
     fn add_prefix(&mut self, key: u64, prefix_len: u8, value: u32) {
         self.prefix_count += 1;
         // Number of nodes above the prefix: the smallest depth whose networks are no wider than the prefix.
@@ -497,8 +479,7 @@ impl PrefixMapBuilder {
         }
     }
 
-    /// Stores a trie node whose subnetworks are all assigned, and links it as the next entry of its parent
-    /// node or of the root table.
+    /// Stores a full node, and links it as the next entry of its parent or of the root table.
     fn close_node(&mut self, mut full: PartialNode) {
         let to_index =
             |len: usize| u32::try_from(len).expect("the prefix map has fewer than 2^32 entries and nodes");
@@ -547,8 +528,8 @@ impl PrefixMapBuilder {
 }
 
 impl PartialNode {
-    /// Assigns `run`, a value or a child node, to the next `count` subnetworks of this unfinished trie node.
-    /// Adjacent equal values merge. Child nodes are always distinct.
+    /// Assigns `run` to the next `count` networks. Adjacent equal values merge. Child nodes are always
+    /// distinct.
     fn fill_networks(&mut self, run: RunEntry, count: usize) {
         if self.runs.last() != Some(&run) {
             self.run_starts[self.filled / 64] |= 1 << (self.filled % 64);

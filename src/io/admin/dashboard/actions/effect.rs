@@ -11,8 +11,6 @@ use steerdns_core::observability::status::ClusterStatus;
 /// The maximum number of moves in the table. The rest are summed up in one line.
 const MAX_LISTED_MOVES: usize = 8;
 
-/// Renders the dashboard's preview of draining nodes or clearing their override: which clients would move and
-/// where to, followed by any warnings and notes.
 pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
     let (listed, others) = preview.moves.split_at(preview.moves.len().min(MAX_LISTED_MOVES));
     let basis = preview.share_basis.label();
@@ -58,9 +56,8 @@ pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
     }
 }
 
-/// Returns a warning for each of the first few `clusters` that is already above its capacity and would take
-/// over more clients in `moves`, the predicted rerouting for a drain or its removal. Skips moves with a
-/// projected load, because the dashboard's preview table marks those.
+/// Warns about the first few `clusters` that are already above capacity and would take over more clients.
+/// Skips moves with a projected load, because the preview table marks those.
 pub(crate) fn describe_overloaded_destinations(
     moves: &[PreviewedMove],
     clusters: &[ClusterStatus],
@@ -83,8 +80,7 @@ pub(crate) fn describe_overloaded_destinations(
     warnings.take(MAX_LISTED_MOVES).collect()
 }
 
-/// Returns one or two sentences that say how much traffic would move if nodes were drained or their override
-/// cleared, such as `46% of queries will move to another cluster.`
+/// Returns one or two sentences, such as `46% of queries will move to another cluster.`
 fn summarize_moves(preview: &OverridePreview) -> String {
     let describe = |predicate: fn(&PreviewedMove) -> bool, consequence: &str| {
         let mut matching = preview.moves.iter().filter(|moved| predicate(moved)).peekable();
@@ -103,14 +99,11 @@ fn summarize_moves(preview: &OverridePreview) -> String {
     if sentences.is_empty() { "No clients will move.".into() } else { sentences.join(" ") }
 }
 
-/// Returns the total share of traffic, from 0 to 1, of `moves`: groups of clients that are predicted to be
-/// rerouted if nodes are drained or their override is cleared.
 fn sum_shares<'m>(moves: impl Iterator<Item = &'m PreviewedMove>) -> f64 {
     moves.map(|moved| moved.share).sum()
 }
 
-/// Renders a cluster's projected load, given as a fraction of its capacity, and marks an overload. Renders a
-/// dash if the load is unknown.
+/// `utilization` is a fraction of the capacity. Marks an overload, and renders a dash if the load is unknown.
 fn render_load(utilization: Option<f64>) -> Markup {
     match utilization {
         Some(fraction) if fraction > 1.0 => {

@@ -49,15 +49,12 @@ pub(crate) struct ActionResult {
 }
 
 impl ActionForm {
-    /// Creates the dashboard form, with empty fields, in which an operator confirms `action` (drain, or clear
-    /// the override) for the nodes that `target` selects.
     pub(crate) fn new(action: OverrideAction, target: String) -> ActionForm {
         ActionForm { action, target, reason: String::new(), duration: String::new(), is_confirmed: false }
     }
 }
 
-/// Renders the page with the predicted effect of a drain or a clear, and the form that confirms it. `error`
-/// says why the previous submission was rejected.
+/// `error` says why the previous submission was rejected.
 pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, error: Option<&str>) -> Markup {
     let is_drain = form.action == OverrideAction::Drain;
     let title = format!("{} {}", if is_drain { "Drain" } else { "Clear" }, form.target);
@@ -102,8 +99,6 @@ pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, err
     render_page(&title, content)
 }
 
-/// Renders the dashboard page that confirms that nodes have been drained, or that their override has been
-/// cleared.
 pub(crate) fn render_result_page(result: &ActionResult) -> Markup {
     let verb = match result.action {
         OverrideAction::Drain => "Drained",
@@ -117,8 +112,6 @@ pub(crate) fn render_result_page(result: &ActionResult) -> Markup {
     render_page(&format!("{verb} {}{caveat}", result.target), content)
 }
 
-/// Renders a dashboard page whose `message` says why draining nodes or clearing their override is not
-/// possible, or why the result of doing so is not available.
 pub(crate) fn render_notice_page(title: &str, message: &str) -> Markup {
     render_page(
         title,

@@ -23,7 +23,6 @@ pub(super) struct TimeAxis {
     pub(super) steps: usize,
 }
 
-/// A labeled position on a [`TimeAxis`].
 pub(super) struct TimeTick {
     /// The distance from the left edge, such as `12.50%`.
     pub(super) x: String,
@@ -33,33 +32,28 @@ pub(super) struct TimeTick {
 }
 
 impl TimeAxis {
-    /// Creates a dashboard graph's horizontal axis with the start time, interval length and number of
-    /// intervals of the time series in `view`.
     pub(super) fn from_view(view: &SeriesView) -> TimeAxis {
         let (range, start_secs) = (view.range, view.start_unix_s);
         TimeAxis { range, start_secs, step_secs: view.step_s as i64, steps: view.answers_per_s.len() }
     }
 
-    /// Returns the Unix time in seconds at which a graph's time interval with the index `step` starts.
+    /// Returns the Unix time at which `step` starts.
     fn secs_at(self, step: usize) -> i64 {
         self.start_secs + step as i64 * self.step_secs
     }
 
-    /// Returns the period that a range of a graph's time intervals covers, in Unix milliseconds. `steps` are
-    /// the intervals' indexes.
+    /// Returns the period that `steps` cover, in Unix milliseconds.
     pub(super) fn period_ms(self, steps: Range<usize>) -> Range<u64> {
         let ms_at = |step| self.secs_at(step).max(0) as u64 * 1000;
         ms_at(steps.start)..ms_at(steps.end)
     }
 
-    /// Returns the index of the graph's time interval that contains `ms`, a Unix time in milliseconds, or of
-    /// the nearest interval if it is outside the axis.
+    /// Returns the step that contains the Unix time `ms`, or the nearest one if it is outside the axis.
     pub(super) fn step_at(self, ms: u64) -> usize {
         (((ms / 1000) as i64 - self.start_secs) / self.step_secs).clamp(0, self.steps as i64 - 1) as usize
     }
 
-    /// Formats a position or width, measured in steps (the equal time intervals of a graph), as a percentage
-    /// of the axis for an SVG attribute.
+    /// Formats a position or width in steps as a percentage of the axis.
     pub(super) fn format_position(self, steps: f64) -> String {
         format!("{:.2}%", 100.0 * steps / self.steps as f64)
     }
@@ -89,8 +83,7 @@ impl TimeAxis {
         format_utc(secs, if self.range == SeriesRange::Hour { "%H:%M:%S" } else { "%b %-d %H:%M" })
     }
 
-    /// Formats the period that a range of a graph's time intervals covers, such as `03:12:10 to 03:14:00`.
-    /// `steps` are the intervals' indexes.
+    /// Formats a period such as `03:12:10 to 03:14:00`.
     pub(super) fn format_period(self, steps: &Range<usize>) -> String {
         let end =
             if steps.end < self.steps { self.format_time(self.secs_at(steps.end)) } else { "now".into() };
@@ -98,7 +91,6 @@ impl TimeAxis {
     }
 }
 
-/// Formats the Unix time `secs` in UTC with a `strftime` pattern.
 fn format_utc(secs: i64, pattern: &str) -> String {
     Timestamp::from_second(secs).map(|time| time.strftime(pattern).to_string()).unwrap_or_default()
 }

@@ -15,7 +15,6 @@ const PLOT_HEIGHT: f64 = 500.0;
 /// The number of periods in a graph's table, and in its tooltips without JavaScript.
 const SUMMARY_PERIODS: usize = 24;
 
-/// The content of a graph.
 pub(super) struct ChartSpec {
     /// The ID of the HTML element.
     pub(super) id: &'static str,
@@ -35,14 +34,12 @@ pub(super) enum ChartQuantity {
     NodeCount,
 }
 
-/// How a time series is drawn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChartShape {
     Area,
     Line,
 }
 
-/// One time series of a graph.
 pub(super) struct ChartLayer {
     pub(super) label: String,
     /// The CSS classes that select the color.
@@ -55,21 +52,19 @@ pub(super) struct ChartLayer {
 }
 
 impl ChartLayer {
-    /// Returns the most recent value of this time series: that of the time interval in progress, or else that
-    /// of the one before. Returns `None` if neither has a value.
+    /// Returns the value of the step in progress, or else that of the one before.
     fn latest_value(&self) -> Option<f64> {
         self.values.iter().rev().take(2).find_map(|value| *value)
     }
 
-    /// Joins the values of this time series with commas, for the dashboard's script `graphs.js`. A missing
-    /// value is an empty field.
+    /// Joins the values with commas, for `graphs.js`. A missing value is an empty field.
     fn join_values(&self) -> String {
         let fields = self.values.iter().map(|value| value.map(format_plain).unwrap_or_default());
         fields.collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the average or minimum of this time series, depending on `quantity`, over the steps with these
-    /// indexes. Ignores gaps, and returns `None` if there is nothing else.
+    /// Returns the average or minimum, depending on `quantity`. Ignores gaps, and returns `None` if there is
+    /// nothing else.
     fn summarize(&self, steps: Range<usize>, quantity: ChartQuantity) -> Option<f64> {
         let values = self.values.get(steps)?.iter().flatten().copied();
         match (quantity, values.clone().count()) {
@@ -80,8 +75,8 @@ impl ChartLayer {
     }
 }
 
-/// Renders a graph over `axis` with its legend, and a table of the same data as its text alternative.
-/// `overlay` is SVG that is drawn over the plot.
+/// Also renders the legend, and a table of the same data as a text alternative. `overlay` is SVG that is
+/// drawn over the plot.
 pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Markup) -> Markup {
     let outlines = stack_layers(&chart.layers, axis.steps);
     let peak = outlines.iter().flatten().flatten().copied().reduce(f64::max);
@@ -165,9 +160,8 @@ fn render_legend(layers: &[ChartLayer]) -> Markup {
     }
 }
 
-/// Computes the rows of the table that is a graph's text alternative. Divides the time axis into
-/// [`SUMMARY_PERIODS`] periods, and returns for each one with data its range of point indexes and the
-/// formatted average (for node counts, minimum) of each time series.
+/// Divides the time axis into [`SUMMARY_PERIODS`] periods, and returns for each one with data its steps and
+/// each layer's formatted summary.
 fn summarize_periods(chart: &ChartSpec, axis: TimeAxis) -> Vec<(Range<usize>, Vec<String>)> {
     let summarize = |period: usize| {
         let steps = period * axis.steps / SUMMARY_PERIODS..(period + 1) * axis.steps / SUMMARY_PERIODS;
@@ -179,8 +173,8 @@ fn summarize_periods(chart: &ChartSpec, axis: TimeAxis) -> Vec<(Range<usize>, Ve
     (0..SUMMARY_PERIODS).filter_map(summarize).collect()
 }
 
-/// Returns the height at which each time series of a graph is drawn at each of its `steps` points in time:
-/// for a line its value, and for a stacked area its value plus those of the areas before it. `None` is a gap.
+/// Returns each layer's height in each step: for a line its value, and for an area its value plus those of
+/// the areas before it. `None` is a gap.
 fn stack_layers(layers: &[ChartLayer], steps: usize) -> Vec<Vec<Option<f64>>> {
     let mut totals = vec![0.0_f64; steps];
     let mut outlines = Vec::new();
@@ -197,9 +191,8 @@ fn stack_layers(layers: &[ChartLayer], steps: usize) -> Vec<Vec<Option<f64>>> {
     outlines
 }
 
-/// Returns the SVG path for a time series in a plot whose upper edge has the value `top`. Each value is a
-/// horizontal segment as wide as its time interval, and the path breaks at every gap (`None`). If `shape` is
-/// a filled area, the path is closed along zero.
+/// Returns the SVG path for `values` in a plot whose upper edge has the value `top`. Each value is a
+/// horizontal segment one step wide, and the path breaks at every gap. An area is closed along zero.
 fn trace_outline(values: &[Option<f64>], top: f64, shape: ChartShape) -> String {
     let scale = |value: f64| (PLOT_HEIGHT * (1.0 - value / top)).round() as u32;
     let heights: Vec<Option<u32>> = values.iter().map(|value| value.map(scale)).collect();

@@ -15,7 +15,6 @@ const STEPS_PER_MARK: usize = 6;
 /// How many events the tooltip of a mark lists.
 const MAX_EVENTS_PER_TOOLTIP: usize = 3;
 
-/// What a mark stands for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ChangeMarkKind {
     Start,
@@ -24,8 +23,7 @@ enum ChangeMarkKind {
 }
 
 impl ChangeMarkKind {
-    /// Returns which marker (reload, override or server start) the dashboard's graphs show for an event in
-    /// the server's history. A new Git commit counts as a reload.
+    /// A new Git commit counts as a reload.
     fn from_event(event: &ActivityEvent) -> ChangeMarkKind {
         match event.kind.as_str() {
             "start" => ChangeMarkKind::Start,
@@ -34,14 +32,12 @@ impl ChangeMarkKind {
         }
     }
 
-    /// Returns `start`, `reload` or `override`, the name of this kind of event marker in the legend and CSS
-    /// classes of the dashboard's graphs.
+    /// Returns the name in the legend and in CSS classes.
     fn name(self) -> &'static str {
         ["start", "reload", "override"][self as usize]
     }
 
-    /// Returns the SVG path of the symbol that marks this kind of event (reload, override or server start) on
-    /// a graph: a square, triangle or diamond above the point (0, 0).
+    /// Returns the SVG path of a square, triangle or diamond above the point (0, 0).
     fn symbol(self) -> &'static str {
         ["M-3.5-8h7v7h-7z", "M-5-9h10L0 0z", "M0-11l5 5.5L0 0l-5-5.5z"][self as usize]
     }
@@ -89,8 +85,7 @@ fn select_events<'d>(
     selected.collect()
 }
 
-/// Renders the marks for reloads, overrides and server starts on a graph, each with a tooltip. With `cluster`,
-/// omits the overrides of other clusters.
+/// With `cluster`, omits the overrides of other clusters.
 pub(super) fn render_chart_marks(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let axis = TimeAxis::from_view(&data.recorded.series);
     let mut marks: BTreeMap<(usize, ChangeMarkKind), Vec<&ActivityEvent>> = BTreeMap::new();
@@ -115,9 +110,8 @@ pub(super) fn render_chart_marks(data: &DashboardData, cluster: Option<&ClusterS
     }
 }
 
-/// Renders the tick marks for reloads and operator overrides on the health timeline of `cluster`, or of its
-/// `node`. The timeline is one SVG unit wide for each time interval and `height` units high. An override's
-/// tick crosses it, and a reload's tick stays above the bars.
+/// The strip is one SVG unit wide per step and `height` units high. An override's tick crosses it, and a
+/// reload's stays above the bars.
 pub(super) fn render_strip_ticks(
     data: &DashboardData,
     cluster: &ClusterStatus,
@@ -138,8 +132,6 @@ pub(super) fn render_strip_ticks(
     }
 }
 
-/// Renders the legend entries, as HTML list items, for the symbols that mark configuration reloads, operator
-/// overrides and server starts on the dashboard's graphs.
 pub(super) fn render_mark_legend() -> Markup {
     html! {
         @for kind in [ChangeMarkKind::Reload, ChangeMarkKind::Override, ChangeMarkKind::Start] {

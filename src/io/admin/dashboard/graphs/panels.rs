@@ -14,8 +14,8 @@ const HUE_COUNT: usize = 12;
 /// The number of shades of each hue, which distinguish clusters that have the same color on the map.
 const SHADE_COUNT: usize = 3;
 
-/// Returns the graphs for the whole server: the main graph of answers by cluster, and the smaller graphs of
-/// response codes, healthy nodes and probe latency.
+/// Returns the main graph of answers by cluster, and the smaller graphs of response codes, healthy nodes and
+/// probe latency.
 pub(super) fn build_server_charts(data: &DashboardData) -> (ChartSpec, Vec<ChartSpec>) {
     let view = &data.recorded.series;
     let (largest, rest) = split_largest_clusters(&view.clusters);
@@ -46,8 +46,8 @@ pub(super) fn build_server_charts(data: &DashboardData) -> (ChartSpec, Vec<Chart
     (new_chart("graph-answers", "Answers per second by cluster", layers), others)
 }
 
-/// Returns the dashboard graphs for the cluster `name`: the main graph of the DNS answers per second that
-/// point to it, and the smaller graphs of its healthy nodes and probe latency.
+/// Returns the main graph of the cluster's answers, and the smaller graphs of its healthy nodes and probe
+/// latency.
 pub(super) fn build_cluster_charts(data: &DashboardData, name: &str) -> (ChartSpec, Vec<ChartSpec>) {
     let (answers, healthy, nodes, probe_ms) = data
         .recorded
@@ -79,8 +79,6 @@ fn build_rcode_chart(responses: &[RcodeSeries]) -> ChartSpec {
     new_chart("graph-rcodes", "Responses per second by code", layers.collect())
 }
 
-/// Returns the dashboard graph of the number of `healthy` nodes over time, below a line for the `total`
-/// number. Both have one value for each time interval, or `None` for a gap.
 fn build_nodes_chart(healthy: &[Option<u32>], total: &[Option<u32>]) -> ChartSpec {
     let layers = vec![
         new_layer("healthy", "graph-good", ChartShape::Area, healthy),
@@ -89,21 +87,15 @@ fn build_nodes_chart(healthy: &[Option<u32>], total: &[Option<u32>]) -> ChartSpe
     ChartSpec { quantity: ChartQuantity::NodeCount, ..new_chart("graph-nodes", "Healthy nodes", layers) }
 }
 
-/// Returns the dashboard graph of the average duration of successful health check probes. `probe_ms` has that
-/// average for each time interval, or `None` for a gap.
 fn build_latency_chart(probe_ms: &[Option<f32>]) -> ChartSpec {
     let average = new_layer("average", "graph-accent", ChartShape::Line, probe_ms);
     new_chart("graph-latency", "Probe latency in ms", vec![average])
 }
 
-/// Returns a dashboard graph of rates or durations that plots the time series in `layers`. Its HTML element
-/// has the ID `id`.
 fn new_chart(id: &'static str, title: &'static str, layers: Vec<ChartLayer>) -> ChartSpec {
     ChartSpec { id, title, quantity: ChartQuantity::Continuous, layers }
 }
 
-/// Creates one time series of a dashboard graph from `values`, one for each time interval (`None` is a gap).
-/// Its legend entry `label` has no hyperlink. `color` is a list of CSS classes.
 fn new_layer<T: Copy + Into<f64>>(
     label: &str,
     color: &str,
@@ -114,9 +106,8 @@ fn new_layer<T: Copy + Into<f64>>(
     ChartLayer { label: label.into(), color: color.into(), shape, link: None, values }
 }
 
-/// Splits `clusters` into those with the highest peak rate of DNS answers, which are drawn individually in
-/// the dashboard's stacked graph, and the rest, which are combined. The former are sorted by name, so that
-/// they keep their order between refreshes.
+/// Returns the clusters with the highest peak rates, which are drawn individually, and the rest. The former
+/// are sorted by name, so that they keep their order between refreshes.
 fn split_largest_clusters(clusters: &[ClusterSeries]) -> (Vec<&ClusterSeries>, Vec<&ClusterSeries>) {
     // By its total, a small cluster that has just taken over from a large one would stay among the rest.
     let peak =
@@ -131,9 +122,8 @@ fn split_largest_clusters(clusters: &[ClusterSeries]) -> (Vec<&ClusterSeries>, V
     (largest, rest)
 }
 
-/// Returns the combined rate of DNS answers per second that pointed to `clusters`, for each time interval of
-/// the graph data `view`. An interval is `None` only if the server was not running; a cluster that was not
-/// configured at the time counts as zero.
+/// A step is `None` only if the server was not running; a cluster that was not configured at the time counts
+/// as zero.
 fn sum_answers(view: &SeriesView, clusters: &[&ClusterSeries]) -> Vec<Option<f32>> {
     let sum_at = |step: usize| {
         clusters.iter().filter_map(|series| series.answers_per_s[step]).fold(0.0_f32, |sum, rate| sum + rate)
@@ -141,9 +131,8 @@ fn sum_answers(view: &SeriesView, clusters: &[&ClusterSeries]) -> Vec<Option<f32
     view.answers_per_s.iter().enumerate().map(|(step, total)| total.map(|_| sum_at(step))).collect()
 }
 
-/// Returns the CSS classes that color each cluster in `names` in a graph as on the dashboard's world map.
-/// Clusters that share a hue there get different shades of it, and a cluster that is not on the map gets a
-/// hue that is still free.
+/// Returns the CSS classes that color each cluster as on the map. Clusters that share a hue there get
+/// different shades of it, and a cluster that is not on the map gets a hue that is still free.
 fn choose_colors<'n>(data: &DashboardData, names: impl IntoIterator<Item = &'n str>) -> Vec<String> {
     let map_hues: HashMap<&str, usize> = match &data.map {
         Ok(map) => {

@@ -33,8 +33,7 @@ enum StripState {
 }
 
 impl StripState {
-    /// Converts a cluster's recorded health to the coarser state that its dashboard timeline shows, such as
-    /// up, degraded or down. `None` means that nothing was recorded.
+    /// `None` means that nothing was recorded.
     fn from_cluster_state(state: Option<DisplayState>) -> StripState {
         match state.unwrap_or_default() {
             DisplayState::Unknown | DisplayState::Unused | DisplayState::Starting => StripState::NoData,
@@ -48,8 +47,8 @@ impl StripState {
         }
     }
 
-    /// Returns this health state's label, its CSS color class, and the height of its bar on a dashboard
-    /// timeline. The height differs so that color is not the only indicator.
+    /// Returns the label, the CSS color class, and the height of the bar. The height differs so that color is
+    /// not the only indicator.
     fn appearance(self) -> (&'static str, &'static str, u32) {
         match self {
             StripState::NoData => ("no data", "graph-none", 1),
@@ -62,8 +61,8 @@ impl StripState {
     }
 }
 
-/// Renders the health timelines below the main graph, and the legend for all timelines and marks. Shows
-/// `cluster`, or else the clusters with the worst and most recent problems in the period.
+/// Shows `cluster`, or else the clusters with the worst and most recent problems in the period, and the
+/// legend for all timelines.
 pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let shown = cluster.map_or_else(|| rank_affected_clusters(data), |cluster| vec![cluster]);
     let states = [
@@ -93,7 +92,6 @@ pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterSta
     }
 }
 
-/// Renders the health timeline of a cluster for the period of the graphs.
 pub(in crate::admin::dashboard) fn render_cluster_timeline(
     data: &DashboardData,
     cluster: &ClusterStatus,
@@ -101,8 +99,7 @@ pub(in crate::admin::dashboard) fn render_cluster_timeline(
     render_strip(data, cluster, None, &cluster_states(data, cluster))
 }
 
-/// Renders the timeline of a node's health check results for the period of the graphs. The node is partially
-/// down while only some of its addresses or health checks fail.
+/// The node is partially down while only some of its addresses or health checks fail.
 pub(in crate::admin::dashboard) fn render_node_timeline(
     data: &DashboardData,
     cluster: &ClusterStatus,
@@ -141,8 +138,7 @@ fn rank_affected_clusters(data: &DashboardData) -> Vec<&ClusterStatus> {
     affected.into_iter().map(|(_, cluster)| cluster).collect()
 }
 
-/// Returns the worst recorded health state of `cluster` in each time interval of the period that the
-/// dashboard's graphs show.
+/// Returns the worst recorded state in each step.
 fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripState> {
     match data.recorded.find_cluster(&cluster.cluster) {
         Some(series) => convert_states(&series.state),
@@ -150,9 +146,8 @@ fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripSta
     }
 }
 
-/// Converts a cluster's `recorded` health in each time interval to the states that its dashboard timeline
-/// shows. The last interval is empty until its first sample, so it repeats the one before; otherwise an
-/// ongoing outage would seem to have ended.
+/// The last step is empty until its first sample, so it repeats the one before; otherwise an ongoing outage
+/// would seem to have ended.
 fn convert_states(recorded: &[Option<DisplayState>]) -> Vec<StripState> {
     let mut states = recorded.to_vec();
     if let [.., previous, last] = &mut states[..] {
@@ -161,8 +156,8 @@ fn convert_states(recorded: &[Option<DisplayState>]) -> Vec<StripState> {
     states.into_iter().map(StripState::from_cluster_state).collect()
 }
 
-/// Converts the `outages` of a node's probe targets (one for each address and health check) into periods in
-/// which all `target_count` targets were down, or only some. No period is empty.
+/// Converts the `outages` of a node's targets into periods in which all `target_count` were down, or only
+/// some. No period is empty.
 fn combine_outages(outages: &[Range<u64>], target_count: usize) -> Vec<(Range<u64>, StripState)> {
     let mut edges: Vec<(u64, isize)> = Vec::new();
     for outage in outages.iter().filter(|outage| !outage.is_empty()) {
@@ -181,9 +176,8 @@ fn combine_outages(outages: &[Range<u64>], target_count: usize) -> Vec<(Range<u6
     periods
 }
 
-/// Merges consecutive time intervals with the same health state into the bars of a timeline, each with its
-/// range of indexes in `states`. If there would be more than [`MAX_BARS`], lowers the resolution and keeps
-/// the worse state, so that no outage disappears.
+/// Merges consecutive steps with the same state, and returns each bar's range of steps. If there would be
+/// more than [`MAX_BARS`], lowers the resolution and keeps the worse state, so that no outage disappears.
 fn merge_into_bars(states: &[StripState]) -> Vec<(Range<usize>, StripState)> {
     let mut width = 1;
     loop {
@@ -203,9 +197,8 @@ fn merge_into_bars(states: &[StripState]) -> Vec<(Range<usize>, StripState)> {
     }
 }
 
-/// Renders the health timeline of `cluster`, or of its `node`, as a row of colored bars. `states` has the
-/// health in each time interval. The timeline has tooltips, a text alternative, and tick marks for reloads
-/// and operator overrides.
+/// `states` has the health in each step. The strip has tooltips, a text alternative, and ticks for reloads
+/// and overrides.
 fn render_strip(
     data: &DashboardData,
     cluster: &ClusterStatus,
