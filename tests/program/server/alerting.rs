@@ -208,6 +208,8 @@ fn a_rejected_reload_alerts_until_the_next_good_one_and_reloads_update_receivers
     let (first, second) = (MockWebhook::start(&[]), MockWebhook::start(&[]));
     let fixture = fixture_with_receivers(&webhook_config("chat", &first, ""));
     let server = fixture.start_warm_server();
+    // An earlier edit would prevent this copy, which raises another alert.
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
     let services = std::fs::read_to_string(fixture.path("zones/live.example.com.toml")).unwrap();
     fixture.write_file("zones/live.example.com.toml", &services.replace("everywhere", "evrywhere"));
     assert!(!server.run_cli(&["reload"]).status.success());
