@@ -288,6 +288,38 @@ fn eviction_follows_its_machine_when_a_replacement_takes_the_name() {
 }
 
 #[test]
+fn claim_on_another_machine_with_the_same_name_does_not_prevent_an_eviction() {
+    let start_evicting = |host| {
+        let mut fleet = start_with_inventory();
+        let entry = InventoryEntry::new([198, 51, 100, host].into(), None);
+        list_entries(&mut fleet, &[InventoryEntry { name: Some("edge".into()), ..entry }]);
+        let targets = bring_up_listed(&mut fleet);
+        assert_eq!(fleet.run_for(10), [""; 0]);
+        fleet.sim.bring_down(&targets[0]);
+        assert_eq!(fleet.run_for(1), [""; 0]);
+        fleet
+    };
+    for (peer_host, expected_attempts) in [(1, 0), (2, 1)] {
+        let (mut fleet, mut peer) = (start_evicting(1), start_evicting(peer_host));
+        assert_eq!(peer.run_for(10).len(), 1);
+        let peer = PeerEvictions {
+            server: "ns2".into(),
+            is_reachable: true,
+            claims: Arc::new(peer.servers[0].manager.claims()),
+            rotation: None,
+        };
+        let (peers, mut attempts) = (FleetEvictions { peers: vec![peer], ..FleetEvictions::default() }, 0);
+        for _ in 0..10 {
+            let snapshot = Arc::new(fleet.sim.snapshot.clone());
+            let events = fleet.servers[0].manager.update(&snapshot, &fleet.hooks, &peers, fleet.sim.now);
+            attempts += events.iter().filter(|event| matches!(event.step, EvictionStep::Attempt(_))).count();
+            fleet.sim.advance(Duration::from_secs(1));
+        }
+        assert_eq!(attempts, expected_attempts);
+    }
+}
+
+#[test]
 fn eviction_waits_for_a_ttl_after_the_last_peer_stops_returning_the_node() {
     let [mut own, mut peer] = [(); 2].map(|()| EvictionSim::start(1, "", PLAY));
     // The peer has no hook.

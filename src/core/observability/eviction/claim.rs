@@ -1,6 +1,7 @@
 //! Claims: the records by which neither another nameserver nor a later run repeats an eviction.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,10 @@ pub struct EvictionClaim {
     /// Distinguishes the eviction from earlier ones of the same node. Later evictions have higher IDs.
     pub id: u64,
     pub progress: EvictionProgress,
+    /// An address of the machine, if it comes from an inventory. Nameservers that missed some lists may know
+    /// different machines under one name. Earlier releases omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +76,9 @@ impl FleetEvictions {
     pub(super) fn claims_on<'f>(
         &'f self,
         key: &'f EvictionKey,
+        addresses: &'f [IpAddr],
     ) -> impl Iterator<Item = (&'f PeerEvictions, EvictionClaim)> {
-        self.peers.iter().filter_map(move |peer| Some((peer, *peer.claims.get(key)?)))
+        let claims = self.peers.iter().filter_map(move |peer| Some((peer, *peer.claims.get(key)?)));
+        claims.filter(move |(_, claim)| claim.address.is_none_or(|address| addresses.contains(&address)))
     }
 }

@@ -279,7 +279,7 @@ impl EvictionManager {
         if let EvictionStep::Failed(message) = &step {
             subject.failure = Some((message.clone(), failing_since));
         }
-        subject.episode = Some(EvictionEpisode::Finished(EvictionClaim { id, progress }));
+        subject.episode = Some(EvictionEpisode::Finished(EvictionClaim { id, progress, address: None }));
         Some(EvictionEvent { request, step })
     }
 
@@ -291,12 +291,13 @@ impl EvictionManager {
                 EvictionEpisode::Finished(claim) => *claim,
                 EvictionEpisode::Pending(pending) => match pending.phase {
                     EvictionPhase::Running(id) | EvictionPhase::Backoff(id, _) => {
-                        EvictionClaim { id, progress: EvictionProgress::Running }
+                        EvictionClaim { id, progress: EvictionProgress::Running, address: None }
                     }
                     EvictionPhase::Blocked | EvictionPhase::Ready(_) => return None,
                 },
             };
-            Some((key.clone(), claim))
+            let address = subject.assessment.addresses.first().filter(|_| subject.assessment.is_discovered);
+            Some((key.clone(), EvictionClaim { address: address.copied(), ..claim }))
         });
         current.chain(self.restored.clone()).collect()
     }
@@ -402,7 +403,8 @@ impl EvictionManager {
                 // The result of a running attempt would arrive under the old name.
                 pending.block(None);
             }
-            let peer_ids = || fleet.claims_on(&key).map(|(_, claim)| claim.id).collect();
+            let addresses = assessment.addresses.clone();
+            let peer_ids = || fleet.claims_on(&key, &addresses).map(|(_, claim)| claim.id).collect();
             events.extend(subject.apply_assessment(assessment, peer_ids, now));
             self.nodes.insert(key, subject);
         }
@@ -459,11 +461,12 @@ impl EvictionSubject {
     fn adopt_peer_success(&mut self, key: &EvictionKey, fleet: &FleetEvictions) {
         if let Some(EvictionEpisode::Finished(own)) = &mut self.episode
             && own.progress == EvictionProgress::Failed
-            && let Some((_, claim)) = fleet.claims_on(key).find(|(peer, claim)| {
-                peer.is_reachable
-                    && claim.progress == EvictionProgress::Done
-                    && !self.stale_ids.contains(&claim.id)
-            })
+            && let Some((_, claim)) =
+                fleet.claims_on(key, &self.assessment.addresses).find(|(peer, claim)| {
+                    peer.is_reachable
+                        && claim.progress == EvictionProgress::Done
+                        && !self.stale_ids.contains(&claim.id)
+                })
         {
             (*own, self.failure) = (claim, None);
         }
@@ -560,7 +563,7 @@ impl PendingEviction {
         now: Instant,
     ) -> Option<(Arc<str>, EvictionClaim)> {
         let mut found = None;
-        for (peer, claim) in fleet.claims_on(&self.request.key) {
+        for (peer, claim) in fleet.claims_on(&self.request.key, &self.request.addresses) {
             if !peer.is_reachable || stale_ids.contains(&claim.id) {
                 continue;
             }
