@@ -1,7 +1,6 @@
 //! What a fleet guarantees, checked against what its clients, operators and receivers have seen.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::rr::RData;
@@ -13,7 +12,7 @@ use steerdns_core::fleet::commands::SignedCommand;
 use steerdns_core::health::overrides::OverrideChange;
 
 use super::InvariantResult;
-use super::config::{CLIENTS, LASTING_NODE, NODES};
+use super::config::{CLIENT_NETWORKS, LASTING_NODE, NODES, OVERRIDE_TARGETS};
 use super::gossip::FakeCredentials;
 use super::process::{Disk, Process};
 use super::receivers::{RECEIVER_NAMES, incident_key};
@@ -52,8 +51,8 @@ struct HostObservation {
     snapshot: Option<Arc<Snapshot>>,
     /// `None` if the state that it depends on was lost.
     serial: Option<u32>,
-    /// The addresses that each of the [`CLIENTS`] gets.
-    answers: [Vec<IpAddr>; CLIENTS.len()],
+    /// The addresses that each of the [`CLIENT_NETWORKS`] gets.
+    answers: [Vec<String>; 2],
     /// For how many steps some clients have had no usable answer.
     unserved_secs: u64,
     /// The state of the running process, and since when.
@@ -110,11 +109,6 @@ impl Observations {
 
     pub(super) fn confirm_override(&mut self, number: usize) {
         self.changes[number].is_confirmed = true;
-    }
-
-    /// Returns what the host `index` last answered to the client of the site.
-    pub(super) fn site_answer(&self, index: usize) -> &[IpAddr] {
-        &self.hosts[index].answers[2]
     }
 
     /// Records that the others can no longer get records from `peer`.
@@ -179,8 +173,7 @@ impl Simulation {
             *owed |= shared;
             missing |= *owed & self.observed.confirmed_records & !own;
         }
-        // Queries wait for the end of the warm-up.
-        for number in numbers(missing).filter(|_| !snapshot.is_warming_up) {
+        for number in numbers(missing) {
             if self
                 .query(index, snapshot, &TestQuery::new(&record_name(number), "TXT"))
                 .status()
@@ -214,16 +207,15 @@ impl Simulation {
             return Ok(());
         }
         if last.is_none_or(|last| !Arc::ptr_eq(&last, snapshot)) {
-            self.observed.hosts[index].answers = CLIENTS.map(|(name, network)| {
-                let query = TestQuery::new(name, "A").with_subnet(network);
+            self.observed.hosts[index].answers = CLIENT_NETWORKS.map(|network| {
+                let query = TestQuery::new("play.live.example.com.", "A").with_subnet(network);
                 let response = self.query(index, snapshot, &query);
-                response.message.answers.iter().filter_map(|record| record.data.ip_addr()).collect()
+                response.message.answers.iter().map(|record| record.data.to_string()).collect()
             });
         }
         let (time, observed) = (self.clock(index), &mut self.observed.hosts[index]);
-        let is_alive = |address: &IpAddr| {
+        let is_alive = |address: &String| {
             NODES.iter().zip(self.is_node_up).any(|((_, own), is_up)| is_up && own == address)
-                || self.site.is_running(*address, self.second)
         };
         let is_served = observed.answers.iter().all(|addresses| addresses.iter().any(is_alive));
         observed.unserved_secs = if is_served { 0 } else { observed.unserved_secs + 1 };
@@ -294,7 +286,7 @@ impl Simulation {
         };
         let latest: Vec<usize> = change_numbers(&self.process(0).files.commands).collect();
         let changes = &self.observed.changes;
-        for target in changes.iter().map(|change| change.target.as_str()).collect::<BTreeSet<_>>() {
+        for target in OVERRIDE_TARGETS {
             let cleared =
                 latest.iter().find(|number| changes[**number].target == target && changes[**number].is_clear);
             let in_effect = overrides.get(target).or(cleared);

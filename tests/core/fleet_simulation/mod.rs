@@ -1,7 +1,7 @@
-//! Runs whole fleets in virtual time, with overlapping faults, operator actions and autoscaling.
+//! Runs whole fleets in virtual time, with overlapping faults and operator actions.
 //!
 //! The members are the production state machines of `core`. Only what surrounds them is simulated: sockets, disks,
-//! clocks, probes, an inventory, eviction hooks, signatures, and the gossip engine, which `tests/core/fleet.rs` covers.
+//! clocks, probes, signatures, and the gossip engine, which `tests/core/fleet.rs` covers.
 //!
 //! `STEERDNS_SEEDS=20000` runs more seeds, and `STEERDNS_FIRST_SEED` reproduces a failure.
 
@@ -13,8 +13,6 @@ mod process;
 mod receivers;
 mod restarts;
 mod simulation;
-mod site;
-mod site_invariants;
 
 use self::simulation::Simulation;
 
