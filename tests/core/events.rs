@@ -65,8 +65,11 @@ fn list_activity(entries: &[Value]) -> Vec<(String, ActivitySubject)> {
 }
 
 fn build_report(servers: &[(&str, &[Value])]) -> IncidentReport {
-    let logs: Vec<_> =
-        servers.iter().map(|(name, entries)| ServerLog::parse(name, &to_lines(entries))).collect();
+    let parse = |(name, entries): &(&str, &[Value])| {
+        let header = json!({ "ms": START_MS, "kind": "server", "name": name });
+        ServerLog::parse(name, &[to_lines(&[header]), to_lines(entries)].concat())
+    };
+    let logs: Vec<_> = servers.iter().map(parse).collect();
     IncidentReport::from_logs(&logs, &[], ReportPeriod { since_ms: START_MS, until_ms: START_MS + 60_000 })
 }
 
