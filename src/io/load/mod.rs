@@ -155,8 +155,10 @@ pub struct ConfigLoader<'a> {
     pub adjust: &'a dyn Fn(&mut ValidatedConfig),
     /// Receives a plan like that of [`load_without_geo_data`] before the geolocation data is read. It shares
     /// its compiled zones with the final plan.
-    pub on_early_plan: Option<&'a dyn Fn(&ServerConfig, Plan)>,
+    pub on_early_plan: Option<EarlyPlanFn<'a>>,
 }
+
+pub type EarlyPlanFn<'a> = &'a dyn Fn(&ServerConfig, Plan);
 
 /// The result of a server's load, successful or not, and the files that it read.
 #[derive(Debug)]

@@ -228,7 +228,7 @@ mod tests {
 
     use super::*;
     use crate::config::initial_config::InitialConfig;
-    use crate::config::load::{ConfigLoadFn, make_loader};
+    use crate::config::load::make_loader;
     use crate::start::start_with_early_server;
     use steerdns_io::load::load_without_geo_data;
 
