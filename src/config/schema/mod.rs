@@ -8,7 +8,7 @@
 //! optional_key("idle", Duration("1s", "1h"), "10s", "What it does. When to increase or decrease it.")
 //! ```
 //!
-//! A released default never changes. To improve it for new files, append `.in_edition_2("30s")`.
+//! The defaults of a released edition never change, and editions 1 and 2 are both released.
 
 mod alerts;
 mod checks;
