@@ -73,7 +73,7 @@ const STATUS_READERS: usize = 2;
 #[test]
 fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
     if env::var("STEERDNS_REQUIRE_PEERS").is_err() {
-        report_skipped("runs only in `./check peers`");
+        report_skipped("runs only in `./check release`");
         return;
     }
     let seconds = if env::var("STEERDNS_LONG").as_deref() == Ok("1") { 600 } else { 130 };
@@ -197,7 +197,7 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
 #[test]
 fn servers_never_report_healthy_during_uplink_loss_or_a_mass_outage() {
     if env::var("STEERDNS_REQUIRE_PEERS").is_err() {
-        report_skipped("runs only in `./check peers`");
+        report_skipped("runs only in `./check release`");
         return;
     }
     run_in_namespaces(|mode| {
