@@ -11,6 +11,8 @@ use hickory_resolver::config::{
 };
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::rr::RecordType;
 use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{Resolver, TokioResolver};
 
@@ -113,28 +115,32 @@ async fn refresh_lookup(
     cache: Arc<Mutex<Option<CachedLookup>>>,
 ) -> Result<(), NetError> {
     let name = hostname.name.to_string();
-    let no_address = || Arc::from(format!("`{name}` has no A or AAAA records"));
-    let answer = match resolver.lookup_ip(&*name).await {
-        Ok(ips) => {
-            let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) =
-                ips.iter().partition(|ip| hostname.may_probe(*ip));
-            match (&allowed[..], denied.first()) {
-                ([], None) => Err(no_address()),
-                ([], Some(ip)) => Err(format!(
-                    "`{name}` resolves to non-public address {ip}; to allow probes to this address, add it to \
-                     `[dynamic] networks`"
-                )
-                .into()),
-                _ => Ok(prefer_routable(allowed)),
-            }
+    // `lookup_ip` would hide the failure of one family behind the other's empty answer.
+    let lookups =
+        tokio::join!(resolver.lookup(&*name, RecordType::A), resolver.lookup(&*name, RecordType::AAAA));
+    let (mut ips, mut rcode, mut failure) = (Vec::new(), ResponseCode::NoError, None);
+    for lookup in <[_; 2]>::from(lookups) {
+        match lookup {
+            Ok(lookup) => ips.extend(lookup.answers().iter().filter_map(|record| record.data.ip_addr())),
+            Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => rcode = negative.response_code,
+            Err(error) => failure = Some(error),
         }
-        Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => {
-            Err(match u16::from(negative.response_code) {
-                0 => no_address(),
-                _ => format!("lookup of `{name}` failed ({})", negative.response_code).into(),
-            })
+    }
+    let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) = ips.iter().partition(|ip| hostname.may_probe(**ip));
+    if let Some(error) = failure.filter(|_| !allowed.iter().any(|ip| tcp::has_route(*ip))) {
+        return Err(error);
+    }
+    let answer = match (&allowed[..], denied.first()) {
+        ([], None) if rcode == ResponseCode::NoError => {
+            Err(format!("`{name}` has no A or AAAA records").into())
         }
-        Err(error) => return Err(error),
+        ([], None) => Err(format!("lookup of `{name}` failed ({rcode})").into()),
+        ([], Some(ip)) => Err(format!(
+            "`{name}` resolves to non-public address {ip}; to allow probes to this address, add it to \
+             `[dynamic] networks`"
+        )
+        .into()),
+        _ => Ok(prefer_routable(allowed)),
     };
     *lock_ignore_poison(&cache) = Some(CachedLookup { answer, resolved_at: Instant::now() });
     Ok(())

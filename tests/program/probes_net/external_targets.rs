@@ -29,6 +29,8 @@ enum ResolverMode {
     ServFail,
     /// Returns NXDOMAIN.
     NxDomain,
+    /// Returns SERVFAIL for A, and an empty answer for AAAA.
+    ServFailForA,
 }
 
 /// An external target named [`TARGET_NAME`], with its mock resolver and the state that its probes share.
@@ -89,7 +91,8 @@ fn resolver_response(query: &[u8], mode: u8) -> Vec<Vec<u8>> {
         (0, true) => (0, &[127, 0, 0, 1]),
         (0, false) => (0, &[0xfe, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
         (1, _) => return Vec::new(),
-        (2, _) => (2, &[]),
+        (2, _) | (4, true) => (2, &[]),
+        (4, false) => (0, &[]),
         _ => (3, &[]),
     };
     let mut bytes = vec![query[0], query[1], 0x81, 0x80 | rcode, 0, 1, 0, 0, 0, 0, 0, 0];
@@ -120,7 +123,7 @@ async fn cached_addresses_are_probed_while_resolution_fails() {
     let edge = TcpListener::bind(free_port()).await.unwrap();
     let target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
     assert_eq!(target.run_probe().await, "succeeded");
-    for failure_mode in [ResolverMode::Silent, ResolverMode::ServFail] {
+    for failure_mode in [ResolverMode::ServFailForA, ResolverMode::Silent, ResolverMode::ServFail] {
         target.set_resolver_mode(failure_mode);
         let mut quickest = LONG_TIMEOUT;
         for _ in 0..3 {
