@@ -168,6 +168,12 @@ impl ProbeTimer {
         [late, self.next_start_time(), self.budget_retry_at].into_iter().flatten().min()
     }
 
+    /// Returns whether the target is suspect, or has a probe in flight that may make it so.
+    pub(crate) fn is_urgent(&self) -> bool {
+        matches!(self.tracker.raw_verdict().verdict, Verdict::Suspect { .. })
+            || self.in_flight.iter().any(|running| running.late_at.is_some())
+    }
+
     /// Treats a late probe as a suspected failure, and appends the probes to start to `actions`.
     pub(crate) fn tick(&mut self, now: Instant, budget: &mut ReprobeBudget, actions: &mut Vec<TimerAction>) {
         if let Some(late) =

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::check_state::SharedCheckState;
@@ -36,6 +36,9 @@ const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_OBSERVATION_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of probe results processed before the next report.
 const MAX_RESULTS_PER_BATCH: usize = 256;
+/// Maximum number of probes that start together. The next ones wait until the runtime has run these, so a prober
+/// that is short of CPU time probes less often. Otherwise probes would time out in its own run queue.
+const MAX_STARTS_PER_BATCH: u16 = 32;
 
 /// Watches the nodes of the current drill, if there is one.
 pub type DrillReceiver = watch::Receiver<Option<Arc<DrilledNodes>>>;
@@ -75,6 +78,7 @@ pub async fn run_prober(
         check_states: HashMap::new(),
         target_states: HashMap::new(),
         tasks: JoinSet::new(),
+        start_permits: Arc::new(Semaphore::new(MAX_STARTS_PER_BATCH.into())),
         probe_by_task: HashMap::new(),
         in_flight: HashMap::new(),
         max_in_flight,
@@ -106,9 +110,14 @@ pub async fn run_prober(
                 Err(_) => return,
             },
             Some(joined) = prober.tasks.join_next_with_id() => prober.collect_finished(joined),
-            () = tokio::time::sleep_until(wakeup.into()) => prober.handle_timer(),
+            () = wait_for_next_batch(wakeup, &prober.start_permits) => prober.handle_timer(),
         };
     }
+}
+
+async fn wait_for_next_batch(due: Instant, start_permits: &Semaphore) {
+    tokio::time::sleep_until(due.into()).await;
+    drop(start_permits.acquire_many(MAX_STARTS_PER_BATCH.into()).await);
 }
 
 struct ProbeRunner {
@@ -118,6 +127,8 @@ struct ProbeRunner {
     /// The state of each target, by target number.
     target_states: HashMap<u64, Arc<TargetProbeState>>,
     tasks: JoinSet<FinishedProbe>,
+    /// A probe holds one of these until it first runs.
+    start_permits: Arc<Semaphore>,
     /// The probe that each task runs.
     probe_by_task: HashMap<Id, ProbeId>,
     /// The task of each probe in flight.
@@ -211,7 +222,7 @@ impl ProbeRunner {
         let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
         let due = self.scheduler.next_wakeup().unwrap_or(now);
         self.max_lag = self.max_lag.max(now.saturating_duration_since(due));
-        self.scheduler.tick(now, &mut work.actions);
+        self.scheduler.tick_at_most(MAX_STARTS_PER_BATCH.into(), now, &mut work.actions);
         work
     }
 
@@ -341,7 +352,9 @@ impl ProbeRunner {
             ))
         };
         let target_state = self.target_states.entry(probe.target).or_insert_with(new_state).clone();
+        let permit = Arc::clone(&self.start_permits).try_acquire_owned();
         let task = self.tasks.spawn(async move {
+            drop(permit);
             let check_state = check_state.unwrap_or_default();
             let (result, details) = run_probe(&spec, &check_state, &target_state, timeout).await;
             FinishedProbe { spec, result, details }

@@ -11,6 +11,7 @@ mod family_isolation;
 mod freeze;
 mod report;
 mod target;
+mod wakeups;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 pub use self::family_isolation::IsolationLevel;
 pub use self::report::{HealthReport, IsolationEvent, VerdictChange};
 use self::target::ScheduledTarget;
+use self::wakeups::{Wakeup, WakeupQueue};
 use super::check::CheckKind;
 use super::isolation_detector::{IsolationConfig, IsolationDetector};
 use super::probe_timer::{ProbeTimer, START_GRID, TimerAction, next_scheduled_start};
@@ -125,8 +127,7 @@ pub struct TargetResult {
 pub struct ProbeScheduler {
     targets: HashMap<u64, ScheduledTarget>,
     by_key: HashMap<TargetKey, u64>,
-    /// When each target is next due, with its serial number.
-    wakeups: BTreeSet<(Instant, u64)>,
+    wakeups: WakeupQueue,
     budget: ReprobeBudget,
     next_serial: u64,
     /// A time on the [`START_GRID`] of all targets.
@@ -155,7 +156,7 @@ impl ProbeScheduler {
         ProbeScheduler {
             targets: HashMap::new(),
             by_key: HashMap::new(),
-            wakeups: BTreeSet::new(),
+            wakeups: WakeupQueue::default(),
             budget: ReprobeBudget::new(now),
             next_serial: 0,
             grid_origin: now,
@@ -230,17 +231,22 @@ impl ProbeScheduler {
     /// Returns when to call [`ProbeScheduler::tick`] next, unless a probe completes earlier. Returns `None`
     /// if there are no addresses to probe.
     pub fn next_wakeup(&self) -> Option<Instant> {
-        let first = self.wakeups.first().map(|(time, _)| *time);
+        let first = self.wakeups.earliest();
         let sweep = (!self.targets.is_empty()).then_some(self.next_sweep);
         [first, sweep].into_iter().flatten().min()
     }
 
     /// Runs the timers that are due, and expires stale verdicts.
     pub fn tick(&mut self, now: Instant, actions: &mut Vec<SchedulerAction>) {
+        self.tick_at_most(usize::MAX, now, actions);
+    }
+
+    /// Like [`ProbeScheduler::tick`], but leaves the targets beyond `max_targets` due. Suspect targets and canaries go
+    /// first, and then those that have waited longest.
+    pub fn tick_at_most(&mut self, max_targets: usize, now: Instant, actions: &mut Vec<SchedulerAction>) {
         self.expire_stale_verdicts(now);
-        while let Some(&(time, serial)) = self.wakeups.first()
-            && time <= now
-        {
+        for _ in 0..max_targets {
+            let Some(serial) = self.wakeups.next_due(now) else { break };
             self.drive_timer(serial, actions, |timer, budget, timer_actions| {
                 timer.tick(now, budget, timer_actions)
             });
@@ -405,9 +411,7 @@ impl ProbeScheduler {
 
     fn remove_target(&mut self, serial: u64, actions: &mut Vec<SchedulerAction>) {
         let Some(scheduled) = self.targets.remove(&serial) else { return };
-        if let Some(time) = scheduled.wakeup {
-            self.wakeups.remove(&(time, serial));
-        }
+        self.wakeups.replace(serial, scheduled.wakeup, None);
         let mut timer_actions = Vec::new();
         scheduled.timer.stop(&mut self.budget, &mut timer_actions);
         actions.extend(
@@ -419,15 +423,10 @@ impl ProbeScheduler {
 }
 
 /// Moves the target's entry in `wakeups` to the time at which its timer is next due.
-fn reschedule_wakeup(wakeups: &mut BTreeSet<(Instant, u64)>, serial: u64, scheduled: &mut ScheduledTarget) {
-    let next = scheduled.timer.next_wakeup();
-    if next != scheduled.wakeup {
-        if let Some(time) = scheduled.wakeup {
-            wakeups.remove(&(time, serial));
-        }
-        wakeups.extend(next.map(|time| (time, serial)));
-        scheduled.wakeup = next;
-    }
+fn reschedule_wakeup(wakeups: &mut WakeupQueue, serial: u64, scheduled: &mut ScheduledTarget) {
+    let is_urgent = scheduled.is_canary || scheduled.timer.is_urgent();
+    let next = scheduled.timer.next_wakeup().map(|time| Wakeup { time, is_urgent });
+    wakeups.replace(serial, std::mem::replace(&mut scheduled.wakeup, next), next);
 }
 
 fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAction) -> SchedulerAction {

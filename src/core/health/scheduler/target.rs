@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::wakeups::Wakeup;
 use crate::health::check::CheckKind;
 use crate::health::probe_timer::ProbeTimer;
 use crate::health::reprobe_budget::ReprobeBudget;
@@ -24,8 +25,8 @@ pub(super) struct ScheduledTarget {
     pub(super) frozen: Option<Verdict>,
     /// The status last reported to the publisher.
     pub(super) reported: TargetVerdict,
-    /// The target's time in `ProbeScheduler::wakeups`.
-    pub(super) wakeup: Option<Instant>,
+    /// The target's entry in `ProbeScheduler::wakeups`.
+    pub(super) wakeup: Option<Wakeup>,
     /// Why this server cannot probe the target, or `None` if it can.
     pub(super) send_error: Option<ProbeSendError>,
 }

@@ -286,3 +286,19 @@ fn running_out_of_descriptors_means_isolation_only_if_no_probe_is_sent() {
     };
     assert_eq!([is_isolated(2, 1), is_isolated(3, 3)], [false, true]);
 }
+
+#[test]
+fn prober_that_cannot_keep_up_starts_with_suspects_and_skips_no_target() {
+    let specs: Vec<_> =
+        (0..10).map(|host| tcp_spec(&format!("n{host}"), &format!("192.0.2.{host}"))).collect();
+    let mut replay = ReplayFixture::new(&specs);
+    replay.feed_result(&specs[7], ProbeResult::SucceededUntimed, 1);
+    replay.feed_result(&specs[7], connect_failure(), 2);
+    let (now, mut actions) = (replay.instant_at(5), Vec::new());
+    for count in [2, 4, 6, 8, 10, 10] {
+        replay.scheduler.tick_at_most(2, now, &mut actions);
+        let targets: BTreeSet<u64> = started_probes(&actions).iter().map(|probe| probe.target).collect();
+        assert_eq!((actions.len(), targets.len()), (count, count));
+    }
+    assert_eq!(started_probes(&actions)[0].target, 7);
+}
