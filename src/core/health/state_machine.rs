@@ -385,8 +385,7 @@ impl VerdictTracker {
             }
         }
         if self.raw.verdict == Verdict::Up && self.hold.take_if(|hold| hold.until <= now).is_some() {
-            // The target counts as up from now on, and going down again soon is a flap. Its slow start still
-            // begins at `recovered_at`, when its probes marked it up.
+            // The target counts as up from now on, and going down again soon is a flap.
             (self.raw.since, self.stable_since) = (now, now);
         }
     }

@@ -43,6 +43,10 @@ struct HealthTableEntry {
     handoff_expiry: Option<Instant>,
     /// Whether the target has ever been up.
     first_success: FirstSuccess,
+    /// Whether the target passes its probes, but a hold-down or a partial failure keeps it out of rotation.
+    is_held_out: bool,
+    /// When that last ended.
+    released_at: Option<Instant>,
 }
 
 /// How long this nameserver's last verdict stays valid after a handoff, if no other nameserver votes on the
@@ -69,6 +73,8 @@ pub(crate) struct MemberVerdict {
     /// When the member recovered from down. `None` if it was not down before, or if this server's own network
     /// caused the failure.
     pub recovered_at: Option<Instant>,
+    /// Whether `recovered_at` is instead the end of a hold-down that kept the member out of rotation.
+    pub is_released: bool,
     /// Whether the node has asked not to receive new clients.
     pub is_draining: bool,
     /// Whether the member is held down and fails most of its probes.
@@ -136,6 +142,8 @@ impl HealthTable {
                         fleet_verdict: None,
                         handoff_expiry: None,
                         first_success: FirstSuccess::from_history(has_been_up),
+                        is_held_out: false,
+                        released_at: None,
                     }
                 }
             };
@@ -328,6 +336,7 @@ impl HealthTable {
                     layers().map(|layer| layer.without_hold_down),
                 ),
                 recovered_at: composite_recovery_time(composite.min_up, layers()),
+                is_released: layers().any(|layer| layer.is_released),
                 is_draining: layers().any(|layer| layer.is_draining),
                 is_mostly_failing: layers().any(|layer| layer.is_mostly_failing),
                 is_slow: layers().any(|layer| layer.is_slow),
@@ -465,6 +474,7 @@ impl HealthTable {
             verdict,
             without_hold_down,
             recovered_at,
+            is_released: false,
             is_draining,
             is_mostly_failing,
             is_slow: local.is_slow,
@@ -473,6 +483,21 @@ impl HealthTable {
         };
         entry.fleet_verdict = Some(FleetVerdict { member: member_verdict, split_since });
         until
+    }
+
+    /// Restarts the slow start of a target that a hold-down has kept out of rotation until now. A target that its
+    /// cluster needed in the meantime already has its clients.
+    pub(crate) fn release_if_due(&mut self, target: TargetId, now: Instant) {
+        let entry = &mut self.entries[target.0 as usize];
+        if entry.is_held_out && entry.member_verdict().verdict != Verdict::Down {
+            entry.released_at = Some(now);
+        }
+    }
+
+    /// Records the verdict that responses use for the target, given the needs of its cluster.
+    pub(crate) fn record_served_verdict(&mut self, target: TargetId, verdict: Verdict) {
+        let entry = &mut self.entries[target.0 as usize];
+        entry.is_held_out = verdict == Verdict::Down && entry.member_verdict().is_passing();
     }
 
     /// Discards the local verdict on a target that other nameservers now probe. Responses keep using it
@@ -581,8 +606,16 @@ impl HealthTableEntry {
             && !self.status.tracker.is_passing()
     }
 
-    /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
     fn member_verdict(&self) -> MemberVerdict {
+        let member = self.probed_verdict();
+        match member.is_passing() && self.released_at > member.recovered_at {
+            true => MemberVerdict { recovered_at: self.released_at, is_released: true, ..member },
+            false => member,
+        }
+    }
+
+    /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
+    fn probed_verdict(&self) -> MemberVerdict {
         if let Some(fleet) = &self.fleet_verdict {
             return fleet.member;
         }
@@ -605,6 +638,7 @@ impl HealthTableEntry {
             verdict: downgrade_restored(*effective),
             without_hold_down,
             recovered_at,
+            is_released: false,
             is_draining,
             is_mostly_failing,
             is_slow: tracker.is_slow(),

@@ -22,6 +22,11 @@ use crate::health::check::HoldDown;
 const STEP_INTERVAL: Duration = Duration::from_secs(15);
 /// The smallest increase of a limit, in slots.
 const MIN_STEP: u8 = 2;
+/// Without a failover, how long after a pool's return its slowness counts as overload. It may be that slow under
+/// its usual load. The remaining steps then end the lowest limit before it is [prolonged](PROLONGED_AFTER).
+const SLOWNESS_PERIOD: Duration = Duration::from_secs(180);
+/// A limit that lasts this long is reported as a problem.
+pub(crate) const PROLONGED_AFTER: Duration = Duration::from_secs(300);
 
 /// The range of the number of slots that a pool accepts while it is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +60,20 @@ pub(crate) enum PoolCondition {
     Overridden,
 }
 
+/// What a change of [`PoolCondition`] means for the limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PoolTransition {
+    Unchanged,
+    Overridden,
+    /// The pool failed in a way that shows overload, whatever happened before.
+    Collapsed,
+    /// A flapping pool lost another node, but still serves.
+    LostNode,
+    /// The pool went down, which may be only a restart.
+    Failed,
+    Recovered,
+}
+
 /// What admission control reacts to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PoolObservation {
@@ -63,8 +82,6 @@ pub(crate) struct PoolObservation {
     pub slots: u8,
     /// Whether the pool's nodes respond much more slowly than they did without clients.
     pub is_slow: bool,
-    /// Whether another cluster is out of rotation, so that the pool may get more than its usual clients.
-    pub is_failover_active: bool,
 }
 
 /// The admission state of one pool.
@@ -81,13 +98,21 @@ pub(crate) struct PoolAdmission {
     flaps: u8,
     /// When the last of these failures occurred.
     flapped_at: Option<Instant>,
+    /// When the pool last returned to rotation, or failed without leaving it.
+    returned_at: Option<Instant>,
+    /// Whether the pool receives clients that their first cluster cannot serve.
+    is_failover_active: bool,
     limit: Option<ClientLimit>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ClientLimit {
     slots: u8,
+    /// When the pool was first in rotation with a limit.
+    since: Option<Instant>,
     lowered_at: Instant,
+    /// When `slots` last rose or fell.
+    changed_at: Instant,
     next_step_at: Instant,
     /// When the pool was last slow, which shows that it is near its capacity.
     slow_at: Option<Instant>,
@@ -96,14 +121,9 @@ struct ClientLimit {
 impl PoolAdmission {
     /// Creates the state of a running server's pool, for a simulation.
     pub(crate) fn from_slots(slots: u8, max_slots: u8, now: Instant) -> PoolAdmission {
-        let limit = (max_slots < SLOTS).then_some(ClientLimit {
-            slots: max_slots,
-            lowered_at: now,
-            next_step_at: now + STEP_INTERVAL,
-            slow_at: None,
-        });
+        let limit = (max_slots < SLOTS).then(|| ClientLimit::new(max_slots, STEP_INTERVAL, now));
         let slots = slots.min(max_slots).min(SLOTS);
-        PoolAdmission { slots, last_slots: slots, limit, ..PoolAdmission::default() }
+        PoolAdmission { slots, last_slots: slots, limit, returned_at: Some(now), ..PoolAdmission::default() }
     }
 
     pub(crate) fn bounds(&self) -> SlotBounds {
@@ -115,8 +135,20 @@ impl PoolAdmission {
     }
 
     /// Returns when to call [`PoolAdmission::advance`] again if nothing else changes.
-    pub(crate) fn next_step_at(&self) -> Option<Instant> {
-        self.limit.filter(|_| self.slots > 0).map(|limit| limit.next_step_at)
+    pub(crate) fn next_step_at(&self, now: Instant) -> Option<Instant> {
+        let limit = self.limit.filter(|_| self.slots > 0)?;
+        let prolonged_at = limit.since.map(|since| since + PROLONGED_AFTER).filter(|time| *time > now);
+        prolonged_at.into_iter().chain([limit.next_step_at]).min()
+    }
+
+    /// Returns whether the pool is in rotation, but has a limit or is in slow start.
+    pub(crate) fn is_partly_open(&self) -> bool {
+        (1..SLOTS).contains(&self.slots)
+    }
+
+    /// Returns `None` unless the pool is in rotation with a limit.
+    pub(crate) fn limited_since(&self) -> Option<Instant> {
+        self.limit.filter(|_| self.slots > 0)?.since
     }
 
     /// Returns the state after an observation. A `hold_down` of zero disables client limits.
@@ -127,98 +159,155 @@ impl PoolAdmission {
         now: Instant,
     ) -> PoolAdmission {
         let previous = std::mem::replace(&mut self.condition, pool.condition);
-        let is_recent = |time: Option<Instant>| {
-            time.is_some_and(|time| now.saturating_duration_since(time) < hold_down.max)
-        };
-        match (previous, pool.condition) {
-            (_, PoolCondition::Overridden) => {
-                self = PoolAdmission { condition: pool.condition, ..PoolAdmission::default() };
+        self.apply_transition(previous.transition_to(pool.condition), pool, hold_down, now);
+        if pool.slots == 0 {
+            (self.slots, self.is_failover_active) = (0, false);
+            return self;
+        }
+        if self.slots == 0 {
+            self.returned_at = Some(now);
+        }
+
+        let is_in_slow_start = (1..self.bounds().max).contains(&self.slots);
+        if is_in_slow_start
+            && pool.is_slow
+            && !self.is_settled(hold_down, now)
+            && !hold_down.initial.is_zero()
+        {
+            self.halve_limit(STEP_INTERVAL, now);
+        }
+        if let Some(limit) = &mut self.limit {
+            limit.since.get_or_insert(now);
+            limit.slow_at = pool.is_slow.then_some(now).or(limit.slow_at);
+        }
+        self.raise_limit(hold_down, now);
+        self.slots = pool.slots.max(self.slots).min(self.bounds().max);
+        self.last_slots = self.slots;
+        self
+    }
+
+    fn apply_transition(
+        &mut self,
+        transition: PoolTransition,
+        pool: PoolObservation,
+        hold_down: HoldDown,
+        now: Instant,
+    ) {
+        let has_changed_recently = is_within(self.changed_at, hold_down.max, now);
+        match transition {
+            PoolTransition::Unchanged => {}
+            PoolTransition::Overridden => {
+                *self = PoolAdmission { condition: pool.condition, ..PoolAdmission::default() };
             }
-            (PoolCondition::Flapping(before), PoolCondition::Flapping(down)) if down > before => {
-                self.record_flap(hold_down, now);
+            PoolTransition::LostNode => self.record_flap(hold_down, now),
+            PoolTransition::Failed if self.limit.is_none() && !has_changed_recently => {
+                (self.flaps, self.changed_at) = (0, Some(now));
             }
-            (before, after) if before.is_failure() == after.is_failure() => {}
-            (_, PoolCondition::MostlyFailing) | (PoolCondition::Flapping(_), PoolCondition::Failed) => {
+            PoolTransition::Failed | PoolTransition::Collapsed => {
                 self.record_flap(hold_down, now);
                 self.changed_at = Some(now);
             }
-            (_, PoolCondition::Failed) => {
-                match self.limit.is_some() || is_recent(self.changed_at) {
-                    true => self.record_flap(hold_down, now),
-                    false => self.flaps = 0,
-                }
-                self.changed_at = Some(now);
-            }
-            _ => {
-                if !is_recent(self.changed_at) {
+            PoolTransition::Recovered => {
+                if !has_changed_recently {
                     (self.limit, self.flaps) = (None, 0);
                 }
                 // A return without slow start follows a fault of this server's network, so it is not a flap.
                 self.changed_at = (pool.slots < SLOTS).then_some(now);
             }
         }
-        if pool.slots == 0 {
-            self.slots = 0;
-            return self;
+    }
+
+    /// Records whether the pool receives another cluster's clients. The long wait between steps ends with the
+    /// failover that required it.
+    pub(crate) fn follow_failover(&mut self, is_active: bool, now: Instant) {
+        let has_ended = std::mem::replace(&mut self.is_failover_active, is_active) && !is_active;
+        if let Some(limit) = self.limit.as_mut().filter(|_| has_ended) {
+            limit.next_step_at = limit.next_step_at.min(now + STEP_INTERVAL);
         }
-        let is_in_slow_start = (1..self.bounds().max).contains(&self.slots);
-        if is_in_slow_start && pool.is_slow && !hold_down.initial.is_zero() {
-            self.halve_limit(STEP_INTERVAL, now);
-        }
-        self.raise_limit(pool, hold_down, now);
-        self.slots = pool.slots.max(self.slots).min(self.bounds().max);
-        self.last_slots = self.slots;
-        self
+    }
+
+    /// Returns whether the pool has only its own clients, and its [`SLOWNESS_PERIOD`] is over.
+    fn is_settled(&self, hold_down: HoldDown, now: Instant) -> bool {
+        !self.is_failover_active && !is_within(self.returned_at, SLOWNESS_PERIOD.min(hold_down.max), now)
     }
 
     fn record_flap(&mut self, hold_down: HoldDown, now: Instant) {
         // The nodes of a pool fail one after another, and cached answers keep the load up for a while.
-        let is_same_failure =
-            self.flapped_at.is_some_and(|time| now.saturating_duration_since(time) < STEP_INTERVAL);
+        let is_same_failure = is_within(self.flapped_at, STEP_INTERVAL, now);
         if self.last_slots > 0 && !is_same_failure && !hold_down.initial.is_zero() {
-            (self.flaps, self.flapped_at) = (self.flaps.saturating_add(1), Some(now));
+            self.flaps = self.flaps.saturating_add(1);
+            (self.flapped_at, self.returned_at) = (Some(now), Some(now));
             self.halve_limit(hold_down.duration_after_flaps(self.flaps.into()), now);
         }
     }
 
     fn halve_limit(&mut self, hold: Duration, now: Instant) {
-        let slow_at = self.limit.and_then(|limit| limit.slow_at);
-        let slots = self.last_slots.div_ceil(2);
-        self.limit = Some(ClientLimit { slots, lowered_at: now, next_step_at: now + hold, slow_at });
+        let (since, slow_at) = self.limit.map_or((None, None), |limit| (limit.since, limit.slow_at));
+        self.limit =
+            Some(ClientLimit { since, slow_at, ..ClientLimit::new(self.last_slots.div_ceil(2), hold, now) });
     }
 
     /// Raises the limit if a step is due. During a failover the pool may never be able to take all slots, so
     /// the steps are small and rare. Otherwise it gets the clients that it served before.
-    fn raise_limit(&mut self, pool: PoolObservation, hold_down: HoldDown, now: Instant) {
-        let Some(limit) = &mut self.limit else { return };
-        if pool.is_slow {
-            limit.slow_at = Some(now);
-        }
-        if now < limit.next_step_at {
+    fn raise_limit(&mut self, hold_down: HoldDown, now: Instant) {
+        let is_settled = self.is_settled(hold_down, now);
+        let Some(limit) = self.limit.as_mut().filter(|limit| now >= limit.next_step_at) else { return };
+        let deadline = limit.changed_at + hold_down.max;
+        let is_full = is_within(limit.slow_at, STEP_INTERVAL, now);
+        // Slow start has not reached the limit.
+        let is_untested = self.slots < limit.slots;
+        if (is_full || is_untested) && !is_settled && now < deadline {
+            limit.next_step_at = deadline.min(now + STEP_INTERVAL);
             return;
         }
-        // A pool that is always slow under its usual load must not stay limited forever.
-        let has_expired = now.saturating_duration_since(limit.lowered_at) >= hold_down.max;
-        let is_slow = limit.slow_at.is_some_and(|time| now.saturating_duration_since(time) < STEP_INTERVAL);
-        let is_full = is_slow && (pool.is_failover_active || !has_expired);
-        limit.next_step_at = now + STEP_INTERVAL;
-        // A limit that slow start has not reached is untested.
-        if is_full || self.slots < limit.slots {
-            return;
-        }
-        let is_cautious = pool.is_failover_active || limit.slow_at.is_some();
+        let is_cautious = self.is_failover_active || limit.slow_at.is_some() && !is_settled;
         limit.slots += if is_cautious { limit.slots / 4 } else { limit.slots }.max(MIN_STEP);
-        if pool.is_failover_active && self.flaps > 0 && !has_expired {
-            limit.next_step_at = now + hold_down.duration_after_flaps(self.flaps.into()).max(STEP_INTERVAL);
-        }
+        let has_failed_recently = self.flaps > 0 && now < limit.lowered_at + hold_down.max;
+        let wait = match self.is_failover_active && has_failed_recently {
+            true => hold_down.duration_after_flaps(self.flaps.into()).max(STEP_INTERVAL),
+            false => STEP_INTERVAL,
+        };
+        (limit.changed_at, limit.next_step_at) = (now, now + wait.min(hold_down.max));
         if limit.slots >= SLOTS {
             (self.limit, self.changed_at) = (None, Some(now));
         }
     }
 }
 
+impl ClientLimit {
+    fn new(slots: u8, hold: Duration, now: Instant) -> ClientLimit {
+        ClientLimit {
+            slots,
+            since: None,
+            lowered_at: now,
+            changed_at: now,
+            next_step_at: now + hold,
+            slow_at: None,
+        }
+    }
+}
+
 impl PoolCondition {
+    fn transition_to(self, next: PoolCondition) -> PoolTransition {
+        match (self, next) {
+            (_, PoolCondition::Overridden) => PoolTransition::Overridden,
+            (PoolCondition::Flapping(before), PoolCondition::Flapping(down)) if down > before => {
+                PoolTransition::LostNode
+            }
+            _ if self.is_failure() == next.is_failure() => PoolTransition::Unchanged,
+            (_, PoolCondition::MostlyFailing) | (PoolCondition::Flapping(_), PoolCondition::Failed) => {
+                PoolTransition::Collapsed
+            }
+            (_, PoolCondition::Failed) => PoolTransition::Failed,
+            (_, PoolCondition::Working | PoolCondition::Flapping(_)) => PoolTransition::Recovered,
+        }
+    }
+
     fn is_failure(self) -> bool {
         matches!(self, PoolCondition::MostlyFailing | PoolCondition::Failed)
     }
+}
+
+fn is_within(time: Option<Instant>, period: Duration, now: Instant) -> bool {
+    time.is_some_and(|time| now.saturating_duration_since(time) < period)
 }

@@ -22,6 +22,8 @@ pub struct MemberMasks {
     pub held_down: u128,
     /// The members of `held_down` that fail most of their probes.
     pub mostly_failing: u128,
+    /// Dynamic nodes that last returned to rotation at the end of a hold-down.
+    pub released: u128,
     /// Never probed.
     pub unknown: u128,
     /// Nodes that report themselves as draining.
@@ -59,7 +61,7 @@ pub struct PoolHealth {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct PoolMemberHealth {
     /// The member's bit in each mask of [`PoolHealth::check_results`].
-    check_results: [bool; 8],
+    check_results: [bool; 9],
     /// The member's bit in each mask of [`PoolHealth::overrides`].
     overrides: [bool; 3],
     /// The number of slots that the member has regained, if it is in a slow start.
@@ -272,14 +274,24 @@ impl PoolHealth {
             up,
             held_down,
             mostly_failing,
+            released,
             unknown,
             draining,
             drilled,
             regionally_down,
             regionally_up,
         } = *check_results;
-        let results =
-            [up, held_down, mostly_failing, unknown, draining, drilled, regionally_down, regionally_up];
+        let results = [
+            up,
+            held_down,
+            mostly_failing,
+            released,
+            unknown,
+            draining,
+            drilled,
+            regionally_down,
+            regionally_up,
+        ];
         let has_member = |mask: u128| mask >> member & 1 == 1;
         PoolMemberHealth {
             check_results: results.map(has_member),
@@ -325,7 +337,8 @@ impl PoolHealth {
     /// start, or never lost.
     fn regained_slot_count(&self, up: u128, min_nodes: usize) -> u8 {
         let slow = || self.slow_starts.iter().filter(|(bit, _)| up & bit != 0);
-        if slow().next().is_none() {
+        // A dynamic name without other nodes has kept the released ones in rotation throughout their hold-down.
+        if slow().next().is_none() || up & !self.check_results.released == 0 {
             return SLOTS;
         }
         let is_any_steady = slow().fold(up, |steady, (bit, _)| steady & !bit) != 0;

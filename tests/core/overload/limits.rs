@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::health::verdict::ProbeResult;
+use steerdns_core::health::verdict::{ProbeResult, Verdict};
+use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::evaluate::health_conditions;
 
 use super::simulation::{ClusterSize, init_files};
 use super::{JAKARTA, REFERENCE};
@@ -35,11 +37,14 @@ fn set_up(sim: &mut SimServer, selector: &str, is_up: bool) {
     }
 }
 
-/// Advances time while Jakarta's nodes respond in `latency_ms`, and Mumbai's at once.
+/// Advances time while Jakarta's nodes respond in `latency_ms`, and the other healthy nodes at once.
 fn run_with_latency(sim: &mut SimServer, secs: u64, latency_ms: u64) {
-    let results = [("jkt", latency_ms), ("bom", 10)].map(|(cluster, ms)| {
-        (sim.select_targets(cluster, None), ProbeResult::Succeeded(Duration::from_millis(ms)))
-    });
+    let states = sim.snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let others = states
+        .filter(|state| &*state.target.spec.key.cluster != "jkt" && state.effective_verdict == Verdict::Up);
+    let others = others.map(|state| state.target.clone()).collect();
+    let results = [(sim.select_targets("jkt", None), latency_ms), (others, 10)]
+        .map(|(targets, ms)| (targets, ProbeResult::Succeeded(Duration::from_millis(ms))));
     for _ in 0..secs {
         sim.advance(Duration::from_secs(1));
         results.iter().for_each(|(targets, result)| sim.record_result_for_all(targets, result));
@@ -51,6 +56,22 @@ fn restart_jakarta(sim: &mut SimServer) {
     set_up(sim, "jkt", false);
     set_up(sim, "jkt", true);
     run_with_latency(sim, 29, 10);
+}
+
+/// Restarts Jakarta, which slows down 15 seconds into its slow start, and stays slow for `secs`.
+fn restart_slow_jakarta(sim: &mut SimServer, secs: u64) {
+    set_up(sim, "jkt", false);
+    set_up(sim, "jkt", true);
+    run_with_latency(sim, 15, 10);
+    run_with_latency(sim, secs, 600);
+}
+
+fn limit_alerts(sim: &SimServer) -> Vec<String> {
+    let conditions = health_conditions(&sim.snapshot, sim.now, sim.uptime()).unwrap().into_iter();
+    conditions
+        .filter(|alert| alert.identity.kind == AlertKind::ClusterLimited)
+        .map(|alert| alert.summary)
+        .collect()
 }
 
 fn jakarta_slots(snapshot: &Snapshot) -> u32 {
@@ -90,21 +111,38 @@ fn limit_ends_sooner_without_a_failover() {
 }
 
 #[test]
-fn slow_cluster_stays_limited_beyond_the_longest_hold_down_only_during_a_failover() {
-    for is_failover in [false, true] {
-        let mut sim = start_server(&init_files(&REFERENCE));
-        set_up(&mut sim, "jkt", false);
-        set_up(&mut sim, "jkt", true);
-        run_with_latency(&mut sim, 15, 10);
-        for _ in 0..3 {
-            // Without a result, the verdicts would expire.
-            set_up(&mut sim, "sin", !is_failover);
-            run_with_latency(&mut sim, 190, 600);
-            assert_eq!(jakarta_slots(&sim.snapshot), 21);
-        }
-        run_with_latency(&mut sim, 180, 600);
-        assert_eq!(jakarta_slots(&sim.snapshot), if is_failover { 21 } else { 64 });
+fn slowness_keeps_a_limit_for_five_minutes_only_if_the_cluster_receives_failover_clients() {
+    // Singapore's clients fail over to Jakarta, but Frankfurt's do not.
+    let cases = [
+        ("clear", "sin", false),
+        ("drain", "fra", false),
+        ("hold-down", "fra", false),
+        ("drain", "sin", true),
+        ("hold-down", "sin", true),
+    ];
+    let files = init_files(&[REFERENCE[JAKARTA]; 5]);
+    for (action, cluster, is_failover) in cases {
+        let mut sim = start_server(&files);
+        sim.apply_override(action, cluster, None).unwrap();
+        restart_slow_jakarta(&mut sim, 285);
+        assert_eq!(jakarta_slots(&sim.snapshot), if is_failover { 21 } else { 64 }, "{action} {cluster}");
+        assert_eq!(limit_alerts(&sim), [""; 0]);
     }
+}
+
+#[test]
+fn prolonged_limit_is_reported_rises_and_ends_with_the_failover() {
+    let mut sim = start_server(&init_files(&REFERENCE));
+    sim.apply_override("drain", "sin", None).unwrap();
+    restart_slow_jakarta(&mut sim, 305);
+    let summary = "cluster jkt is limited to 33% of its clients to prevent an overload, and the rest go to bom; \
+                   restore sin, or add capacity to jkt";
+    assert_eq!(limit_alerts(&sim), [summary]);
+    run_with_latency(&mut sim, 300, 600);
+    assert_eq!(jakarta_slots(&sim.snapshot), 26);
+    sim.apply_override("clear", "sin", None).unwrap();
+    run_with_latency(&mut sim, 30, 600);
+    assert_eq!((jakarta_slots(&sim.snapshot), limit_alerts(&sim).len()), (64, 0));
 }
 
 #[test]
@@ -179,4 +217,22 @@ fn nodes_that_overload_each_other_in_turn_get_a_limit() {
         run_with_latency(&mut sim, 8, 10);
     }
     assert_eq!(jakarta_slots(&sim.snapshot), 32);
+}
+
+#[test]
+fn slow_start_follows_a_hold_down_only_if_the_node_was_out_of_rotation() {
+    for (nodes, expected) in [(3, [0, 7]), (1, [64, 64])] {
+        let mut clusters = REFERENCE;
+        clusters[JAKARTA].nodes = nodes;
+        let mut sim = start_server(&files_with(&clusters, "[check.play]", "hold_down = \"60s\""));
+        for is_up in [false, true, false, true] {
+            set_up(&mut sim, "jkt/jkt-1", is_up);
+        }
+        let index = usize::from(sim.snapshot.plan.inventory.find_id("jkt").unwrap().0);
+        let slots = [59, 1].map(|secs| {
+            run_with_latency(&mut sim, secs, 10);
+            sim.snapshot.pools[index].pools[0].slots[0]
+        });
+        assert_eq!(slots, expected, "{nodes} nodes");
+    }
 }

@@ -2,6 +2,7 @@
 //! benches/README.md, and `STEERDNS_LONG=1` runs ten times as many seeds.
 
 mod limits;
+mod ordinary;
 mod simulation;
 
 use std::sync::Arc;

@@ -12,9 +12,11 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, VotesByCluster, fingerprint_targets};
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::topology::cluster::OverrideKind;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::seeded_rng::SeededRng;
@@ -56,6 +58,8 @@ pub(super) enum NodeModel {
     Gradual,
     /// Responds in 3 ms up to 100% load, and not at all beyond it.
     Cliff,
+    /// Responds in 600 ms from 10% load, and not at all beyond 100%.
+    SlowPage,
 }
 
 struct Node {
@@ -234,6 +238,27 @@ impl OverloadSimulation {
         self.select(cluster, None).for_each(|node| (node.is_running, node.cold_since) = (true, Some(now)));
     }
 
+    pub(super) fn drain(&mut self, cluster: usize, duration: Duration) {
+        let change = OverrideChange::Set(RuntimeOverride {
+            target: NodeSelector::parse(SITES[cluster].0).unwrap(),
+            kind: OverrideKind::Drain,
+            reason: "maintenance".into(),
+            operator: "ana".into(),
+            since: self.now,
+            scheduled_start: None,
+            until: Some(self.now + duration),
+            stamp: None,
+            addresses: Vec::new(),
+        });
+        for server in &mut self.servers {
+            server.publisher.handle_event(PublisherEvent::Override(change.clone()), self.now);
+        }
+    }
+
+    pub(super) fn snapshots(&self) -> impl Iterator<Item = &Snapshot> {
+        self.servers.iter().map(|server| &server.snapshot)
+    }
+
     fn select(&mut self, cluster: usize, node: Option<usize>) -> impl Iterator<Item = &mut Node> {
         let nodes = self.nodes.iter_mut().filter(move |node| node.cluster == cluster).enumerate();
         nodes.filter(move |(index, _)| node.is_none_or(|node| node == *index)).map(|(_, node)| node)
@@ -282,7 +307,8 @@ impl OverloadSimulation {
         }
         let extra_secs = match (self.model, self.load(node)) {
             (NodeModel::Gradual, load) => (load - 0.6).max(0.0) / 0.4 * 1.997,
-            (NodeModel::Cliff, load) => f64::from(u8::from(load > 1.0)) * 60.0,
+            (NodeModel::SlowPage, load @ ..=1.0) => (6.0 * load).min(0.6),
+            (NodeModel::Cliff | NodeModel::SlowPage, load) => f64::from(u8::from(load > 1.0)) * 60.0,
         };
         match Duration::from_secs_f64(0.003 + extra_secs) {
             latency if latency <= timeout => (latency, ProbeResult::Succeeded(latency)),

@@ -77,6 +77,18 @@ pub struct ClientGroup {
 }
 
 impl ClientGroup {
+    /// Creates a group that uses all nodes of the route's clusters, and lists no services.
+    pub(super) fn from_route(route: &ServiceRoute) -> ClientGroup {
+        ClientGroup {
+            route: *route,
+            services: Vec::new(),
+            unlisted_count: 0,
+            demand: 0.0,
+            counter_rows: BTreeMap::new(),
+            nodes: None,
+        }
+    }
+
     /// Groups the configured services, so that a simulation evaluates each group once. Excludes dynamic
     /// zones.
     pub(crate) fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
@@ -87,14 +99,7 @@ impl ClientGroup {
             .filter(|route| route.is_steering() && plan.dynamic_config(route.zone).is_none())
         {
             let index = *indexes.entry(plan.choice_key(route)).or_insert_with(|| {
-                groups.push(ClientGroup {
-                    route: *route,
-                    services: Vec::new(),
-                    unlisted_count: 0,
-                    demand: 0.0,
-                    counter_rows: BTreeMap::new(),
-                    nodes: None,
-                });
+                groups.push(ClientGroup::from_route(route));
                 groups.len() - 1
             });
             let service = &plan.services[route.service.0 as usize];

@@ -34,6 +34,7 @@ pub mod client_weights;
 pub mod clients;
 pub mod coverage_map;
 pub mod displaced;
+pub(crate) mod diversions;
 pub mod drained_nodes;
 pub mod estimate;
 mod flow;

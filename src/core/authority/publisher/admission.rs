@@ -1,12 +1,15 @@
 //! Applies [admission control](crate::steering::admission) to pools, and keeps its state across reloads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::Publisher;
 use super::changes::ClientLimitEvent;
 use super::pools::PoolInputs;
-use crate::authority::plan::PoolKind;
+use crate::authority::impact::diversions::find_diversions;
+use crate::authority::plan::{Plan, PoolKind};
+use crate::authority::snapshot::Snapshot;
 use crate::health::check::{HoldDown, leaf_checks};
 use crate::steering::admission::{PoolAdmission, PoolCondition, PoolObservation};
 use crate::steering::pool::{PoolHealth, PoolState};
@@ -22,6 +25,16 @@ pub(super) struct AdmissionKey {
     pub(super) is_manual: bool,
 }
 
+impl AdmissionKey {
+    fn new(plan: &Plan, check: CheckId, kind: &PoolKind) -> AdmissionKey {
+        AdmissionKey {
+            check: Arc::clone(&plan.checks[usize::from(check.0)].key),
+            family: kind.family,
+            is_manual: kind.failback == FailbackMode::Manual,
+        }
+    }
+}
+
 /// The admission state of one cluster's pools.
 pub(super) type ClusterAdmissions = BTreeMap<AdmissionKey, PoolAdmission>;
 
@@ -33,7 +46,7 @@ pub(super) struct AdmissionInput<'p> {
     pub(super) cluster: ClusterId,
     pub(super) check: CheckId,
     pub(super) kind: &'p PoolKind,
-    pub(super) kind_index: usize,
+
     /// The members that respond slowly.
     pub(super) slow: u128,
 }
@@ -50,11 +63,7 @@ pub(super) fn admit_clients(
     if !cluster.has_admission_control {
         return None;
     }
-    let key = AdmissionKey {
-        check: Arc::clone(&checks[usize::from(pool.check.0)].key),
-        family: pool.kind.family,
-        is_manual: pool.kind.failback == FailbackMode::Manual,
-    };
+    let key = AdmissionKey::new(input.plan, pool.check, pool.kind);
     let previous = input.admissions.get(&cluster.key).and_then(|pools| pools.get(&key));
     let previous = previous.copied().unwrap_or_default();
     health.bounds.is_limited = previous.bounds().is_limited;
@@ -65,8 +74,6 @@ pub(super) fn admit_clients(
         // In a fleet, a nameserver may probe only some of the nodes.
         is_slow: 3 * health.count_nodes(pool.slow & state.accepting)
             >= health.count_nodes(state.accepting).max(1),
-        is_failover_active: health.bounds.is_limited
-            && input.spare_capacity.is_failover_active(pool.cluster, pool.kind_index),
     };
     let hold_downs =
         leaf_checks(checks, pool.check).into_iter().map(|id| checks[usize::from(id.0)].hold_down);
@@ -110,6 +117,33 @@ impl Publisher {
         if slots < before || slots == SLOTS && before < SLOTS {
             let share = (slots < SLOTS).then(|| f64::from(slots) / f64::from(SLOTS));
             self.changes.client_limits.push(ClientLimitEvent { cluster: Arc::clone(cluster), share });
+        }
+    }
+
+    /// Records which of the partly open pools receive another cluster's clients in `snapshot`.
+    pub(super) fn follow_failovers(&mut self, snapshot: &Snapshot, now: Instant) {
+        if !self.admissions.values().flat_map(BTreeMap::values).any(PoolAdmission::is_partly_open) {
+            return;
+        }
+        let plan = &*snapshot.plan;
+        let failovers = find_diversions(snapshot).into_iter().filter(|diversion| diversion.is_failover);
+        let receivers: BTreeSet<(ClusterId, AdmissionKey)> = failovers
+            .filter_map(|failover| {
+                let kind = &plan.pool_kinds[usize::from(failover.kind)];
+                let check = kind.effective_check(plan.inventory.cluster(failover.to))?;
+                Some((failover.to, AdmissionKey::new(plan, check, kind)))
+            })
+            .collect();
+        for id in plan.inventory.ids() {
+            for (key, admission) in
+                self.admissions.get_mut(&plan.inventory.cluster(id).key).into_iter().flatten()
+            {
+                admission.follow_failover(receivers.contains(&(id, key.clone())), now);
+                if let Some((step, scheduled)) = admission.next_step_at(now).zip(self.next_steps.get_mut(&id))
+                {
+                    *scheduled = step.min(*scheduled);
+                }
+            }
         }
     }
 

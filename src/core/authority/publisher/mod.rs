@@ -340,12 +340,15 @@ impl Publisher {
             inventories: self.inventory_state(),
             signing: Arc::clone(&self.signing),
         };
+        self.follow_failovers(&snapshot, now);
         (Some(snapshot), changes)
     }
 
     /// Recounts the fleet's votes on the cluster, rebuilds its pools, and schedules its next update.
     fn rebuild_pools(&mut self, cluster: ClusterId, now: Instant) {
         let next_recount = if self.has_imported_health { None } else { self.count_votes(cluster, now) };
+        let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
+        targets.clone().for_each(|target| self.health.release_if_due(target, now));
         let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
         let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
         let spare_capacity =
@@ -361,9 +364,12 @@ impl Publisher {
             region: None,
             now,
         };
-        let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
+
         let BuiltPools { pools, next_step: step, strengths, admissions } =
-            build_cluster_pools(&input, cluster, targets);
+            build_cluster_pools(&input, cluster, targets.clone());
+        for (target, state) in targets.zip(&pools.targets) {
+            self.health.record_served_verdict(target, state.effective_verdict);
+        }
         self.pools[usize::from(cluster.0)] = Arc::new(pools);
         self.store_admissions(cluster, admissions);
         self.update_failback_state(cluster, &strengths, now);

@@ -103,7 +103,7 @@ pub(super) fn build_cluster_pools(
         }
     });
     let targets = states.collect();
-    let next_step = admissions.values().filter_map(|admission| admission.next_step_at()).chain(next).min();
+    let next_step = admissions.values().filter_map(|admission| admission.next_step_at(now)).chain(next).min();
     BuiltPools {
         pools: ClusterPools { pools, targets, overrides: effective },
         next_step,
@@ -224,6 +224,7 @@ fn build_pool(
                 never_up: 0,
                 starting: 0,
                 failback_pending: held_back,
+                limited_since: None,
                 is_mostly_failing,
                 is_forced_up,
                 health: None,
@@ -233,7 +234,10 @@ fn build_pool(
         );
     };
     let verdicts = health_table.pool_verdicts(&plan.checks, id, check, kind.family);
-    let (checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
+    let (mut checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
+    if cluster.writer.is_some() {
+        checked.released = mask_where(&verdicts, |member| member.is_released);
+    }
     let name = manual_failback_pool(plan, cluster, kind);
     let released_at = name.as_ref().and_then(|name| failbacks.cleared_at(name));
     let may_start = (checked.up | checked.held_down) & overrides.eligible_members() & !overrides.forced_up;
@@ -261,10 +265,11 @@ fn build_pool(
         }
         state
     };
-    let slow =
-        zip_member_bits(&verdicts).filter(|(member, _)| member.is_slow).fold(0, |all, (_, bit)| all | bit);
-    let pool = AdmissionInput { cluster: id, check, kind, kind_index, slow };
-    admissions.extend(admit_clients(input, &pool, &mut health, compute_state));
+    let slow = mask_where(&verdicts, |member| member.is_slow);
+    let pool = AdmissionInput { cluster: id, check, kind, slow };
+    let admission = admit_clients(input, &pool, &mut health, compute_state);
+    let limited_since = admission.as_ref().and_then(|(_, admission)| admission.limited_since());
+    admissions.extend(admission);
     let state = compute_state(&health);
     let strength = name.map(|name| (name, classify_pool_strength(&health, state.working)));
     let table = assignment
@@ -282,6 +287,7 @@ fn build_pool(
         never_up: 0,
         starting: 0,
         failback_pending: state.awaiting_failback,
+        limited_since,
         is_mostly_failing: state.is_mostly_failing,
         is_forced_up: state.is_forced_up,
         health: cluster.writer.is_some().then(|| Arc::new(health)),
@@ -307,11 +313,16 @@ fn zip_member_bits(verdicts: &[MemberVerdict]) -> impl Iterator<Item = (&MemberV
     verdicts.iter().zip((0..FAMILY_ADDRESSES_MAX).map(|member| 1 << member))
 }
 
+fn mask_where(verdicts: &[MemberVerdict], predicate: impl Fn(&MemberVerdict) -> bool) -> u128 {
+    zip_member_bits(verdicts).filter(|(member, _)| predicate(member)).fold(0, |mask, (_, bit)| mask | bit)
+}
+
 /// If `region` is set, the masks reflect what the nameservers in that region see.
 fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberMasks {
     let mut masks = MemberMasks::default();
     for (member, bit) in zip_member_bits(verdicts) {
         masks.draining |= if member.is_draining { bit } else { 0 };
+
         masks.drilled |= if member.is_drilled { bit } else { 0 };
         if region.is_some_and(|region| member.dissenting_regions >> region & 1 == 1) {
             let mask = if member.without_hold_down == Verdict::Down {

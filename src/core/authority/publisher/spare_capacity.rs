@@ -20,20 +20,6 @@ pub(super) struct SpareCapacity<'p> {
 }
 
 impl SpareCapacity<'_> {
-    /// Returns whether clients of a cluster other than `id` are served elsewhere, because that cluster is
-    /// down, drained or in slow start. `kind` is the index of the pools to consider.
-    pub(super) fn is_failover_active(&self, id: ClusterId, kind: usize) -> bool {
-        let others = self.pools.iter().enumerate().filter(|(index, _)| *index != usize::from(id.0));
-        others.filter_map(|(_, pools)| pools.pools.get(kind)).any(|PoolSnapshot { pool, .. }| {
-            match pool.status {
-                // Two limited clusters must not prolong each other's limits.
-                PoolStatus::Up => pool.open_slots != u64::MAX && !pool.is_limited,
-                PoolStatus::BelowMinNodes | PoolStatus::Drained | PoolStatus::Down => true,
-                PoolStatus::Unknown | PoolStatus::Withdrawn => false,
-            }
-        })
-    }
-
     /// At least one other cluster must be healthy and in rotation and, if nodes report load, the healthy
     /// clusters together must have capacity for all clients. `kind` is the index of the pools to consider.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {

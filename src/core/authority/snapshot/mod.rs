@@ -80,6 +80,8 @@ pub struct PoolSnapshot {
     /// When the pool failed, if it has recovered and awaits manual failback. Until then it is served only if
     /// no other cluster is up.
     pub failback_pending: Option<Instant>,
+    /// Since when the pool has had a [client limit](crate::steering::admission), if it is in rotation.
+    pub limited_since: Option<Instant>,
     /// Whether all usable nodes fail most of their probes. If so, the pool is served only if no other cluster
     /// can take its clients.
     pub is_mostly_failing: bool,
@@ -268,6 +270,7 @@ impl Snapshot {
                     never_up: starting,
                     starting,
                     failback_pending: None,
+                    limited_since: None,
                     is_mostly_failing: false,
                     is_forced_up: false,
                     health: cluster

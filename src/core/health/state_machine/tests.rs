@@ -206,7 +206,7 @@ fn held_target_can_pass_probes_and_another_failure_does_not_extend_the_hold_down
     assert_eq!(fixture.0.flap_state(), (1, Some(held_until)));
     while fixture.apply_result(SUCCESS) != "up" {}
     assert_eq!(fixture.1, held_until);
-    assert!(fixture.0.recovered_at().unwrap() < held_until, "slow start began when probes succeeded again");
+    assert_eq!(fixture.0.stable_since(), held_until);
 }
 
 #[test]

@@ -96,6 +96,8 @@ alert_kinds! {
     CapacityShort: Critical, Fleet;
     /// A cluster has recovered, but is waiting for a manual failback.
     ClusterHeldBack: Warning, Fleet;
+    /// A cluster has had a client limit for over five minutes.
+    ClusterLimited: Warning, Fleet;
     /// An address of a node is down under the check that services use.
     NodeDown: Warning, Fleet;
     /// An address of a node fails too many probes, but stays in rotation because too few other nodes are up.

@@ -10,6 +10,7 @@ use super::condition::{
 };
 use super::failback::pending_failback_conditions;
 use super::isolation::isolation_condition;
+use super::limited::prolonged_limit_conditions;
 use super::message::format_date;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
@@ -144,6 +145,7 @@ pub fn evaluate_health(
     conditions.extend(names_down_conditions(snapshot, &analyzer, has_cluster_alert, unix_time));
     conditions.extend(incomplete_ipv6_conditions(snapshot, &analyzer, unix_time));
     conditions.extend(pending_failback_conditions(snapshot, &all_clusters, to_unix_time));
+    conditions.extend(prolonged_limit_conditions(snapshot, &all_clusters, now, to_unix_time));
     conditions.extend(overload_conditions(snapshot, &all_clusters, unix_time));
     conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
     conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));

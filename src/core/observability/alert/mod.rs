@@ -25,6 +25,7 @@ pub mod incident_keys;
 pub mod inventory;
 pub(crate) mod isolation;
 pub mod large_removal;
+mod limited;
 pub mod listeners;
 pub mod manager;
 pub mod masked;

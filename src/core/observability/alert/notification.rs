@@ -182,6 +182,7 @@ impl CountPhrases {
             AlertKind::NodeDown => ["nodes", "down", "recovered"],
             AlertKind::NodePartlyFailing => ["nodes", "failing intermittently", "recovered"],
             AlertKind::ClusterHeldBack => ["clusters", "awaiting manual failback", "failed back"],
+            AlertKind::ClusterLimited => ["clusters", "limited", "no longer limited"],
             AlertKind::ClusterFlapping => ["clusters", "flapping", "stabilized"],
             AlertKind::ClusterOverloaded => ["clusters", "overloaded", "recovered"],
             _ => ["clusters", "down", "recovered"],

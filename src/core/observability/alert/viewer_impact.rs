@@ -318,7 +318,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
                 self.cluster_down_impact(label(AlertLabel::Cluster))
             }
             AlertKind::NodePartlyFailing | AlertKind::SegmentsDiffer => ViewerImpact::MaybeErrors,
-            AlertKind::ClusterHeldBack => ViewerImpact::Rerouted,
+            AlertKind::ClusterHeldBack | AlertKind::ClusterLimited => ViewerImpact::Rerouted,
             AlertKind::ClusterFlapping => ViewerImpact::Flapping,
             AlertKind::CapacityShort | AlertKind::ClusterOverloaded => ViewerImpact::OverloadedNodes,
             AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,

@@ -1,0 +1,52 @@
+//! Finds the clients that failovers and [client limits](crate::steering::admission) move between clusters.
+
+use super::displaced::{ClientGroup, DisplacementReason, find_displacements};
+use crate::authority::plan::ServiceRoute;
+use crate::authority::snapshot::Snapshot;
+use crate::topology::cluster::ClusterId;
+
+/// Clients that get `to` instead of their first choice, `from`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Diversion {
+    pub from: ClusterId,
+    pub to: ClusterId,
+    /// An index into [`Plan::pool_kinds`](crate::authority::plan::Plan::pool_kinds).
+    pub kind: u16,
+    /// Whether `from` is out of rotation or in slow start. Otherwise its client limit diverts the clients.
+    pub is_failover: bool,
+    /// The clients' share of their service, 0 to 1.
+    pub share: f64,
+}
+
+/// Examines only the services with a cluster that accepts some slots but not all. A dynamic zone counts as one
+/// service, because limits apply to whole clusters.
+pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
+    let has_partly_open_pool = |route: &&ServiceRoute| {
+        let is_partly_open =
+            |id: &ClusterId| !matches!(snapshot.pool(*id, route).pool.open_slots, 0 | u64::MAX);
+        let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
+        candidates.iter().chain(&route.all_down.fallback_cluster()).any(is_partly_open)
+    };
+    let routes = snapshot.plan.distinct_routes().filter(|route| route.is_steering());
+    let groups: Vec<ClientGroup> = routes.filter(has_partly_open_pool).map(ClientGroup::from_route).collect();
+    let diversions = find_displacements(snapshot, &groups).into_iter().filter_map(|clients| {
+        let (route, from) = (&groups[clients.client_group].route, clients.from);
+        let is_failover = match clients.reason {
+            DisplacementReason::Down
+            | DisplacementReason::Drill
+            | DisplacementReason::Short
+            | DisplacementReason::Failing
+            | DisplacementReason::Override
+            | DisplacementReason::HeldBack => true,
+            // Two limited clusters must not prolong each other's limits.
+            DisplacementReason::SlowStart => !snapshot.pool(from, route).pool.is_limited,
+            DisplacementReason::Unprobed
+            | DisplacementReason::Waiting
+            | DisplacementReason::Load
+            | DisplacementReason::Quality => return None,
+        };
+        let to = clients.to.filter(|to| *to != from)?;
+        Some(Diversion { from, to, kind: route.kind, is_failover, share: clients.share })
+    });
+    diversions.collect()
+}
