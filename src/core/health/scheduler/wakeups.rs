@@ -35,11 +35,11 @@ impl WakeupQueue {
     }
 
     pub(super) fn next_due(&self, now: Instant) -> Option<u64> {
-        self.0
-            .iter()
-            .rev()
-            .filter_map(BTreeSet::first)
-            .find(|(time, _)| *time <= now)
-            .map(|(_, serial)| *serial)
+        let due = self.0.each_ref().map(|wakeups| wakeups.first().filter(|(time, _)| *time <= now));
+        let (_, serial) = match due {
+            [Some((routine, _)), Some(urgent)] if now > *routine + START_GRID => urgent,
+            _ => due.into_iter().flatten().min()?,
+        };
+        Some(*serial)
     }
 }
