@@ -288,19 +288,20 @@ fn eviction_follows_its_machine_when_a_replacement_takes_the_name() {
 }
 
 #[test]
-fn claim_on_another_machine_with_the_same_name_does_not_prevent_an_eviction() {
-    let start_evicting = |host| {
+fn only_a_coordinated_claim_on_the_same_machine_prevents_an_eviction() {
+    let start_evicting = |host, name: &str| {
         let mut fleet = start_with_inventory();
         let entry = InventoryEntry::new([198, 51, 100, host].into(), None);
-        list_entries(&mut fleet, &[InventoryEntry { name: Some("edge".into()), ..entry }]);
+        list_entries(&mut fleet, &[InventoryEntry { name: Some(name.into()), ..entry }]);
         let targets = bring_up_listed(&mut fleet);
         assert_eq!(fleet.run_for(10), [""; 0]);
         fleet.sim.bring_down(&targets[0]);
         assert_eq!(fleet.run_for(1), [""; 0]);
         fleet
     };
-    for (peer_host, expected_attempts) in [(1, 0), (2, 1)] {
-        let (mut fleet, mut peer) = (start_evicting(1), start_evicting(peer_host));
+    let cases = [(1, "edge", 5, 0), (1, "renamed", 5, 0), (2, "edge", 5, 1), (1, "edge", 0, 1)];
+    for (peer_host, name, secs_in_contact, expected_attempts) in cases {
+        let (mut fleet, mut peer) = (start_evicting(1, "edge"), start_evicting(peer_host, name));
         assert_eq!(peer.run_for(10).len(), 1);
         let peer = PeerEvictions {
             server: "ns2".into(),
@@ -308,8 +309,13 @@ fn claim_on_another_machine_with_the_same_name_does_not_prevent_an_eviction() {
             claims: Arc::new(peer.servers[0].manager.claims()),
             rotation: None,
         };
-        let (peers, mut attempts) = (FleetEvictions { peers: vec![peer], ..FleetEvictions::default() }, 0);
-        for _ in 0..10 {
+        let mut attempts = 0;
+        for second in 0..10 {
+            let claims = if second < secs_in_contact { Arc::default() } else { Arc::clone(&peer.claims) };
+            let peers = FleetEvictions {
+                peers: vec![PeerEvictions { claims, ..peer.clone() }],
+                ..FleetEvictions::default()
+            };
             let snapshot = Arc::new(fleet.sim.snapshot.clone());
             let events = fleet.servers[0].manager.update(&snapshot, &fleet.hooks, &peers, fleet.sim.now);
             attempts += events.iter().filter(|event| matches!(event.step, EvictionStep::Attempt(_))).count();

@@ -66,19 +66,34 @@ pub struct FleetEvictions {
     pub peers: Vec<PeerEvictions>,
 }
 
+impl EvictionClaim {
+    /// Returns whether this claim, which was made under `own_key`, is about the node with `key` and `addresses`.
+    pub(super) fn is_for_node(&self, own_key: &EvictionKey, key: &EvictionKey, addresses: &[IpAddr]) -> bool {
+        self.address.map_or(own_key.node == key.node, |address| addresses.contains(&address))
+            && own_key.hook == key.hook
+            && own_key.cluster == key.cluster
+    }
+}
+
 impl FleetEvictions {
     /// Iterates over the reports of the reachable nameservers.
     pub fn rotation_reports(&self) -> impl Iterator<Item = &RotationReport> {
         self.peers.iter().filter(|peer| peer.is_reachable).filter_map(|peer| peer.rotation.as_deref())
     }
 
-    /// Iterates over the peers that have a claim on `key`.
+    /// Iterates over the peers' claims on a node. Nameservers that fetched different lists may know a machine under
+    /// different names, so its address decides.
     pub(super) fn claims_on<'f>(
         &'f self,
         key: &'f EvictionKey,
         addresses: &'f [IpAddr],
     ) -> impl Iterator<Item = (&'f PeerEvictions, EvictionClaim)> {
-        let claims = self.peers.iter().filter_map(move |peer| Some((peer, *peer.claims.get(key)?)));
-        claims.filter(move |(_, claim)| claim.address.is_none_or(|address| addresses.contains(&address)))
+        self.peers.iter().flat_map(move |peer| {
+            let claims = peer.claims.range(EvictionKey { node: Arc::default(), ..key.clone() }..);
+            claims
+                .take_while(move |(other, _)| other.hook == key.hook && other.cluster == key.cluster)
+                .filter(move |(other, claim)| claim.is_for_node(other, key, addresses))
+                .map(move |(_, claim)| (peer, *claim))
+        })
     }
 }

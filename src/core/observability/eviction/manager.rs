@@ -34,6 +34,8 @@ const REMOVED_NODE_GRACE: Duration = Duration::from_secs(60);
 const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 /// How long evictions wait after a stall, so that peers can reconnect and probes can finish.
 const STALL_RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// How long the earlier claims of a peer that has become reachable may take to arrive.
+const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// A step of an eviction, which the caller must report. The caller also runs the attempts.
 #[derive(Clone, Debug, PartialEq)]
@@ -100,6 +102,8 @@ pub struct EvictionManager {
     updated_at: Option<Instant>,
     /// Until when the snapshot and the peers' claims may date from before a stall.
     stale_until: Option<Instant>,
+    /// Since when each reachable peer has been reachable.
+    reachable_since: BTreeMap<Arc<str>, Instant>,
     rotation: RotationReporter,
 }
 
@@ -114,6 +118,9 @@ struct EvictionSubject {
     /// The IDs of the peers' claims at the time when the node left rotation. This identifies the claims of
     /// earlier episodes without comparing clocks.
     stale_ids: Vec<u64>,
+    /// Whether this process has returned the node. An eviction that a peer ran without contact to this nameserver
+    /// may have missed those clients.
+    was_returned: bool,
     /// `None` until the node becomes eligible, and after it has returned.
     episode: Option<EvictionEpisode>,
     /// When a finished eviction may be repeated.
@@ -195,7 +202,14 @@ impl EvictionManager {
         });
         self.update_rotation_report(snapshot, fleet);
         let has_silent_peers = fleet.rotation_reports().count() < fleet.peers.len();
+        let reachable = fleet.peers.iter().filter(|peer| peer.is_reachable).map(|peer| &peer.server);
+        self.reachable_since = reachable
+            .map(|name| (Arc::clone(name), *self.reachable_since.get(name).unwrap_or(&now)))
+            .collect();
+        let is_in_contact =
+            |name: &str| self.reachable_since.get(name).is_some_and(|since| now >= *since + RECONNECT_TIME);
         for (key, subject) in &mut self.nodes {
+            subject.discard_uncoordinated_claims(key, fleet, is_in_contact);
             subject.adopt_peer_success(key, fleet);
             subject.repeat_if_occupied(now);
             let is_returned_by_peer = subject
@@ -368,8 +382,7 @@ impl EvictionManager {
         now: Instant,
         events: &mut Vec<EvictionEvent>,
     ) {
-        let (mut previous, mut restored) =
-            (std::mem::take(&mut self.nodes), std::mem::take(&mut self.restored));
+        let (mut previous, restored) = (std::mem::take(&mut self.nodes), std::mem::take(&mut self.restored));
         let mut machine_keys = BTreeMap::new();
         for (key, subject) in previous.iter().filter(|(_, subject)| subject.assessment.is_discovered) {
             let addresses = subject.assessment.addresses.iter();
@@ -394,7 +407,12 @@ impl EvictionManager {
                 assessment.addresses.iter().find_map(find_key).or(is_tracked_by_name.then_some(&key));
             let mut subject = last_key.and_then(|last_key| previous.remove(last_key)).unwrap_or_else(|| {
                 // An eviction that a restart interrupted starts again.
-                let claim = restored.remove(&key).filter(|claim| claim.progress != EvictionProgress::Running);
+                let claim = restored
+                    .iter()
+                    .find(|(own_key, claim)| claim.is_for_node(own_key, &key, &assessment.addresses));
+                let claim = claim
+                    .map(|(_, claim)| *claim)
+                    .filter(|claim| claim.progress != EvictionProgress::Running);
                 EvictionSubject::new(assessment.ttl, claim, now)
             });
             if let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode
@@ -440,6 +458,7 @@ impl EvictionSubject {
             cached_until: now + ttl,
             peers_cached_until: now,
             stale_ids: Vec::new(),
+            was_returned: false,
             episode: claim.map(EvictionEpisode::Finished),
             repeat_at: None,
             expires_at: None,
@@ -454,6 +473,26 @@ impl EvictionSubject {
         match &self.assessment.eligibility {
             EvictionEligibility::Eligible(request, ClientAlternative::Healthy) => Some(request),
             _ => None,
+        }
+    }
+
+    /// See [`EvictionSubject::was_returned`].
+    fn discard_uncoordinated_claims(
+        &mut self,
+        key: &EvictionKey,
+        fleet: &FleetEvictions,
+        is_in_contact: impl Fn(&str) -> bool,
+    ) {
+        if !self.was_returned || !matches!(self.episode, Some(EvictionEpisode::Pending(_))) {
+            return;
+        }
+        for (peer, claim) in fleet.claims_on(key, &self.assessment.addresses) {
+            if claim.progress == EvictionProgress::Done
+                && !is_in_contact(&peer.server)
+                && !self.stale_ids.contains(&claim.id)
+            {
+                self.stale_ids.push(claim.id);
+            }
         }
     }
 
@@ -498,6 +537,10 @@ impl EvictionSubject {
         now: Instant,
     ) -> Option<EvictionEvent> {
         let last = std::mem::replace(&mut self.assessment, assessment);
+        self.was_returned |= matches!(
+            last.eligibility,
+            EvictionEligibility::InService | EvictionEligibility::Eligible(_, ClientAlternative::LastResort)
+        );
         if !matches!(last.eligibility, EvictionEligibility::Eligible(_, ClientAlternative::Healthy)) {
             // Responses may have contained the node until now, with the TTL from before any reload.
             self.cached_until = self.cached_until.max(now + last.ttl);
