@@ -54,7 +54,6 @@ mod ignored_files;
 mod incident_keys;
 mod init_inputs;
 mod inventory;
-mod inventory_simulation;
 mod layering;
 mod learn;
 mod lint_location;

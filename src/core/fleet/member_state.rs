@@ -12,6 +12,7 @@ use super::key_election::KeyVotes;
 use super::notifications::log::{
     DELIVERY_PROGRESS_KEY, DeliveryProgress, NOTIFICATION_KEY_PREFIX, NotificationRecords,
 };
+use super::notifications::shared_incidents::{OPEN_INCIDENTS_KEY, PublishedIncident};
 use crate::base::edition::Edition;
 use crate::health::failback::{FailbackRecord, FailbackRecords, PoolName};
 use crate::health::quorum::{ClusterVotes, VotesByCluster};
@@ -100,6 +101,7 @@ pub struct MemberState {
     pub delivery_progress: Option<DeliveryProgress>,
     /// The server's notification records.
     pub notifications: Arc<NotificationRecords>,
+    pub(super) open_incidents: Arc<[PublishedIncident]>,
     /// The evictions that the server has started or recorded as done.
     pub evictions: Arc<EvictionClaims>,
     /// See [`FleetMember::rotation_report`](super::members::FleetMember::rotation_report).
@@ -139,6 +141,11 @@ impl MemberState {
             (EVICTIONS_KEY, _) => {
                 let claims: Vec<(EvictionKey, EvictionClaim)> = parse_json_or_default(text);
                 self.evictions = Arc::new(claims.into_iter().collect());
+            }
+            (OPEN_INCIDENTS_KEY, _) => {
+                // A newer release may have other kinds of alerts.
+                let list: Vec<Value> = parse_json_or_default(text);
+                self.open_incidents = list.into_iter().flat_map(serde_json::from_value).collect();
             }
             (ROTATION_KEY, _) => self.rotation = serde_json::from_str(text).ok(),
             (NOTIFICATION_KEY_PREFIX, number) => {

@@ -14,6 +14,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use super::clock_report::ClockReport;
 use super::gossip_entry::{GossipEntry, MAX_ENTRY_LEN};
 use super::member_state::{MemberState, ROTATION_KEY, SYNC_KEY};
+use super::notifications::shared_incidents::{OPEN_INCIDENTS_KEY, PublishedIncident};
 use super::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 use crate::observability::eviction::rotation::RotationReport;
 
@@ -176,8 +177,15 @@ impl FleetMember {
 
     /// Returns the report of this peer's current run. An older release sends none, even after a downgrade.
     pub fn rotation_report(&self) -> Option<Arc<RotationReport>> {
-        let (stamp, _) = self.values.get(ROTATION_KEY)?;
-        self.state.rotation.clone().filter(|_| *stamp >= self.generation)
+        self.state.rotation.clone().filter(|_| self.is_from_current_run(ROTATION_KEY))
+    }
+
+    pub(super) fn open_incidents(&self) -> Option<Arc<[PublishedIncident]>> {
+        self.is_from_current_run(OPEN_INCIDENTS_KEY).then(|| Arc::clone(&self.state.open_incidents))
+    }
+
+    fn is_from_current_run(&self, key: &str) -> bool {
+        self.values.get(key).is_some_and(|(stamp, _)| *stamp >= self.generation)
     }
 
     /// The certificate is empty until it is known.

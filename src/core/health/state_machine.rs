@@ -227,7 +227,7 @@ impl VerdictTracker {
 
     /// Returns whether the verdict was restored after a restart, no probe has succeeded since, and too few
     /// have failed to mark it down.
-    pub(crate) fn is_unconfirmed(&self) -> bool {
+    pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed
     }
 

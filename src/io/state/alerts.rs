@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
 use steerdns_core::fleet::notifications::DeferredNotification;
+use steerdns_core::fleet::notifications::shared_incidents::SharedIncidents;
 use steerdns_core::observability::alert::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
@@ -28,6 +29,9 @@ pub struct StoredAlerts {
     /// Notifications that wait for this server's turn in its fleet.
     #[serde(default)]
     pub deferred: Vec<DeferredNotification>,
+    /// The open incidents of all fleet members.
+    #[serde(default)]
+    pub shared: Arc<SharedIncidents>,
 }
 
 /// The file format. A notification that is queued for many receivers is stored only once.
@@ -52,6 +56,8 @@ struct WrittenAlerts<'s> {
     incidents: &'s OpenIncidents,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     deferred: &'s [DeferredNotification],
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    shared: &'s SharedIncidents,
 }
 
 /// Also fails if the state is too large to be read back.
@@ -67,8 +73,8 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     let undelivered = waiting
         .map(|(receiver, queue)| (Arc::clone(receiver), queue.iter().map(&mut intern).collect()))
         .collect();
-    let StoredAlerts { reported, incidents, deferred, .. } = stored;
-    let stored = WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents, deferred };
+    let StoredAlerts { reported, incidents, deferred, shared, .. } = stored;
+    let stored = WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents, deferred, shared };
     let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, state: stored, notifications, undelivered };
     let text = serde_json::to_string(&file)? + "\n";
     if text.len() > MAX_FILE_BYTES {

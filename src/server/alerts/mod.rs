@@ -116,7 +116,8 @@ async fn run_alerting(
     let mut tick = tokio::time::interval(EVAL_INTERVAL);
     let (mut health_cache, mut dedup, mut slow_path_monitor) = (
         HealthConditionCache::default(),
-        AlertDeduplicator::new(stored.incidents, stored.deferred, read_clocks()),
+        AlertDeduplicator::new(stored.incidents, stored.deferred, read_clocks())
+            .with_shared_incidents(stored.shared),
         SlowPathMonitor::default(),
     );
     let mut unlocated = UnlocatedMonitor::default();
@@ -165,6 +166,9 @@ async fn run_alerting(
             let due = manager.tick(now);
             due.iter().for_each(|notification| log_notification(notification, &stats));
             let reports = fleet.get().map(|fleet| fleet.member().notification_reports(Instant::now()));
+            if reports.is_some() {
+                dedup.follow_alerts(&manager);
+            }
             finish_dispatch(dedup.dispatch(due, reports, &notifiers, Instant::now()), &fleet);
             let is_in_fleet = fleet.get().is_some();
             let current = (manager.revision(), is_in_fleet);
@@ -314,8 +318,12 @@ impl AlertStatePersister {
         dedup: &AlertDeduplicator,
     ) {
         let revisions = Some((manager.revision(), notifiers.queue_revisions()));
-        let (incidents, deferred) = (dedup.incidents(), dedup.deferred());
-        if revisions == self.revisions && incidents == self.last.incidents && deferred == self.last.deferred {
+        let (incidents, deferred, shared) = (dedup.incidents(), dedup.deferred(), dedup.shared_incidents());
+        if revisions == self.revisions
+            && incidents == self.last.incidents
+            && deferred == self.last.deferred
+            && shared == self.last.shared
+        {
             return;
         }
         self.revisions = revisions;
@@ -324,6 +332,7 @@ impl AlertStatePersister {
             waiting: notifiers.undelivered(),
             incidents,
             deferred,
+            shared,
         };
         if current == *self.last {
             return;

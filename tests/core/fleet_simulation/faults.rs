@@ -6,9 +6,10 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::topology::cluster::OverrideKind;
 
-use super::config::{LASTING_NODE, NODES, OVERRIDE_TARGETS};
+use super::config::{LASTING_NODE, NODES, OVERRIDE_TARGETS, SITE};
 use super::process::Disk;
 use super::simulation::{Request, Simulation};
+use super::site::ListFault;
 
 impl Simulation {
     pub(super) fn inject_random_event(&mut self) {
@@ -79,6 +80,7 @@ impl Simulation {
                 let number = self.rng.next_below(host.backups.len() + 1);
                 let restored: Disk = host.backups.get(number).cloned().unwrap_or_default();
                 self.observed.note_state_change(index, &host.name, &host.disk, &restored);
+                self.site_observed.note_state_loss(index);
                 host.disk = restored;
                 format!("restored backup {number} of {}, offline for {duration} s", host.backups.len())
             }
@@ -99,19 +101,48 @@ impl Simulation {
         self.log(format!("ns{index}: {description}"));
     }
 
-    /// Ends all faults, except an outage of [`LASTING_NODE`].
+    pub(super) fn inject_site_event(&mut self) {
+        let index = self.rng.next_below(self.hosts.len());
+        let description = match self.rng.next_below(100) {
+            0..20 => {
+                let kinds =
+                    [None, Some(OverrideKind::Drain), Some(OverrideKind::Down), Some(OverrideKind::Down)];
+                let (target, kind) = (
+                    format!("{SITE}/edge-{}", self.rng.next_below(2)),
+                    kinds[self.rng.next_below(kinds.len())],
+                );
+                let number = self.request_override(index, &target, kind);
+                format!("ns{index}: change {number} requested: {kind:?} {target}")
+            }
+            20..28 => {
+                self.hosts[index].is_inventory_unreachable ^= true;
+                format!("ns{index}: inventory unreachable: {}", self.hosts[index].is_inventory_unreachable)
+            }
+            28..34 => {
+                self.hosts[index].are_hooks_failing ^= true;
+                format!("ns{index}: hooks fail: {}", self.hosts[index].are_hooks_failing)
+            }
+            _ => self.site.change_randomly(&mut self.rng, self.second),
+        };
+        self.log(description);
+    }
+
+    /// Ends all faults, except an outage of [`LASTING_NODE`] or of the site's machines.
     pub(super) fn end_faults(&mut self) {
         self.log("the faults end".into());
+        (self.site.fault, self.site_observed.calm_since) = (ListFault::None, Some(self.second));
         self.is_node_up = std::array::from_fn(|node| node != LASTING_NODE || self.is_node_up[node]);
         for index in 0..self.hosts.len() {
             (0..index).for_each(|peer| _ = self.set_partition(index, peer, false));
             let host = &mut self.hosts[index];
             (host.is_disk_full, host.clock_offset_secs, host.paused_until, host.starts_at) = (false, 0, 0, 0);
             (host.unreachable_node, host.unreachable_receiver) = (None, None);
+            (host.is_inventory_unreachable, host.are_hooks_failing) = (false, false);
             self.reload(index, 0);
         }
     }
 
+    /// Leaves the overrides of the site's machines, which must end by themselves.
     pub(super) fn clear_all_overrides(&mut self) {
         self.log("all problems end".into());
         OVERRIDE_TARGETS.into_iter().for_each(|target| _ = self.request_override(0, target, None));

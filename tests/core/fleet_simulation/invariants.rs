@@ -1,6 +1,7 @@
 //! What a fleet guarantees, checked against what its clients, operators and receivers have seen.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::rr::RData;
@@ -11,17 +12,21 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::commands::SignedCommand;
 use steerdns_core::health::overrides::OverrideChange;
 
-use super::InvariantResult;
-use super::config::{CLIENT_NETWORKS, LASTING_NODE, NODES, OVERRIDE_TARGETS};
+use super::config::{CLIENTS, LASTING_NODE, NODES};
 use super::gossip::FakeCredentials;
+use super::incidents::IncidentKnowledge;
 use super::process::{Disk, Process};
-use super::receivers::{RECEIVER_NAMES, incident_key};
+use super::receivers::RECEIVER_NAMES;
 use super::simulation::Simulation;
+use super::violation::{Invariant, InvariantResult};
 use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::updates::K8S_ORIGIN;
 
-/// How long `status` may take to show that clients get only dead nodes, or that two members differ.
+/// How long `status` may take to show that two members differ.
 const STATUS_DELAY_SECS: u64 = 12;
+/// How long it may take to show that a client gets only dead nodes: five probes, the gossip of the votes, and five
+/// seconds until the outdated vote of a stopped member expires.
+const OUTAGE_DELAY_SECS: u64 = 5 + 8 + 5;
 
 /// A set of dynamic records, by their numbers.
 type RecordSet = u64;
@@ -51,10 +56,10 @@ struct HostObservation {
     snapshot: Option<Arc<Snapshot>>,
     /// `None` if the state that it depends on was lost.
     serial: Option<u32>,
-    /// The addresses that each of the [`CLIENT_NETWORKS`] gets.
-    answers: [Vec<String>; 2],
-    /// For how many steps some clients have had no usable answer.
-    unserved_secs: u64,
+    /// The addresses that each of the [`CLIENTS`] gets.
+    answers: [Vec<IpAddr>; CLIENTS.len()],
+    /// For how many steps each client has had the same unusable answer.
+    unserved_secs: [u64; CLIENTS.len()],
     /// The state of the running process, and since when.
     served: Option<(ServedState, u64)>,
 }
@@ -67,8 +72,7 @@ pub(super) struct Observations {
     /// For each host and peer, the records that the host must not deny, because that peer has them and has been
     /// reachable since the host could have received them.
     pub(super) owed: Vec<Vec<RecordSet>>,
-    /// The incident keys that a member lost with its state, and so cannot resolve.
-    lost_keys: BTreeSet<String>,
+    pub(super) incidents: IncidentKnowledge,
     hosts: Vec<HostObservation>,
     worker: Worker,
 }
@@ -81,7 +85,7 @@ impl Observations {
             confirmed_records: 0,
             surviving_records: 0,
             owed: vec![vec![0; count]; count],
-            lost_keys: BTreeSet::new(),
+            incidents: IncidentKnowledge::default(),
             hosts: (0..count).map(|_| HostObservation::default()).collect(),
             worker: Worker::default(),
         }
@@ -111,15 +115,21 @@ impl Observations {
         self.changes[number].is_confirmed = true;
     }
 
+    /// Returns what the host `index` last answered to the client of the site.
+    pub(super) fn site_answer(&self, index: usize) -> &[IpAddr] {
+        &self.hosts[index].answers[2]
+    }
+
     /// Records that the others can no longer get records from `peer`.
     pub(super) fn release_peer(&mut self, peer: usize) {
         self.owed.iter_mut().for_each(|owed| owed[peer] = 0);
         self.hosts[peer].served = None;
+        self.hosts[peer].unserved_secs.fill(0);
     }
 
     /// Records that the host `index` continues with the state `after` instead of `before`.
     pub(super) fn note_state_change(&mut self, index: usize, name: &str, before: &Disk, after: &Disk) {
-        self.lost_keys.extend(incident_keys(name, before).difference(&incident_keys(name, after)).cloned());
+        self.incidents.note_state_change(index, name, before, after);
         let is_kept = |(old, new)| Arc::ptr_eq(old, new);
         if after.journal.len() < before.journal.len()
             || !before.journal.iter().zip(&after.journal).all(is_kept)
@@ -145,7 +155,7 @@ impl Simulation {
                     self.check_serial_and_status(index, &snapshot)?;
                     self.check_reported_agreement(index)?;
                 }
-                None => self.observed.hosts[index].unserved_secs = 0,
+                None => self.observed.hosts[index].unserved_secs.fill(0),
             }
         }
         Ok(())
@@ -173,13 +183,14 @@ impl Simulation {
             *owed |= shared;
             missing |= *owed & self.observed.confirmed_records & !own;
         }
-        for number in numbers(missing) {
+        // Queries wait for the end of the warm-up.
+        for number in numbers(missing).filter(|_| !snapshot.is_warming_up) {
             if self
                 .query(index, snapshot, &TestQuery::new(&record_name(number), "TXT"))
                 .status()
                 .starts_with("NXDOMAIN")
             {
-                return Err(format!(
+                return Invariant::NoDenial.violated(format!(
                     "ns{index} denies record {number}, which a reachable peer has confirmed"
                 ));
             }
@@ -198,31 +209,40 @@ impl Simulation {
                 && (serial.is_some() || !is_suspended)
                 && let Some(last) = serial.replace(soa.serial).filter(|last| *last > soa.serial)
             {
-                return Err(format!("the serial of ns{index} went from {last} back to {}", soa.serial));
+                return Invariant::SerialRises
+                    .violated(format!("the serial of ns{index} went from {last} back to {}", soa.serial));
             }
         }
         if is_suspended || snapshot.is_warming_up {
             let observed = &mut self.observed.hosts[index];
-            (observed.snapshot, observed.unserved_secs) = (None, 0);
+            (observed.snapshot, observed.unserved_secs) = (None, Default::default());
             return Ok(());
         }
+        let last_answers = self.observed.hosts[index].answers.clone();
         if last.is_none_or(|last| !Arc::ptr_eq(&last, snapshot)) {
-            self.observed.hosts[index].answers = CLIENT_NETWORKS.map(|network| {
-                let query = TestQuery::new("play.live.example.com.", "A").with_subnet(network);
+            self.observed.hosts[index].answers = CLIENTS.map(|(name, network)| {
+                let query = TestQuery::new(name, "A").with_subnet(network);
                 let response = self.query(index, snapshot, &query);
-                response.message.answers.iter().map(|record| record.data.to_string()).collect()
+                response.message.answers.iter().filter_map(|record| record.data.ip_addr()).collect()
             });
         }
         let (time, observed) = (self.clock(index), &mut self.observed.hosts[index]);
-        let is_alive = |address: &String| {
+        let is_alive = |address: &IpAddr| {
             NODES.iter().zip(self.is_node_up).any(|((_, own), is_up)| is_up && own == address)
+                || self.site.is_running(*address, self.second)
         };
-        let is_served = observed.answers.iter().all(|addresses| addresses.iter().any(is_alive));
-        observed.unserved_secs = if is_served { 0 } else { observed.unserved_secs + 1 };
-        if observed.answers.iter().any(Vec::is_empty) || observed.unserved_secs > STATUS_DELAY_SECS {
+        for ((secs, answer), last) in
+            observed.unserved_secs.iter_mut().zip(&observed.answers).zip(last_answers)
+        {
+            let is_same = answer.iter().any(|address| last.contains(address));
+            *secs = if is_same && !answer.iter().any(is_alive) { *secs + 1 } else { 0 };
+        }
+        if observed.answers.iter().any(Vec::is_empty)
+            || observed.unserved_secs.iter().any(|secs| *secs > OUTAGE_DELAY_SECS)
+        {
             let alerts = &self.hosts[index].process.as_ref().unwrap().active_alerts;
             if alerts.problem_line(snapshot, time.instant, time.unix_time).is_none() {
-                return Err(format!(
+                return Invariant::ProblemShown.violated(format!(
                     "ns{index} reports no problem, but its clients get {:?}",
                     observed.answers
                 ));
@@ -241,7 +261,7 @@ impl Simulation {
             (0..self.hosts.len()).filter(|peer| lasting_state(*peer).is_some_and(|state| state != own))
         {
             if self.reports_agreement(index, peer) && self.reports_agreement(peer, index) {
-                return Err(format!(
+                return Invariant::AgreementIsTrue.violated(format!(
                     "ns{index} and ns{peer} report agreement on {own:?} and {:?}",
                     lasting_state(peer)
                 ));
@@ -282,11 +302,11 @@ impl Simulation {
         let Some((overrides, ..)) =
             states[0].as_ref().filter(|_| states.iter().all(|state| *state == states[0]))
         else {
-            return Err(format!("the members do not converge: {states:?}"));
+            return Invariant::MembersConverge.violated(format!("the members do not converge: {states:?}"));
         };
         let latest: Vec<usize> = change_numbers(&self.process(0).files.commands).collect();
         let changes = &self.observed.changes;
-        for target in OVERRIDE_TARGETS {
+        for target in changes.iter().map(|change| change.target.as_str()).collect::<BTreeSet<_>>() {
             let cleared =
                 latest.iter().find(|number| changes[**number].target == target && changes[**number].is_clear);
             let in_effect = overrides.get(target).or(cleared);
@@ -295,12 +315,14 @@ impl Simulation {
                 must_hold && in_effect.is_none_or(|number| change.supersedes.contains(number))
             };
             if let Some(undone) = changes.iter().position(is_undone) {
-                return Err(format!("change {undone} was undone: {target} has {in_effect:?}"));
+                return Invariant::ChangesHold
+                    .violated(format!("change {undone} was undone: {target} has {in_effect:?}"));
             }
         }
         for index in 0..self.hosts.len() {
             if let Some(peer) = (0..self.hosts.len()).find(|peer| !self.reports_agreement(index, *peer)) {
-                return Err(format!("ns{index} does not report that it agrees with ns{peer}"));
+                return Invariant::AgreementShown
+                    .violated(format!("ns{index} does not report that it agrees with ns{peer}"));
             }
         }
         let snapshot = Arc::clone(&self.process(0).snapshot);
@@ -311,7 +333,7 @@ impl Simulation {
                 .answers
                 .is_empty()
             {
-                return Err(format!("record {number} was lost"));
+                return Invariant::RecordsHold.violated(format!("record {number} was lost"));
             }
         }
         Ok(())
@@ -324,24 +346,27 @@ impl Simulation {
             .iter()
             .position(|receiver| !self.is_node_up[LASTING_NODE] && !receiver.has_alert_for("sin", node))
         {
-            Some(index) => Err(format!("{} has no open incident for {node}", RECEIVER_NAMES[index])),
+            Some(index) => Invariant::OutageNotified
+                .violated(format!("{} has no open incident for {node}", RECEIVER_NAMES[index])),
             None => Ok(()),
         }
     }
 
     pub(super) fn check_incidents_resolved(&mut self) -> InvariantResult {
         for (receiver, name) in self.receivers.iter().zip(RECEIVER_NAMES) {
-            if let Some(key) = receiver.open.keys().find(|key| !self.observed.lost_keys.contains(*key)) {
-                return Err(format!("{key} stays open at {name}"));
+            if let Some(key) = receiver.open.keys().find(|key| !self.observed.incidents.is_lost(name, key)) {
+                return Invariant::IncidentsResolved.violated(format!("{key} stays open at {name}"));
             }
         }
         let has_alerts = |files: &Disk| {
             !(files.alerts.reported.is_empty()
                 && files.alerts.waiting.is_empty()
-                && files.alerts.deferred.is_empty())
+                && files.alerts.deferred.is_empty()
+                && files.alerts.shared.is_empty())
         };
         match (0..self.hosts.len()).find(|index| has_alerts(&self.hosts[*index].disk)) {
-            Some(index) => Err(format!("ns{index} keeps its alerts: {:?}", self.hosts[index].disk.alerts)),
+            Some(index) => Invariant::AlertsCleared
+                .violated(format!("ns{index} keeps its alerts: {:?}", self.hosts[index].disk.alerts)),
             None => Ok(()),
         }
     }
@@ -375,16 +400,4 @@ fn change_numbers(commands: &[Arc<str>]) -> impl Iterator<Item = usize> {
         let signed = SignedCommand::parse_and_verify(text, &verifier, std::time::Duration::MAX).unwrap();
         signed.envelope.why.parse().unwrap()
     })
-}
-
-/// Returns the keys that the server `name` would resolve with this state.
-fn incident_keys(name: &str, disk: &Disk) -> BTreeSet<String> {
-    let alerts = &disk.alerts;
-    let own = alerts
-        .reported
-        .iter()
-        .flat_map(|alert| [name, "fleet"].map(|prefix| format!("{prefix}/{}", alert.group.name)));
-    let adopted = alerts.incidents.values().flat_map(|groups| groups.values().map(ToString::to_string));
-    let queued = alerts.waiting.values().flatten().map(|notification| incident_key(name, notification));
-    own.chain(adopted).chain(queued).collect()
 }

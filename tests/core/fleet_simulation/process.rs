@@ -1,6 +1,7 @@
 //! One server process: the state machines of `core`, connected as `server` connects them.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,22 +17,31 @@ use steerdns_core::fleet::gossip_entry::{GossipEntry, GossipPriority};
 use steerdns_core::fleet::lifecycle::Lifecycle;
 use steerdns_core::fleet::local::consistency::{RecordDigests, SummaryInputs};
 use steerdns_core::fleet::local::inbound::CommandEffect;
+use steerdns_core::fleet::local::outbound::CommandIssuer;
 use steerdns_core::fleet::local::{FleetAction, LocalMember, MemberSettings, StampedValue, StoredFleetState};
 use steerdns_core::fleet::members::{CERTIFICATE_KEY, sign_value};
 use steerdns_core::fleet::notifications::{AlertDeduplicator, NotifierQueues};
 use steerdns_core::fleet::signing::MemberVerifier;
 use steerdns_core::health::clock_step::WallClock;
-use steerdns_core::health::overrides::OverrideEntry;
+use steerdns_core::health::overrides::{ClearScope, OverrideChange, OverrideEntry, RuntimeOverride};
+use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::{ProbeScheduler, TargetResult};
+use steerdns_core::health::state_machine::VerdictTracker;
 use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::target_status::StoredVerdict;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
 use steerdns_core::observability::alert::active::ActiveAlerts;
 use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::evaluate::HealthConditions;
 use steerdns_core::observability::alert::manager::AlertManager;
+use steerdns_core::observability::eviction::claim::EvictionClaims;
+use steerdns_core::observability::eviction::manager::{EvictionError, EvictionEvent, EvictionManager};
+use steerdns_core::observability::eviction::request::EvictionRequest;
+use steerdns_core::topology::membership::Memberships;
+use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 use steerdns_io::state::StoredAlerts;
 
-use super::config::{ALERT_TIMING, NODES, PLANS};
+use super::config::{ALERT_TIMING, CONFIGS, SITE};
 use super::gossip::{FakeCredentials, GossipEngine};
 use super::receivers::SimulatedQueues;
 
@@ -43,12 +53,39 @@ pub(super) struct Disk {
     pub(super) fleet: StoredFleetState,
     pub(super) alerts: StoredAlerts,
     pub(super) journal: Vec<Arc<JournalDelta>>,
+    pub(super) memberships: Arc<Memberships>,
+    /// The health states, and when they were saved.
+    verdicts: Option<(Arc<[StoredVerdict]>, Instant)>,
+    evictions: Arc<EvictionClaims>,
 }
+
+impl Disk {
+    pub(super) fn has_same_nodes(&self, other: &Disk) -> bool {
+        let saved_at = |disk: &Disk| disk.verdicts.as_ref().map(|(_, saved_at)| *saved_at);
+        self.memberships == other.memberships && saved_at(self) == saved_at(other)
+    }
+
+    fn read_verdicts(&self, now: Instant) -> Vec<StoredVerdict> {
+        let Some((verdicts, saved_at)) = &self.verdicts else { return Vec::new() };
+        let add_downtime = |stored: &StoredVerdict| StoredVerdict {
+            verdict_age: stored.verdict_age.saturating_add(now - *saved_at),
+            last_result_age: stored.last_result_age.saturating_add(now - *saved_at),
+            ..stored.clone()
+        };
+        verdicts.iter().map(add_downtime).collect()
+    }
+}
+
+/// A run of an eviction hook, with its claim ID and its result, which the process learns in the next step.
+pub(super) type HookRun = (Arc<EvictionRequest>, u64, Result<(), EvictionError>);
 
 /// What a process has once it has joined.
 pub(super) struct Membership {
     pub(super) member: LocalMember,
     pub(super) engine: GossipEngine,
+    evictions: EvictionManager,
+    /// The claims that the fleet has.
+    published_claims: Option<Arc<EvictionClaims>>,
 }
 
 /// The replication of records from one peer.
@@ -85,6 +122,7 @@ pub(super) struct Process {
     manager: AlertManager,
     dedup: AlertDeduplicator,
     pub(super) queues: SimulatedQueues,
+    pub(super) hook_runs: Vec<HookRun>,
 }
 
 impl Process {
@@ -101,12 +139,18 @@ impl Process {
         lifecycle.start_joining(name, fleet_size - 1);
         let mut journal = RecordJournal::default();
         disk.journal.iter().for_each(|delta| _ = journal.apply(delta));
-        let mut publisher = Publisher::with_journal(&PLANS[plan_version].0, &journal, &[], now);
+        let mut publisher = Publisher::with_stored_state(
+            &CONFIGS[plan_version].plan,
+            &journal,
+            (*disk.memberships).clone(),
+            &disk.read_verdicts(now),
+            now,
+        );
         if lifecycle.may_lack_records(publisher.plan(), &[], now) {
             publisher.handle_event(PublisherEvent::CatchingUp(true), now);
         }
         publisher.restore_overrides(disk.overrides.clone(), now);
-        let StoredAlerts { reported, waiting, incidents, deferred } = disk.alerts.clone();
+        let StoredAlerts { reported, waiting, incidents, deferred, shared } = disk.alerts.clone();
         let (mut manager, queues) = (AlertManager::new(ALERT_TIMING), SimulatedQueues::default());
         manager.restore(reported, time.unix_time);
         for (name, notifications) in waiting {
@@ -135,8 +179,9 @@ impl Process {
             active_alerts: ActiveAlerts::default(),
             health_conditions: None,
             manager,
-            dedup: AlertDeduplicator::new(incidents, deferred, time),
+            dedup: AlertDeduplicator::new(incidents, deferred, time).with_shared_incidents(shared),
             queues,
+            hook_runs: Vec::new(),
         };
         process.publish(now);
         process.update_probe_list(now);
@@ -154,7 +199,9 @@ impl Process {
         let credentials = &self.credentials;
         let envelopes =
             member.restore_commands(&self.files.commands, &self.snapshot, credentials, credentials, time);
-        self.membership = Some(Membership { member, engine });
+        let evictions =
+            EvictionManager::new((*self.files.evictions).clone(), time.unix_time.as_micros() as u64);
+        self.membership = Some(Membership { member, engine, evictions, published_claims: None });
         envelopes.iter().for_each(|envelope| self.apply_command(envelope, time));
         self.lifecycle.join.mark_joined();
     }
@@ -166,12 +213,13 @@ impl Process {
             self.handle_event(PublisherEvent::CatchingUp(true), now);
         }
         self.save_alerts();
+        self.save_verdicts(now);
         Arc::clone(&self.snapshot)
     }
 
     pub(super) fn reload(&mut self, plan_version: usize, now: Instant) {
         self.plan_version = plan_version;
-        self.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&PLANS[plan_version].0)), now);
+        self.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&CONFIGS[plan_version].plan)), now);
         self.update_probe_list(now);
     }
 
@@ -191,30 +239,88 @@ impl Process {
         }
     }
 
-    /// Advances the publisher, and probes the nodes whose status is not yet what `responds` says.
-    pub(super) fn probe(&mut self, responds: [bool; NODES.len()], time: CurrentTime) {
+    /// Advances the publisher, and probes the nodes whose status is not yet what `respond` says. That returns the
+    /// number of clients, or `None` for a failure.
+    pub(super) fn probe(&mut self, respond: impl Fn(IpAddr) -> Option<u32>, time: CurrentTime) {
         let now = time.instant;
         if let Some(step) = self.wall_clock.detect_step(now, time.unix_time) {
             self.publisher.handle_event(PublisherEvent::ClockStepped(step), now);
         }
         for spec in &self.probed {
-            let is_up = responds[NODES.iter().position(|(node, _)| **node == *spec.key.node).unwrap()];
+            let clients = respond(spec.key.address);
+            let mut targets = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);
+            if *spec.key.cluster == *SITE
+                && targets.any(|state| state.target.spec == *spec && state.self_report.clients != clients)
+            {
+                let event = PublisherEvent::ProbeDetail(Arc::clone(spec), ProbeDetail::Clients(clients));
+                self.publisher.handle_event(event, now);
+            }
+            let is_up = clients.is_some();
             let expected = if is_up { Verdict::Up } else { Verdict::Down };
             let tracker = self.scheduler.tracker(spec);
-            if tracker.is_some_and(|tracker| tracker.verdict() == expected && tracker.is_passing() == is_up) {
+            let is_current = |tracker: &VerdictTracker| {
+                tracker.verdict() == expected && tracker.is_passing() == is_up && !tracker.is_unconfirmed()
+            };
+            if tracker.is_some_and(is_current) {
                 continue;
             }
             let result = match is_up {
                 true => ProbeResult::Succeeded(Duration::from_millis(10)),
                 false => ProbeResult::Failed(FailureCause::refused("connect")),
             };
-            let timed = TimedProbeResult { result, started: now, timestamp: now, decision_deadline: now };
+            let decision_deadline = now + Duration::from_secs(spec.check.fall.into());
+            let timed = TimedProbeResult { result, started: now, timestamp: now, decision_deadline };
             self.scheduler.replay_result(&TargetResult { spec: Arc::clone(spec), timed }, &mut Vec::new());
         }
         if let Some(report) = self.scheduler.take_report(now) {
             self.publisher.handle_event(PublisherEvent::HealthReport(report), now);
         }
         self.handle_event(PublisherEvent::Tick, now);
+    }
+
+    /// Applies the result of a fetch from the inventory.
+    pub(super) fn apply_list(&mut self, entries: Option<&[InventoryEntry]>, now: Instant) {
+        let inventory = &self.snapshot.plan.inventory;
+        let cluster = inventory.cluster(inventory.find_id(SITE).unwrap());
+        let event = match entries.map(|entries| NodeList::from_entries(cluster, entries).unwrap()) {
+            Some(list) => PublisherEvent::NodesListed(Arc::clone(&cluster.key), list),
+            None => PublisherEvent::InventoryFailed(Arc::clone(&cluster.key)),
+        };
+        self.handle_event(event, now);
+    }
+
+    pub(super) fn bind_override(&self, runtime: RuntimeOverride) -> RuntimeOverride {
+        self.publisher.overrides().bind_new_override(runtime, &self.publisher.plan().inventory)
+    }
+
+    /// Clears an override that has ended with its machine, as the change `number`.
+    pub(super) fn clear_ended_override(&mut self, ended: &RuntimeOverride, number: usize, time: CurrentTime) {
+        let change = OverrideChange::Clear(ended.target.clone(), ClearScope::Fleet(None));
+        self.handle_event(PublisherEvent::Override(change), time.instant);
+        let (member, credentials) = (&mut self.membership.as_mut().unwrap().member, &self.credentials);
+        let reason = &number.to_string();
+        let issuer = CommandIssuer { who: "steerdns", reason, signer: credentials, verifier: credentials };
+        member.clear_ended_override(ended, issuer, time);
+        self.files.commands = member.commands_to_store(time);
+    }
+
+    pub(super) fn evaluate_evictions(&mut self, time: CurrentTime) -> Vec<EvictionEvent> {
+        let Some(Membership { member, evictions, published_claims, .. }) = &mut self.membership else {
+            return Vec::new();
+        };
+        let (now, hooks) = (time.instant, &CONFIGS[self.plan_version].hooks);
+        let finish = |(request, id, result): HookRun| evictions.finish_attempt(&request.key, id, result, now);
+        let mut events: Vec<_> = self.hook_runs.drain(..).filter_map(finish).collect();
+        if !self.lifecycle.is_taking_over() {
+            events.extend(evictions.update(&self.snapshot, hooks, &member.evictions(now), now));
+        }
+        let claims = evictions.claims();
+        if published_claims.as_deref() != Some(&claims) {
+            member.publish_evictions(&claims, time);
+            self.files.evictions = Arc::clone(published_claims.insert(Arc::new(claims)));
+        }
+        member.publish_rotation_report(evictions.rotation_report(), time);
+        events
     }
 
     /// Handles the peers' values. Their commands wait while `is_issuing` one.
@@ -235,10 +341,10 @@ impl Process {
         if let Some(quorum) = self.member().update_quorum(time.instant) {
             self.handle_event(PublisherEvent::QuorumChanged(quorum), time.instant);
         }
-        let Membership { member, engine } = self.membership.as_mut().unwrap();
+        let Membership { member, engine, .. } = self.membership.as_mut().unwrap();
         member.publish_votes(&self.snapshot, time);
         member.send_heartbeat(engine.generation, &BTreeSet::new(), time);
-        let (config_digest, records_digest) = (PLANS[self.plan_version].1, self.journal.digest());
+        let (config_digest, records_digest) = (CONFIGS[self.plan_version].digest, self.journal.digest());
         let inputs = SummaryInputs { config_digest, records_digest, ..SummaryInputs::default() };
         member.publish_summary(&self.snapshot, inputs, time);
     }
@@ -248,9 +354,12 @@ impl Process {
             return;
         }
         let digests = self.record_digests();
-        let mut member = self.membership.as_mut().map(|membership| &mut membership.member);
-        let mut conditions =
-            member.as_mut().map(|member| member.alert_conditions(&digests, time)).unwrap_or_default();
+        let mut conditions = Vec::new();
+        if let Some(Membership { member, evictions, .. }) = &mut self.membership {
+            conditions = member.alert_conditions(&digests, time);
+            conditions.extend(evictions.alert_conditions(time.instant, time.unix_time));
+        }
+        let member = self.membership.as_mut().map(|membership| &mut membership.member);
         // Some conditions arise only because time passes.
         let is_due = time.unix_time.as_secs().is_multiple_of(5);
         if is_due
@@ -267,8 +376,9 @@ impl Process {
             self.manager.update_batches(vec![conditions.into()], time.unix_time);
         }
         let reports = member.as_ref().map(|member| member.notification_reports(time.instant));
-        let actions =
-            self.dedup.dispatch(self.manager.tick(time.unix_time), reports, &self.queues, time.instant);
+        let due = self.manager.tick(time.unix_time);
+        self.dedup.follow_alerts(&self.manager);
+        let actions = self.dedup.dispatch(due, reports, &self.queues, time.instant);
         if let Some(member) = member {
             actions
                 .gossip
@@ -279,7 +389,7 @@ impl Process {
     }
 
     pub(super) fn perform_actions(&mut self) {
-        let Some(Membership { member, engine }) = &mut self.membership else { return };
+        let Some(Membership { member, engine, .. }) = &mut self.membership else { return };
         for action in member.take_actions() {
             match action {
                 FleetAction::Publish(StampedValue { key, stamp, value, priority }) => {
@@ -318,13 +428,24 @@ impl Process {
             waiting: self.queues.undelivered(),
             incidents: self.dedup.incidents(),
             deferred: self.dedup.deferred(),
+            shared: self.dedup.shared_incidents(),
         };
+    }
+
+    fn save_verdicts(&mut self, now: Instant) {
+        self.files.verdicts = Some((self.publisher.health_table().to_stored(now).into(), now));
     }
 
     fn publish(&mut self, now: Instant) {
         let (snapshot, changes) = self.publisher.publish(now);
         if let Some(snapshot) = snapshot {
             self.snapshot = Arc::new(snapshot);
+        }
+        if !changes.verdicts.is_empty() {
+            self.save_verdicts(now);
+        }
+        if !changes.memberships.is_empty() {
+            self.files.memberships = Arc::new(self.publisher.memberships().clone());
         }
         if !changes.overrides.is_empty() {
             self.files.overrides = self.publisher.overrides().to_stored(now);

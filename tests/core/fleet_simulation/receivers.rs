@@ -42,13 +42,20 @@ impl Receiver {
 
     /// Returns whether an open incident reports `node` as down, or a wider outage that inhibits its alert.
     pub(super) fn has_alert_for(&self, cluster: &str, node: &str) -> bool {
+        let is_for_node = |alert: &AlertKey| has_label(alert, AlertLabel::Node, node);
+        self.open.values().flatten().any(is_for_node) || self.has_outage_alert(cluster)
+    }
+
+    pub(super) fn has_outage_alert(&self, cluster: &str) -> bool {
         self.open.values().flatten().any(|alert| {
-            let has_label = |label, value: &str| alert.label(label).is_some_and(|own| **own == *value);
-            has_label(AlertLabel::Node, node)
-                || alert.kind == AlertKind::AllDown
-                || alert.kind == AlertKind::ClusterDown && has_label(AlertLabel::Cluster, cluster)
+            alert.kind == AlertKind::AllDown
+                || alert.kind == AlertKind::ClusterDown && has_label(alert, AlertLabel::Cluster, cluster)
         })
     }
+}
+
+fn has_label(alert: &AlertKey, label: AlertLabel, value: &str) -> bool {
+    alert.label(label).is_some_and(|own| **own == *value)
 }
 
 #[derive(Default)]

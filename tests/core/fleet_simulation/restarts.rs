@@ -11,8 +11,11 @@ use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOver
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::message::test_notifications;
 use steerdns_core::observability::alert::notification::Notification;
+use steerdns_core::observability::eviction::manager::EvictionStep;
 use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_core::topology::node_list::InventoryEntry;
 
+use super::config::{NODES, SITE_TTL_SECS};
 use super::process::{Disk, Process};
 use super::receivers::{SimulatedQueues, incident_key};
 
@@ -96,4 +99,24 @@ fn override_whose_command_was_not_saved_is_issued_again() {
         SignedCommand::parse_and_verify(&commands[0], &restarted.credentials, time.unix_time).unwrap();
     assert_eq!((&*signed.envelope.who, &*signed.envelope.why), ("ana", "kernel update"));
     assert_eq!(restarted.snapshot.overrides.len(), 1);
+}
+
+#[test]
+fn eviction_waits_for_the_old_process_of_a_handover() {
+    let start = time_at(1_800_000_000);
+    let mut process = start_member(&Disk::default(), start);
+    process.lifecycle.start_takeover();
+    let step = |process: &mut Process, second| {
+        let elapsed = Duration::from_secs(second);
+        let time = CurrentTime { instant: start.instant + elapsed, unix_time: start.unix_time + elapsed };
+        process.apply_list(Some(&[InventoryEntry::new([192, 0, 2, 129].into(), None)]), time.instant);
+        process.probe(|address| (address != NODES[2].1).then_some(0), time);
+        let events = process.evaluate_evictions(time);
+        events.iter().any(|event| matches!(event.step, EvictionStep::Attempt(_)))
+    };
+    assert_eq!((1..20).find(|second| step(&mut process, *second)), None);
+    process.handle_event(PublisherEvent::CatchingUp(false), start.instant + Duration::from_secs(19));
+    assert!(process.lifecycle.may_answer(&process.snapshot, start.instant));
+    let evicted_at = (20..40).find(|second| step(&mut process, *second));
+    assert!(evicted_at >= Some(20 + SITE_TTL_SECS), "{evicted_at:?}");
 }

@@ -15,13 +15,16 @@ use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrit
 use steerdns_core::dns::dynamic::sync::{DeltaTransfer, SyncRequest, TransferProgress};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::local::outbound::CommandIssuer;
-use steerdns_core::health::overrides::OverrideChange;
+use steerdns_core::health::overrides::{ClearScope, OverrideChange};
+use steerdns_core::observability::eviction::manager::{EvictionError, EvictionStep};
 
-use super::InvariantResult;
-use super::config::{LASTING_NODE, NODES};
+use super::config::{FETCH_INTERVAL_SECS, LASTING_NODE, NODES, SITE};
 use super::invariants::{Observations, record_name};
 use super::process::{Disk, Process};
 use super::receivers::{RECEIVER_NAMES, Receiver, incident_key};
+use super::site::Site;
+use super::site_invariants::SiteObservations;
+use super::violation::InvariantResult;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::updates::K8S_ORIGIN;
 
@@ -61,11 +64,14 @@ pub(super) struct Host {
     pub(super) unreachable_node: Option<usize>,
     /// A receiver that this host cannot reach.
     pub(super) unreachable_receiver: Option<usize>,
+    pub(super) is_inventory_unreachable: bool,
+    pub(super) are_hooks_failing: bool,
     pub(super) plan_version: usize,
     pub(super) process: Option<Process>,
     /// When a process starts if there is none, and when it joins.
     pub(super) starts_at: u64,
     joins_at: u64,
+    fetches_at: u64,
     /// The last snapshot of the old process of a handover, while it answers.
     pub(super) suspended: Option<Arc<Snapshot>>,
     pub(super) requests: VecDeque<Request>,
@@ -83,7 +89,9 @@ pub(super) struct Simulation {
     pub(super) links: Vec<Vec<(bool, u64)>>,
     pub(super) is_node_up: [bool; NODES.len()],
     pub(super) receivers: [Receiver; 2],
+    pub(super) site: Site,
     pub(super) observed: Observations,
+    pub(super) site_observed: SiteObservations,
     pub(super) trace: Vec<String>,
 }
 
@@ -93,6 +101,7 @@ impl Simulation {
         let count = [1, 2, 2, 2, 3, 3, 3, 3, 4, 5][rng.next_below(10)];
         let host = |index| Host { name: format!("ns{index}").into(), ..Host::default() };
         Simulation {
+            site: Site::new(&mut rng),
             rng,
             // Far enough from the start of the monotonic clock to subtract from.
             start: Instant::now() + Duration::from_secs(86_400),
@@ -102,6 +111,7 @@ impl Simulation {
             is_node_up: [true; NODES.len()],
             receivers: Default::default(),
             observed: Observations::new(count),
+            site_observed: SiteObservations::new(count),
             trace: Vec::new(),
         }
     }
@@ -113,16 +123,24 @@ impl Simulation {
             while self.rng.next_bool(percent * 2 / 3) {
                 self.inject_random_event();
             }
+            if self.rng.next_bool(percent / 4 + 5) {
+                self.inject_site_event();
+            }
             self.step()?;
         }
         self.end_faults();
         self.note_surviving_changes();
         self.settle(|simulation| {
-            simulation.check_convergence().and_then(|()| simulation.check_outage_notified())
+            simulation.check_outage_notified()?;
+            simulation.check_site_convergence()?;
+            simulation.check_convergence()
         })?;
         self.is_node_up[LASTING_NODE] = true;
         self.clear_all_overrides();
-        self.settle(Simulation::check_incidents_resolved)
+        self.site.replace_all(self.second);
+        self.settle(|simulation| {
+            simulation.check_site_convergence().and_then(|()| simulation.check_incidents_resolved())
+        })
     }
 
     /// Advances until `check` has passed for [`STABLE_SECS`].
@@ -144,19 +162,18 @@ impl Simulation {
         self.second += 1;
         let mut order: Vec<usize> = (0..self.hosts.len()).collect();
         self.rng.shuffle(&mut order);
-        for index in order {
-            if !self.is_paused(index) {
-                self.step_host(index);
-            }
-        }
-        self.check_answers().map_err(|error| format!("at {} s, {error}", self.second))
+        order.retain(|index| !self.is_paused(*index));
+        let result = order.into_iter().try_for_each(|index| self.step_host(index));
+        result.and_then(|()| self.check_answers()).and_then(|()| self.check_site())?;
+        self.observe_meetings();
+        Ok(())
     }
 
-    fn step_host(&mut self, index: usize) {
+    fn step_host(&mut self, index: usize) -> InvariantResult {
         let time = self.clock(index);
         if self.hosts[index].process.is_none() {
             if self.second < self.hosts[index].starts_at {
-                return;
+                return Ok(());
             }
             self.start_process(index);
         }
@@ -167,9 +184,14 @@ impl Simulation {
         if process.membership.is_none() && self.second >= host.joins_at {
             process.join(time);
         }
-        let responds =
-            std::array::from_fn(|node| self.is_node_up[node] && host.unreachable_node != Some(node));
-        process.probe(responds, time);
+        let respond = |address| match NODES.iter().position(|(_, own)| *own == address) {
+            Some(node) => (self.is_node_up[node] && host.unreachable_node != Some(node)).then_some(0),
+            None => (self.site.is_running(address, self.second))
+                .then(|| u32::from(self.site.machines[&address].has_clients)),
+        };
+        process.probe(respond, time);
+        self.note_stopped_machines(index);
+        self.fetch_list(index, time);
         self.exchange_with_peers(index, time);
         let host = &mut self.hosts[index];
         let process = host.process.as_mut().unwrap();
@@ -178,6 +200,8 @@ impl Simulation {
             host.suspended = None;
         }
         self.handle_requests(index, time);
+        self.clear_ended_overrides(index, time)?;
+        self.run_evictions(index, time)?;
         self.deliver_notifications(index);
         let process = self.process(index);
         process.evaluate_alerts(time);
@@ -186,6 +210,58 @@ impl Simulation {
         for peer in self.connected_peers(index) {
             self.process(peer).pushed.extend_from_slice(&urgent);
         }
+        Ok(())
+    }
+
+    fn fetch_list(&mut self, index: usize, time: CurrentTime) {
+        let host = &mut self.hosts[index];
+        if self.second < host.fetches_at {
+            return;
+        }
+        host.fetches_at = self.second + FETCH_INTERVAL_SECS;
+        let list = self.site.list(self.second).filter(|_| !host.is_inventory_unreachable);
+        self.process(index).apply_list(list.as_deref(), time.instant);
+        if let Some(list) = list {
+            self.note_list(index, &list.iter().map(|entry| entry.ip).collect::<Vec<_>>());
+        }
+    }
+
+    fn clear_ended_overrides(&mut self, index: usize, time: CurrentTime) -> InvariantResult {
+        if self.hosts[index].issuing.is_some() || self.process(index).membership.is_none() {
+            return Ok(());
+        }
+        for ended in self.process(index).snapshot.inventories.ended_overrides.clone() {
+            if self.process(index).member().is_superseded(&ended, time) {
+                continue;
+            }
+            self.check_override_end(index, &ended)?;
+            let (number, process) =
+                (self.observed.next_override(), self.hosts[index].process.as_mut().unwrap());
+            let change = OverrideChange::Clear(ended.target.clone(), ClearScope::All);
+            self.observed.note_override(number, &change, &process.files.commands);
+            process.clear_ended_override(&ended, number, time);
+            self.flush(index);
+            self.observed.confirm_override(number);
+            self.log(format!("ns{index} ends change {} with change {number}", ended.reason));
+        }
+        Ok(())
+    }
+
+    fn run_evictions(&mut self, index: usize, time: CurrentTime) -> InvariantResult {
+        for event in self.process(index).evaluate_evictions(time) {
+            let (node, address) = (&event.request.key.node, event.request.addresses[0]);
+            self.log(format!("ns{index}: eviction of {node} {address}: {:?}", event.step));
+            let EvictionStep::Attempt(id) = event.step else { continue };
+            self.check_eviction(index, address)?;
+            let result = if self.hosts[index].are_hooks_failing {
+                Err(EvictionError { message: "timed out".into(), retry_after: Some(Duration::ZERO) })
+            } else {
+                self.note_eviction(address);
+                Ok(())
+            };
+            self.process(index).hook_runs.push((event.request, id, result));
+        }
+        Ok(())
     }
 
     fn start_process(&mut self, index: usize) {
@@ -198,6 +274,8 @@ impl Simulation {
             process.lifecycle.start_takeover();
         }
         (host.process, host.joins_at) = (Some(process), self.second + self.rng.next_u64_below(3));
+        host.fetches_at = self.second + self.rng.next_u64_below(2);
+        self.site_observed.note_process_change(index, self.second);
     }
 
     /// Removes the process of a host, with whatever it has not written.
@@ -206,7 +284,11 @@ impl Simulation {
         (host.issuing, host.updates) = (None, Vec::new());
         if let Some(process) = host.process.take() {
             self.observed.note_state_change(index, &host.name, &process.files, &host.disk);
+            if !process.files.has_same_nodes(&host.disk) || host.is_disk_full {
+                self.site_observed.note_state_loss(index);
+            }
         }
+        self.site_observed.note_process_change(index, self.second);
         self.observed.release_peer(index);
         for peer in 0..self.hosts.len() {
             self.reset_connection(index, peer);
@@ -274,6 +356,16 @@ impl Simulation {
                 && matches!(host.requests.front(), Some(Request::Update(_)));
         match if must_wait { None } else { host.requests.pop_front() } {
             Some(Request::Override(number, mut change)) => {
+                if let OverrideChange::Set(runtime) = &mut change
+                    && runtime.target.to_string().starts_with(SITE)
+                {
+                    *runtime = process.bind_override(runtime.clone());
+                    // The server rejects an override of a node that it does not have.
+                    let Some(address) = runtime.addresses.first() else {
+                        return self.push_updates(index, time);
+                    };
+                    self.site_observed.override_machines.insert(number, *address);
+                }
                 self.observed.note_override(number, &change, &process.files.commands);
                 if let Some(membership) = &mut process.membership {
                     membership.member.stamp_override(&mut change, time);
@@ -373,6 +465,10 @@ impl Simulation {
                 self.log(format!(
                     "ns{index} to {receiver_name}: {event:?} {key} ({firing} firing): {summary}"
                 ));
+                match firing {
+                    0 => self.observed.incidents.note_resolution(receiver_name, &key),
+                    _ => self.observed.incidents.note_delivery(receiver_name, &key, index, self.second),
+                }
                 self.receivers[receiver].receive(key, &notification);
             }
         }
@@ -402,7 +498,7 @@ impl Simulation {
     }
 
     /// A paused process keeps its connections.
-    fn connected_peers(&self, index: usize) -> Vec<usize> {
+    pub(super) fn connected_peers(&self, index: usize) -> Vec<usize> {
         let has_joined = |index: usize| {
             self.hosts[index].process.as_ref().is_some_and(|process| process.membership.is_some())
         };

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::dns::wire::digest::stable_digest;
+use crate::observability::alert::condition::AlertKey;
 use crate::observability::alert::notification::{AlertEvent, MAX_LISTED_ALERTS, Notification};
 
 /// The prefix of the gossip keys of notification records.
@@ -34,6 +35,17 @@ pub struct NotificationRecord {
     pub to: Vec<u32>,
     /// The IDs of the listed alerts; see [`listed_alert_ids`].
     pub alerts: Vec<u64>,
+    /// Whether a resolution leaves other alerts of the incident firing. Earlier releases omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+}
+
+impl NotificationRecord {
+    /// Yields the incident key with the ID of each notifier at which this notification closes the incident.
+    pub(super) fn closed_incidents(&self) -> impl Iterator<Item = (Arc<str>, u32)> {
+        let closes = self.event == AlertEvent::Resolved && !self.is_partial;
+        self.to.iter().filter(move |_| closes).map(|id| (Arc::clone(&self.incident), *id))
+    }
 }
 
 /// How far a server has got in delivering its notifications.
@@ -53,6 +65,12 @@ pub struct DeliveryProgress {
     pub sending: BTreeSet<u32>,
 }
 
+impl DeliveryProgress {
+    pub(super) fn first_undelivered(&self, notifier: u32) -> u64 {
+        self.waiting.get(&notifier).copied().unwrap_or(self.next)
+    }
+}
+
 /// Hashes a notifier's name into the ID that all fleet servers use for it.
 pub fn notifier_id(name: &str) -> u32 {
     stable_digest([name.as_bytes()]) as u32
@@ -60,7 +78,11 @@ pub fn notifier_id(name: &str) -> u32 {
 
 /// Each ID is a hash of the alert's identity, so it is the same on all fleet servers.
 pub fn listed_alert_ids(notification: &Notification) -> Vec<u64> {
-    notification.alerts.iter().map(|alert| stable_digest([alert.identity.digest_text().as_bytes()])).collect()
+    notification.alerts.iter().map(|alert| alert_id(&alert.identity)).collect()
+}
+
+pub(super) fn alert_id(key: &AlertKey) -> u64 {
+    stable_digest([key.digest_text().as_bytes()])
 }
 
 /// Whether another server has delivered a notification to a receiver.
@@ -195,7 +217,7 @@ impl PeerCoverage<'_> {
                 continue;
             };
             let PeerNotificationLog { server, progress, .. } = &self.logs[*log];
-            let next = progress.waiting.get(&notifier).copied().unwrap_or(progress.next);
+            let next = progress.first_undelivered(notifier);
             if record.number < next {
                 return PeerDeliveryStatus::Delivered(Arc::clone(&record.incident));
             }
@@ -237,6 +259,7 @@ mod tests {
             number,
             event: *event,
             incident: "fleet/a".into(),
+            is_partial: false,
             to: vec![1, 2],
             alerts: vec![7, 8],
         };

@@ -9,6 +9,7 @@ mod legacy;
 pub mod log;
 mod peer_deliveries;
 mod sent;
+pub mod shared_incidents;
 mod takeover;
 
 use std::collections::{BTreeMap, HashSet};
@@ -21,10 +22,12 @@ use self::log::PeerDeliveryStatus;
 use self::peer_deliveries::PeerDeliveries;
 pub use self::peer_deliveries::PeerReports;
 use self::sent::NotificationLog;
+use self::shared_incidents::{IncidentProgress, IncidentRegistry, OPEN_INCIDENTS_KEY, SharedIncidents};
 pub(crate) use self::takeover::TURN_INTERVAL;
 use self::takeover::TakeoverTimer;
 use crate::base::time::CurrentTime;
 use crate::observability::alert::incident_keys::{IncidentKeys, OpenIncidents};
+use crate::observability::alert::manager::AlertManager;
 use crate::observability::alert::notification::{AlertEvent, Notification};
 
 /// The name of each notifier, with the revision of its queue.
@@ -78,6 +81,7 @@ pub struct AlertDeduplicator {
     sent: NotificationLog,
     peers: PeerDeliveries,
     incidents: IncidentKeys,
+    registry: IncidentRegistry,
     takeover: TakeoverTimer,
     /// The groups whose open incidents have this server's own key. They keep it if the server then joins a fleet.
     standalone_groups: HashSet<Arc<str>>,
@@ -136,9 +140,25 @@ impl AlertDeduplicator {
             sent: NotificationLog::new(time.unix_ms()),
             peers: PeerDeliveries::default(),
             incidents: IncidentKeys::from_stored(incidents),
+            registry: IncidentRegistry::default(),
             takeover: TakeoverTimer::default(),
             standalone_groups: HashSet::new(),
         }
+    }
+
+    pub fn with_shared_incidents(mut self, stored: Arc<SharedIncidents>) -> AlertDeduplicator {
+        self.registry.known = stored;
+        self
+    }
+
+    /// Returns the open incidents of the whole fleet, to be persisted.
+    pub fn shared_incidents(&self) -> Arc<SharedIncidents> {
+        Arc::clone(&self.registry.known)
+    }
+
+    /// A fleet member must call this before each [`AlertDeduplicator::dispatch`].
+    pub fn follow_alerts(&mut self, manager: &AlertManager) {
+        self.registry.follow_alerts(manager);
     }
 
     /// Returns the open incidents, to be persisted so that the next run can resolve them.
@@ -190,6 +210,7 @@ impl AlertDeduplicator {
             self.pending.push(pending);
         }
         self.sent.mark_resolved(&resolved);
+        let open_incidents = reports.as_ref().and_then(|reports| self.share_incidents(reports, queues, now));
         let reports = reports.unwrap_or_default();
         let (turn_delay, has_legacy_peer) = (reports.turn_delay, reports.has_legacy_peer);
         let is_idle = self.pending.is_empty() && !self.sent.has_in_flight();
@@ -214,7 +235,50 @@ impl AlertDeduplicator {
             }
         }
         actions.gossip = self.sent.take_gossip_updates(queues, has_legacy_peer, now);
+        actions.gossip.extend(open_incidents.map(|value| (OPEN_INCIDENTS_KEY.to_owned(), value)));
         actions
+    }
+
+    /// Exchanges [open incidents](shared_incidents) with the peers, and resolves the orphans. Returns the gossip value
+    /// if it has changed.
+    fn share_incidents(
+        &mut self,
+        reports: &PeerReports,
+        queues: &dyn NotifierQueues,
+        now: Instant,
+    ) -> Option<String> {
+        let progress = self.incident_progress(reports, queues);
+        self.registry.merge(&self.incidents.to_stored(), &reports.incidents, &progress);
+        let peers = (!reports.has_unreachable_peer).then_some(&reports.incidents[..]);
+        for (key, incident) in self.registry.take_orphans(peers, &progress, reports.turn_delay, now) {
+            let to = incident.notifiers.iter().map(|name| (Arc::clone(name), log::notifier_id(name)));
+            let resolution = Arc::new(incident.resolution(&key));
+            incident.notifiers.iter().for_each(|name| queues.send_to_notifier(name, Arc::clone(&resolution)));
+            self.sent.record_sent(
+                Arc::clone(&resolution),
+                &log::listed_alert_ids(&resolution),
+                to.collect(),
+                now,
+            );
+        }
+        self.registry.take_gossip_update()
+    }
+
+    fn incident_progress(&self, reports: &PeerReports, queues: &dyn NotifierQueues) -> IncidentProgress {
+        let mut progress = reports.incident_progress();
+        progress.closed.extend(self.sent.closed_incidents());
+        for (name, queue) in queues.undelivered() {
+            let id = log::notifier_id(&name);
+            for notification in queue {
+                let delivery = notification.incident.clone().map(|key| (key, id));
+                if notification.event == AlertEvent::Fired {
+                    progress.opening.extend(delivery);
+                } else if notification.firing == 0 {
+                    progress.closed.extend(delivery);
+                }
+            }
+        }
+        progress
     }
 
     /// Queues `pending` for the notifiers that no peer is handling, once this server's turn has come, and
@@ -235,7 +299,7 @@ impl AlertDeduplicator {
                 return true;
             }
             if let PeerDeliveryStatus::Delivered(incident) = status
-                && !self.sent.follows_own_reminder(notification, *id)
+                && !self.sent.may_have_reopened(notification, *id)
                 && self.incidents.accept_peer_delivery(name, notification, incident)
             {
                 is_delivered = true;
@@ -243,6 +307,12 @@ impl AlertDeduplicator {
             }
             if self.takeover.should_wait(status, *id, attempt_seen, turn_delay, now) || send_at > now {
                 return true;
+            }
+            // The incident may have been resolved just now, so the receiver is notified even if it has the key.
+            if notification.event == AlertEvent::Fired
+                && let Some(key) = self.registry.find_key(name, alerts)
+            {
+                self.incidents.accept_peer_delivery(name, notification, key);
             }
             let incident = self.incidents.record_own_delivery(name, notification);
             due.entry(incident).or_default().push((Arc::clone(name), *id));

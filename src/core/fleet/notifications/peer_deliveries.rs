@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::legacy::LegacyDeliveries;
 use super::log::{PeerDeliveryStatus, PeerNotificationIndex, PeerNotificationLog};
 use super::sent::NOTICE_RETENTION;
+use super::shared_incidents::{IncidentProgress, PublishedIncident};
 use crate::fleet::members::MemberTable;
 use crate::observability::alert::notification::Notification;
 
@@ -16,6 +17,9 @@ pub struct PeerReports {
     pub(super) turn_delay: Duration,
     /// Whether a reachable peer needs this server's reports in the [old format](super::legacy).
     pub(super) has_legacy_peer: bool,
+    /// The open incidents of the reachable peers.
+    pub(super) incidents: Vec<Arc<[PublishedIncident]>>,
+    pub(super) has_unreachable_peer: bool,
     logs: Vec<PeerNotificationLog>,
     legacy: LegacyDeliveries,
 }
@@ -24,6 +28,12 @@ impl PeerReports {
     /// A silent peer's report remains valid for [`NOTICE_RETENTION`].
     pub(crate) fn new(members: &MemberTable, turn_delay: Duration, now: Instant) -> PeerReports {
         let mut reports = PeerReports { turn_delay, ..PeerReports::default() };
+        for (_, member) in members.iter() {
+            match member.is_alive(now) {
+                true => reports.incidents.extend(member.open_incidents()),
+                false => reports.has_unreachable_peer = true,
+            }
+        }
         let is_recent = |last_seen: Instant| now.saturating_duration_since(last_seen) < NOTICE_RETENTION;
         for (name, member) in members.iter().filter(|(_, member)| member.last_seen.is_some_and(is_recent)) {
             let Some(mut progress) = member.state.delivery_progress.clone() else {
@@ -39,6 +49,22 @@ impl PeerReports {
             reports.logs.push(PeerNotificationLog { server: Arc::clone(name), progress, records });
         }
         reports
+    }
+
+    /// Returns the resolutions in the peers' logs.
+    pub(super) fn incident_progress(&self) -> IncidentProgress {
+        let mut incidents = IncidentProgress::default();
+        for PeerNotificationLog { progress, records, .. } in &self.logs {
+            for record in records.values().filter(|record| record.number >= progress.from) {
+                for (key, notifier) in record.closed_incidents() {
+                    match record.number < progress.first_undelivered(notifier) {
+                        true => incidents.closed.insert((key, notifier)),
+                        false => incidents.closing.insert((key, notifier)),
+                    };
+                }
+            }
+        }
+        incidents
     }
 }
 

@@ -11,7 +11,7 @@ use super::log::{
 use super::peer_deliveries::PeerDeliveries;
 use super::{NotifierQueues, QueueRevisions, QueuedNotifications, legacy};
 use crate::fleet::gossip_entry::to_json;
-use crate::observability::alert::incident_keys::IncidentKeys;
+use crate::observability::alert::incident_keys::{IncidentKeys, new_key};
 use crate::observability::alert::notification::{AlertEvent, Notification};
 
 /// How long a notification is remembered. One for firing alerts is remembered at least until they resolve.
@@ -77,6 +77,7 @@ impl NotificationLog {
             incident: notification.incident.clone().unwrap_or_default(),
             to: notifiers.iter().map(|(_, number)| *number).collect(),
             alerts: alerts.to_vec(),
+            is_partial: notification.event == AlertEvent::Resolved && notification.firing > 0,
         };
         self.unpublished.insert(notice_key(number), to_json(&notice));
         let resolved = BTreeSet::new();
@@ -100,16 +101,21 @@ impl NotificationLog {
         }
     }
 
-    /// Returns whether `notification` resolves an incident of which this server has recently reminded the notifier
-    /// with ID `notifier`. The reminder may have reopened it after a peer resolved it, so the peer's resolution
+    /// Returns whether `notification` resolves an incident that this server has recently sent a follow-up for, through
+    /// the notifier with ID `notifier`. That may have reopened it after a peer resolved it, so the peer's resolution
     /// does not count.
-    pub(super) fn follows_own_reminder(&self, notification: &Notification, notifier: u32) -> bool {
+    pub(super) fn may_have_reopened(&self, notification: &Notification, notifier: u32) -> bool {
         notification.event == AlertEvent::Resolved
             && self.entries.iter().any(|entry| {
-                entry.notice.event == AlertEvent::Repeated
+                entry.is_follow_up()
+                    && !std::ptr::eq(&*entry.notification, notification)
                     && entry.notification.group.name == notification.group.name
                     && entry.notice.to.contains(&notifier)
             })
+    }
+
+    pub(super) fn closed_incidents(&self) -> impl Iterator<Item = (Arc<str>, u32)> {
+        self.entries.iter().flat_map(|entry| entry.notice.closed_incidents())
     }
 
     pub(super) fn has_in_flight(&self) -> bool {
@@ -136,7 +142,7 @@ impl NotificationLog {
                 // The receiver may yet see the key of a running attempt, so that key must not be replaced.
                 let may_open_incident = notification.event == AlertEvent::Fired && running.contains(name);
                 if is_queued
-                    && !self.follows_own_reminder(notification, *id)
+                    && !self.may_have_reopened(notification, *id)
                     && (may_open_incident || incidents.accept_peer_takeover(name, notification, &peer_key))
                 {
                     queues.cancel_pending(name, notification);
@@ -215,6 +221,15 @@ impl NotificationLog {
 }
 
 impl SentNotification {
+    /// Returns whether the notification reports firing alerts under a key that the receiver already had.
+    fn is_follow_up(&self) -> bool {
+        match self.notice.event {
+            AlertEvent::Fired => self.notice.incident != new_key(&self.notification),
+            AlertEvent::Repeated => true,
+            AlertEvent::Resolved => self.notice.is_partial,
+        }
+    }
+
     pub(super) fn is_recent(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.queued_at) < NOTICE_RETENTION
     }

@@ -78,10 +78,9 @@ impl IncidentKeys {
         self.0.get(notifier)?.get(&notification.group.name)
     }
 
-    /// Earlier releases did not save the keys that they chose themselves, so this format must not change.
     fn key(&self, notifier: &str, notification: &Notification) -> Arc<str> {
         let open = self.open_key(notifier, notification).cloned();
-        open.unwrap_or_else(|| format!("fleet/{}", notification.group.name).into())
+        open.unwrap_or_else(|| new_key(notification))
     }
 
     fn replace(&mut self, notifier: &Arc<str>, notification: &Notification, key: &Arc<str>) {
@@ -95,6 +94,11 @@ impl IncidentKeys {
             None => groups.remove(&notification.group.name),
         };
     }
+}
+
+/// Earlier releases did not save the keys that they chose themselves, so this format must not change.
+pub(crate) fn new_key(notification: &Notification) -> Arc<str> {
+    format!("fleet/{}", notification.group.name).into()
 }
 
 /// An incident resolves with the last of its alerts.

@@ -233,6 +233,16 @@ impl AlertManager {
         self.alerts.values().map(|alert| (Alert::from_condition(&alert.condition), stage(alert))).collect()
     }
 
+    /// Yields each condition with the group in which it was reported, if any.
+    pub(crate) fn tracked_conditions(
+        &self,
+    ) -> impl Iterator<Item = (&AlertCondition, Option<&Arc<AlertGroup>>)> {
+        self.alerts.values().map(|alert| match &alert.phase {
+            AlertPhase::Reported { group, .. } => (&alert.condition, Some(group)),
+            AlertPhase::Pending { .. } => (&alert.condition, None),
+        })
+    }
+
     pub fn alerts_to_store(&self) -> Vec<StoredAlert> {
         let reported = self.alerts.values().filter_map(|alert| match &alert.phase {
             AlertPhase::Reported { group, reported_at, .. } => Some(StoredAlert {
