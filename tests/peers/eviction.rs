@@ -209,6 +209,37 @@ fn script_overlaps_its_requests() {
 }
 
 #[test]
+fn script_repeats_the_requests_that_a_full_server_drops() {
+    const CLIENTS: usize = 20;
+    if !are_installed(&SCRIPT_DEPENDENCIES) {
+        return;
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = api_url(listener.local_addr().unwrap());
+    let (answered_tx, answered) = std::sync::mpsc::channel();
+    thread::spawn(move || {
+        let clients: Vec<_> = (0..CLIENTS).map(|id| json!({ "id": id.to_string() })).collect();
+        let body = json!({ "code": 0, "clients": clients });
+        let accepted = listener
+            .incoming()
+            .map(Result::unwrap)
+            .enumerate()
+            .filter(|(number, _)| number % 10 == 0 || *number > 50);
+        for (_, mut stream) in accepted {
+            let head: Vec<String> = BufReader::new(&stream)
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|line| !line.is_empty())
+                .collect();
+            answered_tx.send(head[0].clone()).unwrap();
+            stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes()).unwrap();
+        }
+    });
+    assert_evicts(&["srs", &url], &[], CLIENTS);
+    assert_eq!(answered.try_iter().collect::<std::collections::BTreeSet<_>>().len(), 1 + CLIENTS);
+}
+
+#[test]
 fn script_kicks_the_sessions_of_zlmediakit() {
     if !are_installed(&SCRIPT_DEPENDENCIES) {
         return;
