@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::process;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
 
@@ -27,8 +28,8 @@ pub(super) struct HandoverSignals<'s> {
 }
 
 /// Returns the server with which this process continues if `successor` fails. Returns `None` if this process
-/// must exit: the handover succeeded, or it received SIGTERM or SIGINT. A SIGHUP reloads whichever process
-/// continues.
+/// must exit: the handover succeeded, or it received SIGTERM or SIGINT and has no `shutdown_delay`. Any other
+/// signal is passed on to whichever process continues.
 pub(super) fn complete_handover(
     server: Server,
     mut successor: SuccessorProcess,
@@ -39,52 +40,56 @@ pub(super) fn complete_handover(
 ) -> Result<Option<Server>, String> {
     let HandoverSignals { term, interrupt, hangup } = signals;
     let keepalive = WatchdogKeepalive::start();
+    let delay = server.config_receiver().borrow().shutdown_delay;
     let suspended = server.suspend();
     let started = run_unless_stopped(
         runtime,
         suspended.start_successor(&mut successor),
         wait_for_signal(term, interrupt),
     );
-    match started {
-        Some(Ok(())) => {
-            drop(keepalive);
-            let pid = successor.pid();
-            suspended.retire(successor, systemd::notify_main_pid);
-            let pending_hangup = async { tokio::time::timeout(SIGNAL_DELIVERY_TIME, hangup.recv()).await };
-            if runtime.block_on(pending_hangup).is_ok() {
-                send_signal(pid, rustix::process::Signal::HUP);
-            }
-            return Ok(None);
-        }
-        Some(Err(reason)) => {
-            let job = successor.kill();
-            // Answers without health checks are better than none, so a failed load is not fatal.
-            loop {
-                match load_initial_config(config_path, loader) {
-                    Ok(initial) => {
-                        let resumed = suspended.resume(initial, loader, job, &reason);
-                        return resumed.map(Some).map_err(|error| {
-                            format!("cannot resume after a failed handover ({reason}): {error}")
-                        });
-                    }
-                    Err(error) => tracing::error!(
-                        target: "steerdns::cli::serve",
-                        "cannot resume after a failed handover; answering without health checks until the \
-                         configuration is fixed:\n{error}"
-                    ),
-                }
-                if run_unless_stopped(
-                    runtime,
-                    tokio::time::sleep(RESUME_RETRY_INTERVAL),
-                    wait_for_signal(term, interrupt),
-                )
-                .is_none()
-                {
-                    break;
-                }
+    let mut is_stopping = started.is_none();
+    let Err(reason) = started.unwrap_or_else(|| Err("the server is shutting down".into())) else {
+        drop(keepalive);
+        let pid = successor.pid();
+        suspended.retire(successor, systemd::notify_main_pid);
+        for (received, signal) in
+            [(hangup, process::Signal::HUP), (term, process::Signal::TERM), (interrupt, process::Signal::INT)]
+        {
+            if runtime
+                .block_on(async { tokio::time::timeout(SIGNAL_DELIVERY_TIME, received.recv()).await })
+                .is_ok()
+            {
+                send_signal(pid, signal);
             }
         }
-        None => drop(successor),
+        return Ok(None);
+    };
+    let job = successor.kill();
+    // A suspended server cannot respond to `/readyz`, so it resumes even for `shutdown_delay`. Answers without
+    // health checks are better than none, so a failed load is not fatal.
+    while !(is_stopping && delay.is_zero()) {
+        match load_initial_config(config_path, loader) {
+            Ok(initial) => {
+                let resumed = suspended
+                    .resume(initial, loader, job, &reason)
+                    .map_err(|error| format!("cannot resume after a failed handover ({reason}): {error}"))?;
+                if is_stopping {
+                    send_signal(std::process::id(), process::Signal::TERM);
+                }
+                return Ok(Some(resumed));
+            }
+            Err(error) => tracing::error!(
+                target: "steerdns::cli::serve",
+                "cannot resume after a failed handover; answering without health checks until the \
+                 configuration is fixed:\n{error}"
+            ),
+        }
+        let pause =
+            async { tokio::time::sleep(if is_stopping { delay } else { RESUME_RETRY_INTERVAL }).await };
+        let is_signaled = run_unless_stopped(runtime, pause, wait_for_signal(term, interrupt)).is_none();
+        if std::mem::replace(&mut is_stopping, is_signaled) {
+            break;
+        }
     }
     systemd::notify_stopping();
     suspended.stop();

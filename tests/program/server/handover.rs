@@ -108,6 +108,14 @@ fn fail_to_replace(server: &ServerProcess, options: &[&str], status: i32) -> Str
     message
 }
 
+/// Waits until a scripted new process has written the old one's request to start to the file `received`.
+fn wait_until_suspended(fixture: &ServerFixture) {
+    wait_until("the old process is suspended", || {
+        let received = fs::read(fixture.path("received")).unwrap_or_default();
+        String::from_utf8_lossy(&received).contains("socket_count")
+    });
+}
+
 /// Returns whether each handover in the audit log succeeded, oldest first.
 fn audited_results(server: &ServerProcess) -> Vec<bool> {
     let entries: Vec<Value> = serde_json::from_str(&server.admin_get("/audit?last=1000")).unwrap();
@@ -270,10 +278,7 @@ while [ -e scripted ]; do sleep 0.05; done
     install_program(&fixture, "scripted");
     thread::scope(|scope| {
         scope.spawn(|| server.run_cli(&["replace"]));
-        wait_until("the old process is suspended", || {
-            let received = fs::read(fixture.path("received")).unwrap_or_default();
-            String::from_utf8_lossy(&received).contains("socket_count")
-        });
+        wait_until_suspended(&fixture);
         server.send_signal("HUP");
         fixture.write_file("go", "");
         wait_until("the new process receives SIGHUP", || fixture.path("reloaded").exists());
@@ -354,4 +359,27 @@ fn handover_is_rejected_where_the_exit_of_the_old_process_would_end_the_service(
     let fixture = create_fixture();
     let server = ServerProcess::start_with_wrapper(&container, &fixture.config_path(), &[]);
     assert!(fail_to_replace(&server, &[], EXIT_UNSUPPORTED).contains("PID 1"));
+}
+
+#[test]
+fn sigterm_during_a_handover_waits_for_the_shutdown_delay() {
+    let fixture = create_fixture();
+    let config = fs::read_to_string(fixture.config_path()).unwrap();
+    fixture.write_file("steerdns.toml", &format!("shutdown_delay = \"10m\"\n{config}"));
+    let script = r#"#!/bin/sh
+printf '\000\000\000\021{"step":"loaded"}' >&0; exec cat >"${0%/*}/received"
+"#;
+    fixture.write_file("stalls", script);
+    fs::set_permissions(fixture.path("stalls"), Permissions::from_mode(0o755)).unwrap();
+    let mut server = start_server(&fixture, &[]);
+    install_program(&fixture, "stalls");
+    thread::scope(|scope| {
+        scope.spawn(|| server.run_cli(&["replace"]));
+        wait_until_suspended(&fixture);
+        server.send_signal("TERM");
+    });
+    wait_until("the server is not ready", || server.metric("steerdns_ready") == 0.0);
+    assert!(!resolve_play(&server, SINGAPORE).is_empty());
+    server.send_signal("TERM");
+    assert_eq!(server.wait_for_exit().code(), Some(0));
 }
