@@ -193,8 +193,7 @@ fn a_restarted_server_on_a_slow_link_sends_no_nxdomain_and_loses_no_record() {
     wait_until_in_sync(&ns2);
 }
 
-#[test]
-fn a_handover_denies_no_name_that_a_peer_has_confirmed() {
+fn start_pair_for_handover() -> (FleetFixture, ServerProcess, ServerProcess) {
     let (setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
     update_until_confirmed(&ns1, &["add first 60 A 192.0.2.1"]);
     // A handover requires a fixed port.
@@ -204,6 +203,31 @@ fn a_handover_denies_no_name_that_a_peer_has_confirmed() {
     fs::write(&path, config).unwrap();
     let ns2 = setup.start_server(2);
     wait_until_in_sync(&ns2);
+    (setup, ns1, ns2)
+}
+
+#[test]
+fn a_confirmed_name_is_answered_throughout_a_handover() {
+    let (_setup, ns1, ns2) = start_pair_for_handover();
+    wait_until_in_sync(&ns1);
+    let mut names = (0..).map(|number| format!("name{number}"));
+    let _new_processes = [(); 3].map(|()| {
+        thread::scope(|scope| {
+            let (handover, mut unanswered) = (scope.spawn(|| replace(&ns2)), Vec::new());
+            for name in names.by_ref().take_while(|_| !handover.is_finished()) {
+                update_until_confirmed(&ns1, &[format!("add {name} 60 A 192.0.2.2")]);
+                unanswered.extend(query_rdata(&ns2, &name, "A").is_empty().then_some(name));
+            }
+            let new_process = handover.join().unwrap();
+            assert_eq!(unanswered, [""; 0]);
+            new_process
+        })
+    });
+}
+
+#[test]
+fn a_handover_denies_no_name_that_a_peer_has_confirmed() {
+    let (_setup, ns1, ns2) = start_pair_for_handover();
     // Without its peer, the new process waits for 5 s while the old one answers.
     ns1.stop();
     let status = || ns2.query(&TestQuery::new(&qualify_name("absent"), "A")).status();

@@ -68,6 +68,8 @@ pub struct Lifecycle {
     catch_up: Option<CatchUpState>,
     /// When the wait for the fleet's records started.
     catch_up_start: Option<Instant>,
+    /// Whether the old process of a handover may still answer. It would lack new records, so updates must wait.
+    pub has_predecessor: bool,
     pub join: JoinState,
     /// The progress of a new member.
     pub first_sync: FirstSyncStage,
@@ -85,6 +87,7 @@ impl Lifecycle {
     /// Leaves queries to the old process of a handover until [`Lifecycle::may_answer`] returns `true`.
     pub fn start_takeover(&mut self) {
         self.phase = ServerPhase::TakingOver { deadline: None };
+        self.has_predecessor = true;
     }
 
     /// Makes `/readyz` fail until the process exits.

@@ -48,10 +48,14 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
     }
 }
 
-/// Waits up to `MAX_UPDATE_DELAY` for the missing records. Call this before changing records.
+/// Waits up to `MAX_UPDATE_DELAY` for the missing records, and for the end of a handover. Call this
+/// before changing records.
 pub(super) async fn wait_for_sync(shared: &ServerContext) {
     let started_at = Instant::now();
-    while shared.snapshot_cell.load().dynamic.is_catching_up && started_at.elapsed() < MAX_UPDATE_DELAY {
+    let has_predecessor = || shared.stats.state.readiness.lifecycle().has_predecessor;
+    while (shared.snapshot_cell.load().dynamic.is_catching_up || has_predecessor())
+        && started_at.elapsed() < MAX_UPDATE_DELAY
+    {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -33,6 +33,7 @@ use steerdns_core::dns::dynamic::sync::{
 };
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::members::FleetMember;
+use steerdns_io::clock::read_clocks;
 use steerdns_io::clock::unix_now;
 
 /// The first bytes of a request.
@@ -243,6 +244,7 @@ impl Fleet {
             while let Ok(name) = applied_rx.try_recv() {
                 pending.record_applied(&name);
             }
+            pending.set_peers_in_handover(self.member().peers_in_handover(read_clocks()));
             match pending.poll(pushed_at.elapsed(), |name| self.is_peer_reachable(name)) {
                 ConfirmationStatus::Waiting => {}
                 ConfirmationStatus::Confirmed => return unconfirmed,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::channel::{HandoverChannel, HandoverMessage, PREDECESSOR_VARIABLE, PredecessorInfo};
 use super::environment::find_config_obstacle;
-use super::takeover::start_next_to_suspended;
+use super::takeover::{finish_takeover, start_next_to_suspended};
 use crate::config::git_sync::configured_mirror;
 use crate::config::initial_config::{InitialConfig, load_without_fallback};
 use crate::config::load::ConfigLoadFn;
@@ -80,13 +80,14 @@ impl PredecessorProcess {
             format!("replaced process {pid} ({version}) with process {} ({VERSION})", std::process::id());
         let audit = AuditContext { actor: AuditActor::new(who, from), params };
         let (tracker, channel) = (Arc::clone(&server.handle.handover), self.channel);
+        let finish = finish_takeover(server.handle.clone());
         server.runtime.spawn(async move {
             // The old process closes the channel once it has stopped answering.
             let waiting_channel = channel.clone();
             let closed = tokio::task::spawn_blocking(move || waiting_channel.receive());
             let _ = tokio::time::timeout(MAX_RETIREMENT_WAIT, closed).await;
             channel.close();
-            tracker.finish(audit, Ok(outcome)).await;
+            tokio::join!(finish, tracker.finish(audit, Ok(outcome)));
         });
         Ok(server)
     }

@@ -10,7 +10,7 @@ use super::channel::{HandoverChannel, HandoverMessage, PredecessorInfo};
 use super::environment::{find_config_obstacle, find_supervisor_obstacle};
 use super::launcher::SpawnedProcess;
 use super::new_process::{configured_listeners, configured_user};
-use super::takeover::start_next_to_suspended;
+use super::takeover::{finish_takeover, start_next_to_suspended};
 use crate::config::initial_config::InitialConfig;
 use crate::config::load::ConfigLoadFn;
 use crate::error::{SHUTTING_DOWN, StartError};
@@ -19,12 +19,15 @@ use crate::lifecycle::Server;
 use crate::listeners::query_service::QueryService;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::plan::input::VERSION;
+use steerdns_core::fleet::local::LocalMember;
 use steerdns_io::state::StateDirLock;
 use steerdns_net::socket_pool::SocketPool;
 
 /// The maximum time for the new process to read the state directory and start answering. It is short because
 /// the old process no longer runs health checks by then.
 const MAX_START_TIME: Duration = Duration::from_secs(30);
+/// How long the fleet's connections get to send the announcement of a handover before they close.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_millis(100);
 
 /// The new process of a handover, as the old one sees it. It is killed on drop unless it has taken over.
 #[derive(Debug)]
@@ -75,6 +78,10 @@ impl Server {
     /// Stops everything but answering queries, and blocks until this process no longer writes the state
     /// directory. Commands and connections to the admin listener queue up from then on.
     pub fn suspend(self) -> SuspendedServer {
+        if let Some(fleet) = self.handle.fleet.get() {
+            fleet.update(LocalMember::announce_handover);
+            self.block_on(async { tokio::time::sleep(ANNOUNCEMENT_TIME).await });
+        }
         let (sockets, tracker) = (Arc::clone(self.sockets()), Arc::clone(&self.handle.handover));
         let (queries, state_lock) = self.release_state_dir();
         SuspendedServer { queries, sockets, tracker, _state_lock: state_lock }
@@ -126,6 +133,7 @@ impl SuspendedServer {
         };
         self.stop();
         let server = started?;
+        server.runtime.spawn(finish_takeover(server.handle.clone()));
         server.block_on(server.handle.handover.finish(job.audit, Err(format_failure(reason))));
         Ok(server)
     }

@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 use crate::config::initial_config::InitialConfig;
 use crate::config::load::ConfigLoadFn;
 use crate::error::StartError;
+use crate::handle::ServerHandle;
 use crate::lifecycle::Server;
 use crate::listeners::start_gate::StartGate;
 use crate::start::{StartMode, start_in_mode};
+use steerdns_core::fleet::local::LocalMember;
 use steerdns_net::socket_pool::SocketPool;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,4 +36,12 @@ pub(super) fn start_next_to_suspended(
     }
     gate.open();
     Ok(server)
+}
+
+/// Lets this server and its peers confirm updates again, once the suspended server has stopped answering.
+pub(super) async fn finish_takeover(server: ServerHandle) {
+    server.context.stats.state.readiness.update(|lifecycle| lifecycle.has_predecessor = false);
+    if let Some(fleet) = server.fleet.wait_for_join().await {
+        fleet.update(LocalMember::end_handover);
+    }
 }

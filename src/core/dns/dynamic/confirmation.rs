@@ -14,6 +14,7 @@ const MIN_WAIT: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct PendingConfirmation<Peer> {
     awaited: Vec<Peer>,
+    in_handover: Vec<Peer>,
 }
 
 /// What to tell the client that made a change.
@@ -30,12 +31,17 @@ pub enum ConfirmationStatus<Peer> {
 impl<Peer: Clone + PartialEq> PendingConfirmation<Peer> {
     /// Starts waiting for the peers that the change was pushed to.
     pub fn new(peers: impl IntoIterator<Item = Peer>) -> PendingConfirmation<Peer> {
-        PendingConfirmation { awaited: peers.into_iter().collect() }
+        PendingConfirmation { awaited: peers.into_iter().collect(), in_handover: Vec::new() }
     }
 
     /// Records that `peer` [has applied](super::sync::SyncReply::applied_digest) the change.
     pub fn record_applied(&mut self, peer: &Peer) {
         self.awaited.retain(|awaited| awaited != peer);
+    }
+
+    /// Sets the peers whose old process still answers, and so lacks the change even if the new one has applied it.
+    pub fn set_peers_in_handover(&mut self, peers: Vec<Peer>) {
+        self.in_handover = peers;
     }
 
     /// Returns the status at `elapsed` after the push. A peer that has become unreachable is no longer
@@ -46,12 +52,13 @@ impl<Peer: Clone + PartialEq> PendingConfirmation<Peer> {
         is_reachable: impl Fn(&Peer) -> bool,
     ) -> ConfirmationStatus<Peer> {
         self.awaited.retain(|peer| elapsed < MIN_WAIT || is_reachable(peer));
-        if self.awaited.is_empty() {
+        if self.awaited.is_empty() && self.in_handover.is_empty() {
             ConfirmationStatus::Confirmed
         } else if elapsed < REPLICATION_TIMEOUT {
             ConfirmationStatus::Waiting
         } else {
-            ConfirmationStatus::TimedOut(self.awaited.clone())
+            let others = self.in_handover.iter().filter(|peer| !self.awaited.contains(peer));
+            ConfirmationStatus::TimedOut(self.awaited.iter().chain(others).cloned().collect())
         }
     }
 }

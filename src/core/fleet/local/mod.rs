@@ -8,6 +8,7 @@
 mod clock;
 pub mod consistency;
 mod evictions;
+mod handover;
 pub mod inbound;
 mod loads;
 pub mod outbound;
