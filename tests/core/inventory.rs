@@ -763,3 +763,37 @@ fn only_narrowing_the_networks_is_a_destructive_change() {
     assert!(!is_destructive("/24", "/23"));
     assert!(is_destructive("/24", "/29"));
 }
+
+#[test]
+fn ipv4_outage_lasts_although_the_inventory_drops_the_failed_addresses() {
+    let (ipv4, ipv6) = ("198.51.100.1", "2001:db8::1");
+    for (ipv6_name, remaining) in [("edge", 1), ("edge", 0), ("other", 1), ("other", 0)] {
+        let mut sim = start_with_unpaired_addresses();
+        let entries = [labeled_entry(ipv6, ipv6_name, "1"), labeled_entry(ipv4, "edge", "1")];
+        list_entries(&mut sim, &entries);
+        sim.advance(301 * SECOND);
+        fail_checks(&mut sim, 1..=1);
+        list_entries(&mut sim, &entries[..remaining]);
+        sim.advance(30 * SECOND);
+        assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown), "{ipv6_name}, {remaining}");
+        list_entries(&mut sim, &entries);
+        pass_checks(&mut sim, 1..=1);
+        assert_eq!(alert_kinds(&sim), []);
+    }
+}
+
+#[test]
+fn drain_silences_the_outage_of_delisted_nodes_only_until_its_end() {
+    for lifetime in [Some(60 * SECOND), None] {
+        let mut sim = start_server(&config_files(INVENTORY));
+        list_hosts(&mut sim, 1..=2);
+        pass_checks(&mut sim, 1..=2);
+        sim.apply_override("drain", "sin", lifetime).unwrap();
+        fail_checks(&mut sim, 1..=2);
+        list_hosts(&mut sim, []);
+        assert_eq!(alert_kinds(&sim), []);
+        sim.advance(60 * SECOND);
+        assert_eq!(alert_kinds(&sim).contains(&AlertKind::ClusterDown), lifetime.is_some());
+        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.is_empty(), lifetime.is_none());
+    }
+}

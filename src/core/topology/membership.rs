@@ -13,6 +13,8 @@
 //! cluster's outage visible, because Consul and Kubernetes delist what fails. Neither is removed while a service
 //! has no healthy cluster, so that it can fail open. A node that returns to the list is listed again.
 //!
+//! Nodes are counted for each address family, as in answers.
+//!
 //! The transitions depend on the latest list and on health, not on the size of a step, so nameservers that missed
 //! some lists converge.
 
@@ -61,6 +63,13 @@ pub(crate) enum NodeHealth {
     Working,
 }
 
+impl NodeHealth {
+    /// A suspect node counts, because an inventory may detect a failure sooner than the health checks do.
+    fn has_failed(self) -> bool {
+        matches!(self, NodeHealth::Failing | NodeHealth::Suspect)
+    }
+}
+
 /// The health of a cluster's probed addresses.
 #[derive(Debug, Default)]
 pub(crate) struct AddressHealth(BTreeMap<IpAddr, NodeHealth>);
@@ -81,23 +90,42 @@ impl AddressHealth {
         self.node_health(node.addresses.keys()) == NodeHealth::Failing
     }
 
-    fn is_up<'a>(&self, addresses: impl Iterator<Item = &'a IpAddr>) -> bool {
-        self.node_health(addresses) >= NodeHealth::Suspect
+    fn family_health<'a>(&self, addresses: impl Iterator<Item = &'a IpAddr>, family: IpFamily) -> NodeHealth {
+        self.node_health(addresses.filter(|ip| IpFamily::from_address(**ip) == family))
     }
 
-    fn working_nodes<'n>(&self, nodes: &'n [ListedNode]) -> Vec<&'n ListedNode> {
-        nodes.iter().filter(|node| self.is_up(node.addresses.keys())).collect()
+    fn is_up(&self, node: &ListedNode, family: IpFamily) -> bool {
+        self.family_health(node.addresses.keys(), family) >= NodeHealth::Suspect
+    }
+
+    fn count_working(&self, nodes: &[ListedNode], family: IpFamily) -> usize {
+        nodes.iter().filter(|node| self.is_up(node, family)).count()
     }
 }
 
-/// Counts the nodes of the more numerous family, because a dual-stack machine may be listed as two nodes.
-fn count_machines<'n>(nodes: impl IntoIterator<Item = &'n ListedNode>) -> usize {
-    let mut counts = [0; 2];
-    for node in nodes {
-        counts[0] += usize::from(node.addresses.keys().any(IpAddr::is_ipv4));
-        counts[1] += usize::from(node.addresses.keys().any(IpAddr::is_ipv6));
-    }
-    counts[0].max(counts[1])
+fn has_family(node: &ListedNode, family: IpFamily) -> bool {
+    node.addresses.keys().any(|ip| IpFamily::from_address(*ip) == family)
+}
+
+fn count_nodes(nodes: &[ListedNode], family: IpFamily) -> usize {
+    nodes.iter().filter(|node| has_family(node, family)).count()
+}
+
+/// If `node` has failed in one family, and those addresses are not `listed`, moves them to a node of their own.
+fn split_failed_family(
+    node: &mut ListedNode,
+    listed: &BTreeSet<&IpAddr>,
+    health: &AddressHealth,
+) -> Option<ListedNode> {
+    let (failed, others) = IpFamily::ALL.into_iter().find_map(|family| {
+        let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            node.addresses.iter().partition(|(ip, _)| IpFamily::from_address(**ip) == family);
+        let has_left = own.keys().all(|ip| !listed.contains(ip));
+        (has_left && health.node_health(own.keys()).has_failed() && !others.is_empty())
+            .then_some((own, others))
+    })?;
+    node.addresses = others;
+    Some(ListedNode { key: key_for_address(*failed.keys().next()?), addresses: failed, weight: node.weight })
 }
 
 impl ClusterMembership {
@@ -114,18 +142,22 @@ impl ClusterMembership {
         let is_present = |node: &ListedNode| node.addresses.keys().any(|ip| addresses.contains(ip));
         let mut present: Vec<ListedNode> = self.retained.extract_if(.., |node| is_present(node)).collect();
         self.draining.retain(|node| !is_present(node));
-        self.failed.retain(|node| !is_present(node));
-        for node in std::mem::take(&mut self.listed) {
-            if is_present(&node) {
-                present.push(node);
-            } else if let NodeHealth::Failing | NodeHealth::Suspect =
-                health.node_health(node.addresses.keys())
-            {
-                // The inventory may detect a failure sooner than the health checks do.
+        // A dual-stack node may return with only one family.
+        for mut node in self.failed.extract_if(.., |node| is_present(node)).collect::<Vec<_>>() {
+            self.failed.extend(split_failed_family(&mut node, &addresses, health));
+        }
+        for mut node in std::mem::take(&mut self.listed) {
+            if !is_present(&node) && health.node_health(node.addresses.keys()).has_failed() {
                 self.failed.push(node);
-            } else {
-                self.retained.push(node);
+                continue;
             }
+            if let Some(failed) = split_failed_family(&mut node, &addresses, health) {
+                if let Some(ip) = node.addresses.keys().next().filter(|_| node.key == failed.key) {
+                    node.key = key_for_address(*ip);
+                }
+                self.failed.push(failed);
+            }
+            if is_present(&node) { present.push(node) } else { self.retained.push(node) }
         }
         // Existing nodes come first, so that new ones cannot displace them from a full cluster.
         let seniority = |node: &ListedNode| {
@@ -159,15 +191,28 @@ impl ClusterMembership {
         let has_recovered =
             |node: &mut ListedNode| health.node_health(node.addresses.keys()) == NodeHealth::Working;
         self.retained.extend(self.failed.extract_if(.., has_recovered));
-        let required = usize::from(cluster.min_nodes).min(count_machines(&self.listed)).max(1);
-        let has_replacements = count_machines(health.working_nodes(&self.listed)) >= required;
+        let has_enough = IpFamily::ALL.map(|family| {
+            let required = usize::from(cluster.min_nodes).min(count_nodes(&self.listed, family)).max(1);
+            health.count_working(&self.listed, family) >= required
+        });
+        // A family without listed or failed nodes has been retired.
+        let is_lacking = IpFamily::ALL.map(|family| {
+            !has_enough[family as usize]
+                && self.listed.iter().chain(&self.failed).any(|node| has_family(node, family))
+        });
+        let is_replaced = |node: &ListedNode| {
+            has_enough.contains(&true)
+                && !IpFamily::ALL
+                    .into_iter()
+                    .any(|family| is_lacking[family as usize] && health.is_up(node, family))
+        };
         self.draining
-            .extend(self.retained.extract_if(.., |node| has_replacements || is_listed_elsewhere(node)));
+            .extend(self.retained.extract_if(.., |node| is_replaced(node) || is_listed_elsewhere(node)));
         self.failed.retain(|node| !is_listed_elsewhere(node));
     }
 
     /// Removes the retained nodes for which `has_stopped` is true, and the failed nodes that no longer show an
-    /// outage of `cluster`. `is_wanted` is false for a node that an operator has taken out of rotation.
+    /// outage of `cluster`. `is_wanted` is false for a node that an operator has taken out of rotation for good.
     pub(crate) fn remove_stopped_nodes(
         &mut self,
         cluster: &Cluster,
@@ -176,22 +221,36 @@ impl ClusterMembership {
         has_stopped: impl Fn(&ListedNode) -> bool,
         is_wanted: impl Fn(&ListedNode) -> bool,
     ) {
-        let is_up = |node: &&Node| health.is_up(node.addresses.iter().map(|address| &address.ip));
-        let configured = cluster.configured_nodes().filter(is_up).count();
-        // If most of the absent nodes left before they stopped, the cluster is scaling in.
-        let mut available = match self.retained.len() > self.failed.len() {
-            true => self.retained.iter().collect(),
-            false => health.working_nodes(&self.retained),
+        let is_short = IpFamily::ALL.map(|family| {
+            let is_up = |node: &&Node| {
+                health.family_health(node.addresses.iter().map(|address| &address.ip), family)
+                    >= NodeHealth::Suspect
+            };
+            let configured = cluster.configured_nodes().filter(is_up).count();
+            // If most of the absent nodes left before they stopped, the cluster is scaling in.
+            let retained = match count_nodes(&self.retained, family) {
+                count if count > count_nodes(&self.failed, family) => count,
+                _ => health.count_working(&self.retained, family),
+            };
+            configured + retained + health.count_working(&self.listed, family)
+                < usize::from(cluster.min_nodes).max(1)
+        });
+        let shows_outage = |node: &ListedNode| {
+            // A family that is not probed, or has never worked, has no outage. After a restart, that is not known yet.
+            let is_unknown = health.node_health(node.addresses.keys()) == NodeHealth::Unknown;
+            let is_used = |family: IpFamily| match is_unknown {
+                true => has_family(node, family),
+                false => health.family_health(node.addresses.keys(), family) != NodeHealth::Unknown,
+            };
+            is_failing_open
+                || IpFamily::ALL.into_iter().any(|family| is_short[family as usize] && is_used(family))
         };
-        available.extend(health.working_nodes(&self.listed));
-        let is_outage =
-            is_failing_open || configured + count_machines(available) < usize::from(cluster.min_nodes).max(1);
         let stopped: Vec<_> = self.retained.extract_if(.., |node| has_stopped(node)).collect();
         // While all absent nodes that were up keep running, the list may be broken, and says nothing about the
         // failed ones.
         let is_list_suspect =
             !self.retained.is_empty() && !stopped.iter().any(|node| health.is_failing(node));
-        self.failed.retain(|node| if is_outage { is_wanted(node) } else { is_list_suspect });
+        self.failed.retain(|node| if shows_outage(node) { is_wanted(node) } else { is_list_suspect });
     }
 
     /// Returns the configured nodes, followed by the discovered ones in the order of their addresses.

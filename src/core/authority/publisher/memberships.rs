@@ -235,12 +235,16 @@ impl Publisher {
         })
     }
 
-    /// Returns whether `departed` is still a node of cluster `id`, and no operator has taken it out of rotation.
+    /// Returns whether `departed` is still a node of cluster `id`, and no operator has taken it out of rotation
+    /// indefinitely.
     fn is_wanted(&self, id: ClusterId, departed: &ListedNode) -> bool {
         let cluster = self.plan.inventory.cluster(id);
         find_delisted_node(cluster, departed).is_some_and(|index| {
             let effective = self.overrides.effective_override(cluster, &cluster.nodes[index]);
-            effective.is_none_or(|effective| effective.kind == OverrideKind::Up)
+            effective.is_none_or(|effective| {
+                effective.kind == OverrideKind::Up
+                    || effective.runtime.is_some_and(|runtime| runtime.until.is_some())
+            })
         })
     }
 
