@@ -9,11 +9,13 @@ use crate::support::config_dir::ConfigDir;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_config::diagnostic::Severity;
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::base::time::CurrentTime;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::quorum::Quorum;
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::viewer_impact::ViewerImpactAnalyzer;
 use steerdns_core::observability::eviction::claim::{EvictionClaims, FleetEvictions, PeerEvictions};
 use steerdns_core::observability::eviction::hook::{EvictionCause, EvictionHook};
 use steerdns_core::observability::eviction::manager::{
@@ -676,4 +678,39 @@ fn invalid_hooks_are_reported() {
     ] {
         ConfigDir::new(&config).assert_diagnostic(severity, expected);
     }
+}
+
+#[test]
+fn eviction_of_a_removed_node_survives_a_restart_until_the_address_may_be_reassigned() {
+    for (downtime_secs, expected) in
+        [(1, &["4s ns1 198-51-100-1"][..]), (50, &["0ns ns1 198-51-100-1"]), (70, &[])]
+    {
+        let mut fleet = start_with_inventory();
+        list_hosts(&mut fleet, &[1, 2]);
+        let targets = bring_up_listed(&mut fleet);
+        fleet.run_for(10);
+        fleet.sim.bring_down(&targets[0]);
+        list_hosts(&mut fleet, &[2]);
+        assert_eq!(fleet.run_for(2), [""; 0]);
+        let time = |sim: &SimServer| CurrentTime { instant: sim.now, unix_time: sim.uptime() };
+        let machines = fleet.servers[0].manager.take_machines_to_store(time(&fleet.sim)).unwrap();
+        fleet.sim.advance(Duration::from_secs(downtime_secs));
+        fleet.servers[0].manager = EvictionManager::default().with_machines(machines, time(&fleet.sim));
+        assert_eq!(fleet.run_for(30), expected);
+        assert!(fleet.events.iter().all(|event| event.request.cause == EvictionCause::Down));
+    }
+}
+
+#[test]
+fn failed_eviction_does_not_count_as_unserved_viewers() {
+    let mut fleet = EvictionSim::start(1, "", PLAY);
+    fleet.servers[0].error = transient_error();
+    fleet.freeze("sin/sin-1", None);
+    fleet.run_for(30);
+    let conditions = fleet.servers[0].manager.alert_conditions(fleet.sim.now, Duration::ZERO);
+    assert!(
+        ViewerImpactAnalyzer::new(&fleet.sim.snapshot)
+            .condition_impact(&conditions[0].identity)
+            .are_viewers_served()
+    );
 }

@@ -50,7 +50,10 @@ pub use dnssec_keys::{
     read_key_bundles, read_listed_zone_keys, read_zone_keys, remove_key, repair_key,
     revoke_group_access_to_keys, write_key,
 };
-pub use evictions::{EVICTIONS_FILE, read_evictions, write_evictions};
+pub use evictions::{
+    EVICTION_MACHINES_FILE, EVICTIONS_FILE, read_eviction_machines, read_evictions, write_eviction_machines,
+    write_evictions,
+};
 pub use failbacks::{FAILBACKS_FILE, read_failbacks, write_failbacks};
 pub use fleet::{
     CREDENTIALS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, FLEET_SYNC_FILE, read_credentials,

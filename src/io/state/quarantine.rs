@@ -6,11 +6,12 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use super::{
-    ALERTS_FILE, COMMITS_FILE, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, EVICTIONS_FILE, FAILBACKS_FILE,
-    FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, MEMBERSHIPS_FILE, SERIALS_FILE,
-    VERDICTS_FILE, demand, parent_ds, path_baselines, read_alerts, read_commits, read_cookie_secret,
-    read_evictions, read_failbacks, read_fleet_commands, read_fleet_state, read_legacy_challenges,
-    read_memberships, read_parent_ds, read_serials, read_verdicts, withdrawal,
+    ALERTS_FILE, COMMITS_FILE, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, EVICTION_MACHINES_FILE, EVICTIONS_FILE,
+    FAILBACKS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, MEMBERSHIPS_FILE,
+    SERIALS_FILE, VERDICTS_FILE, demand, parent_ds, path_baselines, read_alerts, read_commits,
+    read_cookie_secret, read_eviction_machines, read_evictions, read_failbacks, read_fleet_commands,
+    read_fleet_state, read_legacy_challenges, read_memberships, read_parent_ds, read_serials, read_verdicts,
+    withdrawal,
 };
 
 /// A corrupt state file that was found at startup.
@@ -29,7 +30,7 @@ type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
 
 /// The files that are preserved in backups and checked at startup, each with its check and with the impact on
 /// operators if it is corrupt.
-pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 15] = [
+pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 16] = [
     (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
     (
         SERIALS_FILE,
@@ -74,6 +75,7 @@ pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 15] = [
         |state_dir, now| path_baselines::read_path_baselines(state_dir, now).map(drop),
         None,
     ),
+    (EVICTION_MACHINES_FILE, |state_dir, _| read_eviction_machines(state_dir).map(drop), None),
     (EVICTIONS_FILE, |state_dir, _| read_evictions(state_dir).map(drop), None),
     (MEMBERSHIPS_FILE, |state_dir, _| read_memberships(state_dir).map(drop), None),
     (FLEET_COMMANDS_FILE, |state_dir, _| read_fleet_commands(state_dir).map(drop), None),

@@ -28,9 +28,10 @@ use steerdns_core::observability::eviction::manager::{
 };
 use steerdns_core::observability::eviction::request::EvictionRequest;
 use steerdns_core::observability::eviction::rotation::RotationReport;
+use steerdns_io::clock::read_clocks;
 use steerdns_io::clock::unix_now;
 use steerdns_io::notifier::{self, DeliveryError};
-use steerdns_io::state::{self, EVICTIONS_FILE};
+use steerdns_io::state::{self, EVICTION_MACHINES_FILE, EVICTIONS_FILE};
 
 /// How often evictions are evaluated. Viewers of a frozen node wait up to twice this long in addition to the
 /// TTL.
@@ -102,15 +103,15 @@ async fn run_eviction(
 impl EvictionRunner {
     /// Loads the previous run's claims from the state directory.
     fn new(context: ServerContext, fleet: FleetHandle) -> EvictionRunner {
-        let persisted = state::read_evictions(&context.state_dir).unwrap_or_else(|error| {
-            tracing::warn!(target: "steerdns::server::eviction", "{error}");
-            EvictionClaims::new()
-        });
+        let warn = |error: &String| tracing::warn!(target: "steerdns::server::eviction", "{error}");
+        let persisted = state::read_evictions(&context.state_dir).inspect_err(warn).unwrap_or_default();
+        let machines =
+            state::read_eviction_machines(&context.state_dir).inspect_err(warn).unwrap_or_default();
         let now_us = u64::try_from(unix_now().as_micros()).unwrap_or_default();
         EvictionRunner {
             context,
             fleet,
-            manager: EvictionManager::new(persisted.clone(), now_us),
+            manager: EvictionManager::new(persisted.clone(), now_us).with_machines(machines, read_clocks()),
             attempts: JoinSet::new(),
             abort_handles: BTreeMap::new(),
             persisted,
@@ -169,7 +170,7 @@ impl EvictionRunner {
         }
     }
 
-    /// Gossips and persists this server's claims, if they have changed.
+    /// Gossips this server's claims, and persists them and its machines, if they have changed.
     fn share_claims(&mut self) {
         let claims = self.manager.claims();
         if let Some(fleet) = self.fleet.get()
@@ -177,6 +178,12 @@ impl EvictionRunner {
         {
             fleet.update(|member, time| member.publish_evictions(&claims, time));
             self.published = Some(claims.clone());
+        }
+        if let Some(machines) = self.manager.take_machines_to_store(read_clocks()) {
+            let state_dir = self.context.state_dir.clone();
+            self.context.state_writer.enqueue(EVICTION_MACHINES_FILE, move || {
+                state::write_eviction_machines(&state_dir, &machines).map_err(|error| error.to_string())
+            });
         }
         if claims != self.persisted {
             self.persisted = claims.clone();

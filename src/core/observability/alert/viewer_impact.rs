@@ -129,7 +129,7 @@ impl ViewerImpact {
     }
 
     /// Returns whether all viewers still get answers that point to healthy nodes.
-    pub(crate) fn are_viewers_served(self) -> bool {
+    pub fn are_viewers_served(self) -> bool {
         self < ViewerImpact::MaybeDownNodes
     }
 }
@@ -349,7 +349,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
                     ViewerImpact::Unaffected
                 }
             }
-            AlertKind::EvictionFailed => ViewerImpact::MaybeErrors,
+            // The hook of a dead node normally fails, and DNS responses are not affected.
+            AlertKind::EvictionFailed => ViewerImpact::MaybeWithdrawnNodes,
             AlertKind::FleetDiffers => ViewerImpact::InconsistentAnswers,
             AlertKind::UpdatesRejected | AlertKind::WildcardMasked => ViewerImpact::MaybeUnanswered,
             AlertKind::NodeDown => self.node_down_impact(label(AlertLabel::Cluster), label(AlertLabel::Node)),

@@ -38,6 +38,8 @@ pub(super) struct EvictionAssessment {
     pub(super) is_discovered: bool,
     /// Whether the node has been removed from its cluster after it left the inventory.
     pub(super) is_removed: bool,
+    /// The cause and the reason of an eviction that the previous run had scheduled.
+    pub(super) stored_cause: Option<(EvictionCause, String)>,
 }
 
 impl EvictionAssessment {
@@ -51,7 +53,13 @@ impl EvictionAssessment {
             addresses: Vec::new(),
             is_discovered: false,
             is_removed: false,
+            stored_cause: None,
         }
+    }
+
+    pub(super) fn cause(&self) -> Option<(EvictionCause, &str)> {
+        let stored = self.stored_cause.as_ref().map(|(cause, reason)| (*cause, reason.as_str()));
+        self.request().map(|request| (request.cause, request.reason.as_str())).or(stored)
     }
 
     pub(super) fn request(&self) -> Option<&Arc<EvictionRequest>> {
@@ -289,8 +297,8 @@ impl EvictionScope<'_> {
         last: &EvictionAssessment,
     ) -> Option<(EvictionKey, EvictionAssessment)> {
         let failed = &self.snapshot.inventories.failed_addresses;
-        let (cause, reason, peer_lag) = match last.request() {
-            Some(request) => (request.cause, &*request.reason, last.peer_lag),
+        let (cause, reason, peer_lag) = match last.cause() {
+            Some((cause, reason)) => (cause, reason, last.peer_lag),
             None if last.addresses.iter().any(|ip| failed.contains_key(ip)) => {
                 (EvictionCause::Down, "failed its health checks and left the inventory", Duration::ZERO)
             }

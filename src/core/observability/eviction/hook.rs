@@ -30,7 +30,8 @@ pub struct EvictionFilter {
 }
 
 /// Why a node's clients are evicted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum EvictionCause {
     /// An override drains the node.
     Drain,

@@ -4,11 +4,14 @@
 //! per hook in the whole fleet, or more while a health check still counts clients on the node. Nameservers take
 //! turns, as they do for notifications: each starts an eviction only if no other has claimed it by its turn.
 
+pub mod machines;
+
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::machines::StoredMachines;
 use super::assessment::{ClientAlternative, EvictionAssessment, EvictionEligibility, assess_nodes};
 use super::claim::{EvictionClaim, EvictionClaims, EvictionKey, EvictionProgress, FleetEvictions};
 use super::hook::EvictionHook;
@@ -105,6 +108,9 @@ pub struct EvictionManager {
     /// Since when each reachable peer has been reachable.
     reachable_since: BTreeMap<Arc<str>, Instant>,
     rotation: RotationReporter,
+    stored_machines: StoredMachines,
+    /// The `saved_at` for which `stored_machines` is current, or `None` after a change.
+    machines_listed_at: Option<u64>,
 }
 
 /// One node, as one hook tracks it.
@@ -406,13 +412,7 @@ impl EvictionManager {
             let last_key =
                 assessment.addresses.iter().find_map(find_key).or(is_tracked_by_name.then_some(&key));
             let mut subject = last_key.and_then(|last_key| previous.remove(last_key)).unwrap_or_else(|| {
-                // An eviction that a restart interrupted starts again.
-                let claim = restored
-                    .iter()
-                    .find(|(own_key, claim)| claim.is_for_node(own_key, &key, &assessment.addresses));
-                let claim = claim
-                    .map(|(_, claim)| *claim)
-                    .filter(|claim| claim.progress != EvictionProgress::Running);
+                let claim = find_finished_claim(&restored, &key, &assessment.addresses);
                 EvictionSubject::new(assessment.ttl, claim, now)
             });
             if let Some(EvictionEpisode::Pending(pending)) = &mut subject.episode
@@ -428,8 +428,19 @@ impl EvictionManager {
         }
         events.extend(previous.into_values().filter_map(|removed| removed.episode?.cancel()));
         self.is_isolated = !hooks.is_empty() && may_be_isolated(snapshot);
+        self.machines_listed_at = None;
         self.assessed = Some((Arc::clone(snapshot), hooks.to_vec()));
     }
+}
+
+/// Skips a running claim, because an eviction that a restart interrupted starts again.
+fn find_finished_claim(
+    claims: &EvictionClaims,
+    key: &EvictionKey,
+    addresses: &[IpAddr],
+) -> Option<EvictionClaim> {
+    let (_, claim) = claims.iter().find(|(own_key, claim)| claim.is_for_node(own_key, key, addresses))?;
+    (claim.progress != EvictionProgress::Running).then_some(*claim)
 }
 
 /// Returns the last assessments of the inventory nodes that no longer exist. If another node has taken over an
@@ -541,8 +552,11 @@ impl EvictionSubject {
             last.eligibility,
             EvictionEligibility::InService | EvictionEligibility::Eligible(_, ClientAlternative::LastResort)
         );
-        if !matches!(last.eligibility, EvictionEligibility::Eligible(_, ClientAlternative::Healthy)) {
-            // Responses may have contained the node until now, with the TTL from before any reload.
+        if !matches!(last.eligibility, EvictionEligibility::Eligible(_, ClientAlternative::Healthy))
+            && !(last.is_removed && last.ttl.is_zero())
+        {
+            // Responses may have contained the node until now, with the TTL from before any reload. A restored
+            // machine has no TTL if the previous run had already stopped returning it.
             self.cached_until = self.cached_until.max(now + last.ttl);
         }
         let delay = self
