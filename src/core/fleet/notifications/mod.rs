@@ -26,7 +26,7 @@ use self::shared_incidents::{IncidentProgress, IncidentRegistry, OPEN_INCIDENTS_
 pub(crate) use self::takeover::TURN_INTERVAL;
 use self::takeover::TakeoverTimer;
 use crate::base::time::CurrentTime;
-use crate::observability::alert::incident_keys::{IncidentKeys, OpenIncidents};
+use crate::observability::alert::incident_keys::{IncidentKeys, OpenIncidents, new_key};
 use crate::observability::alert::manager::AlertManager;
 use crate::observability::alert::notification::{AlertEvent, Notification};
 
@@ -85,6 +85,7 @@ pub struct AlertDeduplicator {
     takeover: TakeoverTimer,
     /// The groups whose open incidents have this server's own key. They keep it if the server then joins a fleet.
     standalone_groups: HashSet<Arc<str>>,
+    has_dispatched: bool,
 }
 
 /// A notification that is waiting for this server's turn.
@@ -143,6 +144,7 @@ impl AlertDeduplicator {
             registry: IncidentRegistry::default(),
             takeover: TakeoverTimer::default(),
             standalone_groups: HashSet::new(),
+            has_dispatched: false,
         }
     }
 
@@ -185,6 +187,9 @@ impl AlertDeduplicator {
         queues: &dyn NotifierQueues,
         now: Instant,
     ) -> DispatchActions {
+        if !std::mem::replace(&mut self.has_dispatched, true) {
+            self.inherit_deliveries(queues);
+        }
         let (mut actions, mut resolved) = (DispatchActions::default(), HashSet::new());
         for notification in due.into_iter().map(Arc::new) {
             let group = &notification.group.name;
@@ -237,6 +242,19 @@ impl AlertDeduplicator {
         actions.gossip = self.sent.take_gossip_updates(queues, has_legacy_peer, now);
         actions.gossip.extend(open_incidents.map(|value| (OPEN_INCIDENTS_KEY.to_owned(), value)));
         actions
+    }
+
+    /// Makes this server itself resolve the incidents that the previous run opened or left notifications for.
+    fn inherit_deliveries(&mut self, queues: &dyn NotifierQueues) {
+        for (name, groups) in self.incidents.to_stored().iter() {
+            let own = groups.iter().filter(|(group, key)| **key == new_key(group));
+            self.sent.inherited.extend(own.map(|(group, _)| (Arc::clone(group), log::notifier_id(name))));
+        }
+        for (name, queue) in queues.undelivered() {
+            self.sent
+                .inherited
+                .extend(queue.iter().map(|queued| (Arc::clone(&queued.group.name), log::notifier_id(&name))));
+        }
     }
 
     /// Exchanges [open incidents](shared_incidents) with the peers, and resolves the orphans. Returns the gossip value

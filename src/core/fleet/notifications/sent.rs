@@ -28,6 +28,8 @@ pub(super) struct NotificationLog {
     queue_revisions: Option<QueueRevisions>,
     /// Gossip values that have not been published yet.
     unpublished: BTreeMap<String, String>,
+    /// The groups and notifier IDs for which the previous run may have sent a follow-up, or left one in a queue.
+    pub(super) inherited: HashSet<(Arc<str>, u32)>,
 }
 
 /// A notification that this server is sending or has sent.
@@ -54,7 +56,13 @@ impl NotificationLog {
         let delivered =
             DeliveryProgress { from: first_number, next: first_number, ..DeliveryProgress::default() };
         let unpublished = BTreeMap::from([(DELIVERY_PROGRESS_KEY.to_owned(), to_json(&delivered))]);
-        NotificationLog { entries: VecDeque::new(), delivered, queue_revisions: None, unpublished }
+        NotificationLog {
+            entries: VecDeque::new(),
+            delivered,
+            queue_revisions: None,
+            unpublished,
+            inherited: HashSet::new(),
+        }
     }
 
     /// Records a notification that has just been queued with `notifiers`, and queues a notice so that peers
@@ -105,13 +113,15 @@ impl NotificationLog {
     /// the notifier with ID `notifier`. That may have reopened it after a peer resolved it, so the peer's resolution
     /// does not count.
     pub(super) fn may_have_reopened(&self, notification: &Notification, notifier: u32) -> bool {
+        let is_follow_up = |entry: &SentNotification| {
+            entry.is_follow_up()
+                && !std::ptr::eq(&*entry.notification, notification)
+                && entry.notification.group.name == notification.group.name
+                && entry.notice.to.contains(&notifier)
+        };
         notification.event == AlertEvent::Resolved
-            && self.entries.iter().any(|entry| {
-                entry.is_follow_up()
-                    && !std::ptr::eq(&*entry.notification, notification)
-                    && entry.notification.group.name == notification.group.name
-                    && entry.notice.to.contains(&notifier)
-            })
+            && (self.inherited.contains(&(Arc::clone(&notification.group.name), notifier))
+                || self.entries.iter().any(is_follow_up))
     }
 
     pub(super) fn closed_incidents(&self) -> impl Iterator<Item = (Arc<str>, u32)> {
@@ -224,7 +234,7 @@ impl SentNotification {
     /// Returns whether the notification reports firing alerts under a key that the receiver already had.
     fn is_follow_up(&self) -> bool {
         match self.notice.event {
-            AlertEvent::Fired => self.notice.incident != new_key(&self.notification),
+            AlertEvent::Fired => self.notice.incident != new_key(&self.notification.group.name),
             AlertEvent::Repeated => true,
             AlertEvent::Resolved => self.notice.is_partial,
         }

@@ -80,7 +80,7 @@ impl IncidentKeys {
 
     fn key(&self, notifier: &str, notification: &Notification) -> Arc<str> {
         let open = self.open_key(notifier, notification).cloned();
-        open.unwrap_or_else(|| new_key(notification))
+        open.unwrap_or_else(|| new_key(&notification.group.name))
     }
 
     fn replace(&mut self, notifier: &Arc<str>, notification: &Notification, key: &Arc<str>) {
@@ -97,8 +97,8 @@ impl IncidentKeys {
 }
 
 /// Earlier releases did not save the keys that they chose themselves, so this format must not change.
-pub(crate) fn new_key(notification: &Notification) -> Arc<str> {
-    format!("fleet/{}", notification.group.name).into()
+pub(crate) fn new_key(group: &str) -> Arc<str> {
+    format!("fleet/{group}").into()
 }
 
 /// An incident resolves with the last of its alerts.
