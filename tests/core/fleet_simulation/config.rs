@@ -1,6 +1,6 @@
 //! The configuration that the simulated fleets serve.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub(super) const CLIENTS: [(&str, &str); 3] = [
     ("cast.live.example.com.", "203.0.113.0/24"),
 ];
 
+/// A node that never fails, to which the IPv6 clients of [`SITE`] can go.
+pub(super) const IPV6_NODE: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 1, 0, 0, 0, 0, 1);
 /// The cluster whose nodes come from an inventory.
 pub(super) const SITE: &str = "ams";
 pub(super) const SITE_TTL_SECS: u64 = 5;
@@ -50,6 +52,7 @@ const CLUSTERS_TOML: &str = r#"
 check.edge = { kind = "tcp", port = 443, interval = "500ms", timeout = "1s" }
 cluster.sin = { place = [1.35, 103.82], node = { sin-1 = ["192.0.2.11"], sin-2 = ["192.0.2.12"] } }
 cluster.fra = { place = [50.11, 8.68], node = { fra-1 = ["192.0.2.21"] } }
+cluster.lon = { place = [51.51, -0.13], node = { lon-1 = ["2001:db8:1::1"] } }
 "#;
 
 pub(super) struct ConfigVersion {
@@ -64,14 +67,15 @@ pub(super) static CONFIGS: LazyLock<[ConfigVersion; 2]> = LazyLock::new(|| {
         files.insert("steerdns.toml", &format!("{SERVER_TOML}{}", keys_toml(&["ci"])));
         let site = format!(
             "[cluster.{SITE}]\nplace = [52.37, 4.9]\n[cluster.{SITE}.inventory]\nfile = \"site.json\"\nmax = 20\n\
-             networks = [\"192.0.2.128/25\"]\ninterval = \"{FETCH_INTERVAL_SECS}s\"\ndrain = \"{DRAIN_SECS}s\"\n"
+             networks = [\"192.0.2.128/25\", \"2001:db8::/64\"]\ninterval = \"{FETCH_INTERVAL_SECS}s\"\ndrain = \"{DRAIN_SECS}s\"\n"
         );
         files.insert("zones/clusters.toml", &format!("{CLUSTERS_TOML}{site}"));
         files.insert("zones/live.example.com.zone", K8S_ZONE);
         let service = format!(
             "[service.play]\ncheck = \"edge\"\nttl = \"{ttl_secs}s\"\nclusters = [\"sin\", \"fra\"]\n\
              [[service.play.rule]]\nfrom.prefix = [\"{}\"]\nonly = [\"fra\"]\n\
-             [service.cast]\ncheck = \"edge\"\nttl = \"{SITE_TTL_SECS}s\"\nclusters = [\"{SITE}\", \"fra\"]\n\
+             [service.cast]\ncheck = \"edge\"\nttl = \"{SITE_TTL_SECS}s\"\nipv6 = \"far\"\n\
+             clusters = [\"{SITE}\", \"fra\", \"lon\"]\n\
              [[service.cast.rule]]\nfrom.prefix = [\"{}\"]\nprefer = [\"{SITE}\"]\n",
             CLIENTS[0].1, CLIENTS[2].1
         );

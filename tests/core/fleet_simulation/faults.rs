@@ -1,6 +1,7 @@
 //! The faults and the operator actions of a simulation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector, OverrideChange, RuntimeOverride};
@@ -33,13 +34,7 @@ impl Simulation {
                 return self.log(format!("{} is up: {}", NODES[node].0, self.is_node_up[node]));
             }
             40..44 => format!("reload to version {}", self.reload(index, 1 - self.hosts[index].plan_version)),
-            44..54 if self.hosts[index].process.is_some() && !self.is_paused(index) => {
-                let last_snapshot = self.hosts[index].suspended.take().or_else(|| self.stop(index));
-                self.stop(index);
-                (self.hosts[index].suspended, self.hosts[index].starts_at) =
-                    (last_snapshot, self.second + duration.min(4));
-                "handover".into()
-            }
+            44..54 if self.hand_over(index, duration.min(4)) => "handover".into(),
             44..58 => {
                 self.stop(index);
                 self.take_offline(index, duration);
@@ -122,6 +117,22 @@ impl Simulation {
                 self.hosts[index].are_hooks_failing ^= true;
                 format!("ns{index}: hooks fail: {}", self.hosts[index].are_hooks_failing)
             }
+            34..41 => {
+                let (number, secs) = (
+                    self.request_override(index, SITE, Some(OverrideKind::Drain)),
+                    8 + self.rng.next_u64_below(25),
+                );
+                if let Some(Request::Override(_, OverrideChange::Set(drain))) =
+                    self.hosts[index].requests.back_mut()
+                {
+                    drain.until = Some(drain.since + Duration::from_secs(secs));
+                }
+                format!("ns{index}: change {number} requested: Drain {SITE} for {secs} s")
+            }
+            41..46 => {
+                (0..self.hosts.len()).for_each(|index| _ = self.hand_over(index, 1));
+                "handover on all hosts".into()
+            }
             _ => self.site.change_randomly(&mut self.rng, self.second),
         };
         self.log(description);
@@ -177,6 +188,17 @@ impl Simulation {
             process.reload(version, now);
         }
         version
+    }
+
+    /// Returns `false` if the host has no running process.
+    fn hand_over(&mut self, index: usize, duration: u64) -> bool {
+        if self.hosts[index].process.is_none() || self.is_paused(index) {
+            return false;
+        }
+        let last_snapshot = self.hosts[index].suspended.take().or_else(|| self.stop(index));
+        self.stop(index);
+        (self.hosts[index].suspended, self.hosts[index].starts_at) = (last_snapshot, self.second + duration);
+        true
     }
 
     /// Stops a host's process in an orderly way, if it has one, and returns its last snapshot.

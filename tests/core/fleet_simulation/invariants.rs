@@ -107,7 +107,8 @@ impl Observations {
         for earlier in change_numbers(commands).filter(|earlier| self.changes[*earlier].target == target) {
             supersedes.extend(self.changes[earlier].supersedes.iter().copied().chain([earlier]));
         }
-        let is_clear = matches!(change, OverrideChange::Clear(..));
+        // A drain with an end eventually has the same effect as a clear.
+        let is_clear = !matches!(change, OverrideChange::Set(runtime) if runtime.until.is_none());
         self.changes[number] = OperatorChange { target, is_clear, supersedes, ..OperatorChange::default() };
     }
 
@@ -378,7 +379,8 @@ impl Simulation {
 }
 
 fn served_state(process: &Process) -> ServedState {
-    let overrides = process.snapshot.overrides.iter();
+    // Each member ends a drain by its own clock.
+    let overrides = process.snapshot.overrides.iter().filter(|runtime| runtime.until.is_none());
     let overrides = overrides.map(|runtime| (runtime.target.to_string(), runtime.reason.parse().unwrap()));
     let records = process.journal.rrsets().fold(0, |set, write| set | record_bit(&write.key.owner));
     (overrides.collect(), records, process.plan_version)

@@ -26,6 +26,7 @@ fn fleets_keep_their_guarantees_under_overlapping_faults() {
     let env_number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
     let first = env_number("STEERDNS_FIRST_SEED", 0);
     let (count, mut failures) = (env_number("STEERDNS_SEEDS", 180), Vec::new());
+    let mut known_count = 0;
     for seed in first..first + count {
         let mut simulation = Simulation::new(seed);
         let Err(Violation { invariant, detail }) = simulation.run() else { continue };
@@ -35,8 +36,11 @@ fn fleets_keep_their_guarantees_under_overlapping_faults() {
         }
         println!("seed {seed} violates {invariant:?} at {} s: {detail}", simulation.second);
         failures.extend((!is_known).then_some(seed));
+        known_count += u64::from(is_known);
     }
     assert!(failures.is_empty(), "{} seeds failed: {failures:?}", failures.len());
+    // About 1.4% of seeds have a known violation. Many more mean that the same invariants fail for a new reason.
+    assert!(known_count <= 2 + count / 50, "{known_count} of {count} seeds have known violations");
 }
 
 #[test]

@@ -35,6 +35,7 @@ use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::evaluate::HealthConditions;
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::eviction::claim::EvictionClaims;
+use steerdns_core::observability::eviction::manager::machines::StoredMachines;
 use steerdns_core::observability::eviction::manager::{EvictionError, EvictionEvent, EvictionManager};
 use steerdns_core::observability::eviction::request::EvictionRequest;
 use steerdns_core::topology::membership::Memberships;
@@ -57,12 +58,15 @@ pub(super) struct Disk {
     /// The health states, and when they were saved.
     verdicts: Option<(Arc<[StoredVerdict]>, Instant)>,
     evictions: Arc<EvictionClaims>,
+    machines: Arc<StoredMachines>,
 }
 
 impl Disk {
     pub(super) fn has_same_nodes(&self, other: &Disk) -> bool {
         let saved_at = |disk: &Disk| disk.verdicts.as_ref().map(|(_, saved_at)| *saved_at);
-        self.memberships == other.memberships && saved_at(self) == saved_at(other)
+        self.memberships == other.memberships
+            && self.machines == other.machines
+            && saved_at(self) == saved_at(other)
     }
 
     fn read_verdicts(&self, now: Instant) -> Vec<StoredVerdict> {
@@ -200,7 +204,8 @@ impl Process {
         let envelopes =
             member.restore_commands(&self.files.commands, &self.snapshot, credentials, credentials, time);
         let evictions =
-            EvictionManager::new((*self.files.evictions).clone(), time.unix_time.as_micros() as u64);
+            EvictionManager::new((*self.files.evictions).clone(), time.unix_time.as_micros() as u64)
+                .with_machines((*self.files.machines).clone(), time);
         self.membership = Some(Membership { member, engine, evictions, published_claims: None });
         envelopes.iter().for_each(|envelope| self.apply_command(envelope, time));
         self.lifecycle.join.mark_joined();
@@ -313,6 +318,9 @@ impl Process {
         let mut events: Vec<_> = self.hook_runs.drain(..).filter_map(finish).collect();
         if !self.lifecycle.is_taking_over() {
             events.extend(evictions.update(&self.snapshot, hooks, &member.evictions(now), now));
+        }
+        if let Some(machines) = evictions.take_machines_to_store(time) {
+            self.files.machines = Arc::new(machines);
         }
         let claims = evictions.claims();
         if published_claims.as_deref() != Some(&claims) {

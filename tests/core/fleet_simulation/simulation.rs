@@ -18,7 +18,7 @@ use steerdns_core::fleet::local::outbound::CommandIssuer;
 use steerdns_core::health::overrides::{ClearScope, OverrideChange};
 use steerdns_core::observability::eviction::manager::{EvictionError, EvictionStep};
 
-use super::config::{FETCH_INTERVAL_SECS, LASTING_NODE, NODES, SITE};
+use super::config::{FETCH_INTERVAL_SECS, IPV6_NODE, LASTING_NODE, NODES, SITE};
 use super::invariants::{Observations, record_name};
 use super::process::{Disk, Process};
 use super::receivers::{RECEIVER_NAMES, Receiver, incident_key};
@@ -186,8 +186,9 @@ impl Simulation {
         }
         let respond = |address| match NODES.iter().position(|(_, own)| *own == address) {
             Some(node) => (self.is_node_up[node] && host.unreachable_node != Some(node)).then_some(0),
+            None if address == IPV6_NODE => Some(0),
             None => (self.site.is_running(address, self.second))
-                .then(|| u32::from(self.site.machines[&address].has_clients)),
+                .then(|| u32::from(address.is_ipv4() && self.site.machines[&address].has_clients)),
         };
         process.probe(respond, time);
         self.note_stopped_machines(index);
@@ -252,7 +253,9 @@ impl Simulation {
             let (node, address) = (&event.request.key.node, event.request.addresses[0]);
             self.log(format!("ns{index}: eviction of {node} {address}: {:?}", event.step));
             let EvictionStep::Attempt(id) = event.step else { continue };
-            self.check_eviction(index, address)?;
+            if address.is_ipv4() {
+                self.check_eviction(index, address)?;
+            }
             let result = if self.hosts[index].are_hooks_failing {
                 Err(EvictionError { message: "timed out".into(), retry_after: Some(Duration::ZERO) })
             } else {
@@ -357,7 +360,7 @@ impl Simulation {
         match if must_wait { None } else { host.requests.pop_front() } {
             Some(Request::Override(number, mut change)) => {
                 if let OverrideChange::Set(runtime) = &mut change
-                    && runtime.target.to_string().starts_with(SITE)
+                    && runtime.target.to_string().starts_with(&format!("{SITE}/"))
                 {
                     *runtime = process.bind_override(runtime.clone());
                     // The server rejects an override of a node that it does not have.

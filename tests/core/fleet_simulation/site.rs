@@ -21,6 +21,8 @@ pub(super) struct Machine {
     pub(super) has_booted: bool,
     stops_at: u64,
     leaves_at: u64,
+    /// Whether only IPv4 stops at `stops_at`, and IPv6 works until the machine leaves.
+    keeps_ipv6: bool,
     /// Whether its address has been without a running machine.
     has_been_down: bool,
     /// Whether a nameserver has returned the machine since its last eviction. A frozen machine keeps its clients.
@@ -37,7 +39,10 @@ pub(super) enum ListFault {
 
 #[derive(Default)]
 pub(super) struct Site {
+    /// By IPv4 address.
     pub(super) machines: BTreeMap<IpAddr, Machine>,
+    /// Whether the inventory also lists each machine's IPv6 address, as a node of its own.
+    is_dual_stack: bool,
     /// How long a stopped machine stays listed, if the inventory filters by health.
     filter_delay_secs: Option<u64>,
     pub(super) fault: ListFault,
@@ -48,13 +53,15 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new(rng: &mut SeededRng) -> Site {
         let filter_delay_secs = [None, None, Some(2), Some(7)][rng.next_below(4)];
-        let mut site = Site { filter_delay_secs, ..Site::default() };
+        let mut site = Site { filter_delay_secs, is_dual_stack: rng.next_bool(30), ..Site::default() };
         (0..=rng.next_below(2)).for_each(|_| site.add_machine(true, 0));
         site
     }
 
     pub(super) fn is_running(&self, address: IpAddr, second: u64) -> bool {
-        self.machines.get(&address).is_some_and(|machine| machine.has_booted && second < machine.stops_at)
+        self.machines
+            .get(&to_ipv4(address))
+            .is_some_and(|machine| machine.has_booted && second < machine.stop_time(address))
     }
 
     /// Returns whether no nameserver can have seen a probe of `address` fail.
@@ -64,15 +71,21 @@ impl Site {
 
     /// Returns `None` if a fetch fails.
     pub(super) fn list(&self, second: u64) -> Option<Vec<InventoryEntry>> {
-        let is_listed = |machine: &Machine| {
-            let passes_filter = |delay| machine.has_booted && second < machine.stops_at + delay;
+        let is_listed = |ip: IpAddr, machine: &Machine| {
+            let passes_filter = |delay| machine.has_booted && second < machine.stop_time(ip) + delay;
             self.fault == ListFault::None
                 && second < machine.leaves_at
                 && self.filter_delay_secs.is_none_or(passes_filter)
         };
-        let entries = self.machines.iter().filter(|(_, machine)| is_listed(machine)).map(|(ip, machine)| {
-            InventoryEntry { name: Some(machine.name.clone()), ..InventoryEntry::new(*ip, None) }
-        });
+        let ipv4 = self.machines.iter().map(|(ip, machine)| (*ip, machine));
+        let ipv6 = ipv4.clone().filter(|_| self.is_dual_stack).map(|(ip, machine)| (to_ipv6(ip), machine));
+        let entries =
+            ipv4.chain(ipv6).filter(|(ip, machine)| is_listed(*ip, machine)).map(|(ip, machine)| {
+                InventoryEntry {
+                    name: ip.is_ipv4().then(|| machine.name.clone()),
+                    ..InventoryEntry::new(ip, None)
+                }
+            });
         (self.fault != ListFault::Unavailable).then(|| entries.collect())
     }
 
@@ -100,13 +113,16 @@ impl Site {
                 "machines leave"
             }
             30..50 => {
-                selected.into_iter().for_each(|machine| machine.stops_at = machine.stops_at.min(second));
-                "machines fail"
+                let keeps_ipv6 = self.is_dual_stack && rng.next_bool(70);
+                for machine in selected {
+                    (machine.stops_at, machine.keeps_ipv6) = (machine.stops_at.min(second), keeps_ipv6);
+                }
+                if keeps_ipv6 { "machines lose IPv4" } else { "machines fail" }
             }
             50..58 => {
                 selected.into_iter().for_each(|machine| {
                     machine.has_been_down |= machine.stops_at <= second;
-                    machine.stops_at = NEVER;
+                    (machine.stops_at, machine.keeps_ipv6) = (NEVER, false);
                 });
                 "machines recover"
             }
@@ -151,8 +167,26 @@ impl Site {
             has_been_down,
             stops_at: NEVER,
             leaves_at: NEVER,
+            keeps_ipv6: false,
             has_clients: false,
         };
         self.machines.insert(address, machine);
     }
+}
+
+impl Machine {
+    fn stop_time(&self, address: IpAddr) -> u64 {
+        if address.is_ipv6() && self.keeps_ipv6 { self.leaves_at } else { self.stops_at }
+    }
+}
+
+/// Returns the IPv4 address of the machine that has `address`.
+pub(super) fn to_ipv4(address: IpAddr) -> IpAddr {
+    let IpAddr::V6(ipv6) = address else { return address };
+    [192, 0, 2, ipv6.octets()[15]].into()
+}
+
+fn to_ipv6(address: IpAddr) -> IpAddr {
+    let IpAddr::V4(ipv4) = address else { return address };
+    [0x2001, 0xdb8, 0, 0, 0, 0, 0, u16::from(ipv4.octets()[3])].into()
 }

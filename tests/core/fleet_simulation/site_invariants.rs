@@ -1,4 +1,4 @@
-//! What a fleet guarantees about the nodes from an inventory, and about evictions.
+//! What a fleet guarantees about the nodes from an inventory, and about evictions. The simulated clients use IPv4.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use steerdns_core::authority::snapshot::{ClusterPools, Snapshot};
 use steerdns_core::health::overrides::RuntimeOverride;
+use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertLabel};
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::topology::cluster::{Cluster, Node, NodeOrigin};
@@ -14,6 +15,7 @@ use steerdns_core::topology::cluster::{Cluster, Node, NodeOrigin};
 use super::config::{DRAIN_SECS, SITE, SITE_TTL_SECS};
 use super::receivers::RECEIVER_NAMES;
 use super::simulation::Simulation;
+use super::site::to_ipv4;
 use super::violation::{Invariant, InvariantResult};
 
 /// How long two members may take to see each other once they can connect.
@@ -35,7 +37,7 @@ struct ProcessView {
     /// Whether a list since the last check had a machine that has ever worked.
     has_seen_replacement: bool,
     is_replacement_listed: bool,
-    /// The addresses that the process has returned, and when each was last a node.
+    /// The addresses that the process or its predecessors have returned, and when each was last a node.
     served: BTreeMap<IpAddr, u64>,
 }
 
@@ -72,7 +74,8 @@ impl SiteObservations {
     }
 
     pub(super) fn note_process_change(&mut self, index: usize, second: u64) {
-        self.hosts[index].process = ProcessView { started_at: second, ..ProcessView::default() };
+        let served = std::mem::take(&mut self.hosts[index].process.served);
+        self.hosts[index].process = ProcessView { started_at: second, served, ..ProcessView::default() };
     }
 
     pub(super) fn disconnected_at(&self, index: usize, peer: usize) -> u64 {
@@ -81,6 +84,7 @@ impl SiteObservations {
 
     pub(super) fn note_state_loss(&mut self, index: usize) {
         self.hosts[index].has_seen_outage = false;
+        self.hosts[index].process.served.clear();
     }
 }
 
@@ -101,7 +105,7 @@ impl Simulation {
         let is_current = |ip: &&IpAddr| ended.iter().all(|runtime| !runtime.addresses.contains(ip));
         let view = &mut self.site_observed.hosts[index].process;
         view.listed_at.extend(addresses.iter().filter(is_current).map(|ip| (*ip, self.second)));
-        view.is_replacement_listed = addresses.iter().any(|ip| self.site.machines[ip].has_booted);
+        view.is_replacement_listed = addresses.iter().any(|ip| self.site.machines[&to_ipv4(*ip)].has_booted);
         view.has_seen_replacement |= view.is_replacement_listed;
     }
 
@@ -197,7 +201,10 @@ impl Simulation {
         let has_failed = |node: &Node| {
             node.origin == NodeOrigin::Listed && view.process.served.contains_key(&address(node))
         };
-        let is_outage = !cluster.nodes.is_empty() && is_down(pools) && cluster.nodes.iter().all(has_failed);
+        let mut targets = pools.targets.iter().filter(|state| state.target.spec.key.address.is_ipv4());
+        let is_outage = ipv4_nodes(cluster).next().is_some()
+            && ipv4_nodes(cluster).all(has_failed)
+            && targets.all(|state| state.effective_verdict == Verdict::Down);
         view.has_seen_outage = (view.has_seen_outage || is_outage)
             && !self.site.machines.keys().copied().any(is_running)
             && snapshot.overrides.iter().all(|runtime| runtime.addresses.is_empty());
@@ -210,7 +217,7 @@ impl Simulation {
         let is_failing_open = [last, snapshot].iter().all(|snapshot| {
             is_down(find_cluster(snapshot, "fra").1) && rotation(snapshot, SITE).next().is_none()
         });
-        for (position, node) in before.nodes.iter().enumerate() {
+        for (position, node) in ipv4_nodes(before).enumerate() {
             let ip = address(node);
             let is_kept = |other: &Node| address(other) == ip && other.origin != NodeOrigin::Draining;
             if !is_kept(node)
@@ -237,7 +244,9 @@ impl Simulation {
         let (cluster, pools) = find_cluster(snapshot, SITE);
         for (position, node) in cluster.nodes.iter().enumerate() {
             let applied = pools.overrides[position].as_ref().and_then(|applied| applied.runtime.as_ref());
-            if let Some(runtime) = applied.filter(|runtime| self.machine_of(runtime) != Some(address(node))) {
+            if let Some(runtime) = applied
+                .filter(|runtime| runtime.until.is_none() && self.machine_of(runtime) != Some(address(node)))
+            {
                 return Invariant::OverrideFollowsMachine.violated(format!(
                     "ns{index} applies change {} to {}",
                     runtime.reason,
@@ -269,7 +278,7 @@ impl Simulation {
     /// Failing and then leaving the list is an outage; leaving and then stopping is scaling.
     fn check_outage_alert(&self, index: usize, snapshot: &Snapshot) -> InvariantResult {
         let ((cluster, pools), observed) = (find_cluster(snapshot, SITE), &self.site_observed);
-        if observed.hosts[index].has_seen_outage && cluster.nodes.is_empty() {
+        if observed.hosts[index].has_seen_outage && ipv4_nodes(cluster).next().is_none() {
             return Invariant::OutageIsNotScaling
                 .violated(format!("ns{index} takes the outage of {SITE} for scaling"));
         }
@@ -330,7 +339,14 @@ impl Simulation {
     /// Checks that the members agree with the list, whichever versions of it they missed, and that no clients are
     /// left on other machines.
     pub(super) fn check_site_convergence(&self) -> InvariantResult {
-        let listed: Vec<IpAddr> = self.site.list(self.second).unwrap().iter().map(|entry| entry.ip).collect();
+        let listed: Vec<IpAddr> = self
+            .site
+            .list(self.second)
+            .unwrap()
+            .iter()
+            .map(|entry| entry.ip)
+            .filter(IpAddr::is_ipv4)
+            .collect();
         let is_running = |ip: &IpAddr| self.site.is_running(*ip, self.second);
         if !listed.iter().any(is_running) {
             // Each member keeps the nodes that it happens to know.
@@ -338,7 +354,7 @@ impl Simulation {
         }
         for (index, host) in self.hosts.iter().enumerate() {
             let snapshot = &host.process.as_ref().unwrap().snapshot;
-            let nodes: Vec<IpAddr> = find_cluster(snapshot, SITE).0.nodes.iter().map(address).collect();
+            let nodes: Vec<IpAddr> = ipv4_nodes(find_cluster(snapshot, SITE).0).map(address).collect();
             let overridden: Vec<IpAddr> =
                 snapshot.overrides.iter().filter_map(|runtime| self.machine_of(runtime)).collect();
             let expected = listed.iter().copied().filter(|ip| is_running(ip) && !overridden.contains(ip));
@@ -366,7 +382,7 @@ impl Simulation {
         }
     }
 
-    /// A removed machine's address may be reassigned, so only the processes that knew it evict it, and not forever.
+    /// A removed machine's address may be reassigned, so only the members that knew it evict it, and not forever.
     fn check_clients_evicted(&self) -> InvariantResult {
         let observed = &self.site_observed;
         for (ip, _) in self.site.machines.iter().filter(|(_, machine)| machine.has_clients) {
@@ -400,6 +416,11 @@ fn rotation(snapshot: &Snapshot, key: &str) -> impl Iterator<Item = IpAddr> {
     let (cluster, pools) = find_cluster(snapshot, key);
     let nodes = cluster.nodes.iter().zip(&pools.pools[0].slots);
     nodes.filter(|(_, slots)| **slots > 0).map(|(node, _)| address(node))
+}
+
+/// These come before the IPv6 nodes, so they keep their positions.
+fn ipv4_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+    cluster.nodes.iter().filter(|node| address(node).is_ipv4())
 }
 
 fn is_down(pools: &ClusterPools) -> bool {
