@@ -2,13 +2,14 @@
 //! or the publisher. Each query carries a callback that sends its response.
 
 use std::fmt;
+use std::pin::Pin;
 
 use tokio::sync::mpsc;
 
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::DeferredQuery;
 
-/// The sending end of the bounded slow path queue. A full queue rejects queries.
+/// The sending end of the bounded slow path queue. A full queue rejects datagrams, and makes streams wait.
 #[derive(Clone, Debug)]
 pub struct SlowPathSender(mpsc::Sender<SlowPathJob>);
 
@@ -18,6 +19,9 @@ pub struct SlowPathJob {
     pub endpoints: ExchangeEndpoints,
     send_response: ResponseCallback,
 }
+
+/// Completes once its job is in the queue.
+pub(crate) type BlockedJob = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Sends a response to the client.
 type ResponseCallback = Box<dyn FnOnce(&[u8]) + Send>;
@@ -32,6 +36,13 @@ impl SlowPathSender {
     /// Never blocks. Returns `false` if the queue is full or closed.
     pub(crate) fn try_enqueue(&self, job: SlowPathJob) -> bool {
         self.0.try_send(job).is_ok()
+    }
+
+    /// Queues `job` at once if there is space. Otherwise returns a future that does so later.
+    pub(crate) fn enqueue(&self, job: SlowPathJob) -> Option<BlockedJob> {
+        let Err(mpsc::error::TrySendError::Full(job)) = self.0.try_send(job) else { return None };
+        let sender = self.0.clone();
+        Some(Box::pin(async move { drop(sender.send(job).await) }))
     }
 }
 

@@ -16,6 +16,7 @@ use steerdns_core::authority::answer::transfer::ZoneTransfer;
 use steerdns_core::authority::answer::worker::{DeferredQuery, QueryTime, ReplyAction, Transport, Worker};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::dns::wire::client::DRILL_OPTION;
+use steerdns_core::dns::wire::name::wire_len;
 
 /// The maximum time until a transport notices a shutdown request.
 pub const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -169,8 +170,7 @@ impl HandlerContext {
             Err(_) => {
                 counters.record_panic();
                 self.panic_log.log_panic(&saved, buf);
-                buf[..HEADER_LEN].copy_from_slice(&build_servfail(saved.header));
-                (QueryAction::Respond(HEADER_LEN), QueryOutcome::Panicked)
+                (QueryAction::Respond(write_servfail(saved.header, &mut buf[..len])), QueryOutcome::Panicked)
             }
         };
         if let Some(tap) = worker.tap.as_mut().filter(|_| is_tapped) {
@@ -192,13 +192,29 @@ pub(crate) fn read_header(buf: &[u8], len: usize) -> Option<[u8; HEADER_LEN]> {
     (len >= HEADER_LEN).then_some(header)
 }
 
-/// Builds a header-only SERVFAIL response with the query's ID, opcode and RD bit. It omits the question,
-/// because parsing that may be what caused a panic.
+/// Turns `query` into a SERVFAIL response with its ID, opcode, RD bit and question, and returns the length. An
+/// unreadable question is omitted. The header is passed separately, because a response may have overwritten it.
 #[cold]
-pub(crate) fn build_servfail(query_header: [u8; HEADER_LEN]) -> [u8; HEADER_LEN] {
-    let [id_high, id_low, flags, ..] = query_header;
-    let (qr, opcode_and_rd, rcode) = (0x80, flags & 0b0111_1001, 2);
-    [id_high, id_low, qr | opcode_and_rd, rcode, 0, 0, 0, 0, 0, 0, 0, 0]
+pub(crate) fn write_servfail(query_header: [u8; HEADER_LEN], query: &mut [u8]) -> usize {
+    let [id_high, id_low, flags, _, count_high, count_low, ..] = query_header;
+    let question_end = wire_len(&query[HEADER_LEN..]).map(|name_len| HEADER_LEN + name_len + 4);
+    let question_end = question_end.filter(|end| [count_high, count_low] == [0, 1] && *end <= query.len());
+    let (qr, opcode_and_rd, rcode, count) = (0x80, flags & 0b0111_1001, 2, u8::from(question_end.is_some()));
+    query[..HEADER_LEN].copy_from_slice(&[
+        id_high,
+        id_low,
+        qr | opcode_and_rd,
+        rcode,
+        0,
+        count,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+    ]);
+    question_end.unwrap_or(HEADER_LEN)
 }
 
 #[cfg(test)]
@@ -206,9 +222,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servfail_keeps_id_opcode_and_rd_and_clears_the_rest() {
-        let query = [0xAB, 0xCD, 0b0010_1111, 0xFF, 0, 1, 0, 2, 0, 3, 0, 4];
-        assert_eq!(build_servfail(query), [0xAB, 0xCD, 0b1010_1001, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
+    fn servfail_keeps_id_opcode_rd_and_a_readable_question() {
+        let (header, question) =
+            ([0xAB, 0xCD, 0b0010_1111, 0xFF, 0, 1, 0, 2, 0, 3, 0, 4], [1, b'a', 0, 0, 1, 0, 1]);
+        for (sent_len, count) in [(7, 1), (6, 0), (0, 0)] {
+            let mut message = [&header, &question[..sent_len]].concat();
+            let len = write_servfail(header, &mut message);
+            assert_eq!(message[..HEADER_LEN], [0xAB, 0xCD, 0b1010_1001, 2, 0, count, 0, 0, 0, 0, 0, 0]);
+            assert_eq!(message[HEADER_LEN..len], question[..7 * usize::from(count)]);
+        }
     }
 
     #[test]

@@ -18,8 +18,8 @@ use super::connection_table::ConnectionSlot;
 use super::responder::ThreadResponder;
 use super::{ConnectionLimits, monotonic_now};
 use crate::acl::mask_client_if_privileged;
-use crate::deferred::SlowPathJob;
-use crate::handler::{HEADER_LEN, HandlerContext, QueryAction, build_servfail, read_header};
+use crate::deferred::{BlockedJob, SlowPathJob};
+use crate::handler::{HEADER_LEN, HandlerContext, QueryAction, read_header, write_servfail};
 use crate::panics::HandlerPanicGuard;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
@@ -37,7 +37,8 @@ pub(super) const READ_CHUNK_LEN: usize = 16 * 1024;
 /// that does not read, the server therefore holds at most this many bytes plus one response, the queries
 /// received so far, and [`MAX_DEFERRED`] slow path responses.
 pub(super) const FLUSH_THRESHOLD: usize = 16 * 1024;
-/// The maximum number of queries that one connection may have in the slow path.
+/// The maximum number of queries that one connection may have in the slow path. Further queries are not read until
+/// one of these is answered.
 const MAX_DEFERRED: usize = 16;
 /// The maximum number of zone transfers per connection, including queued ones.
 const MAX_TRANSFERS_PER_CONNECTION: usize = 4;
@@ -59,6 +60,8 @@ pub(super) struct DnsConnection<S> {
     /// (RFC 7766 §6.2.1.1).
     deferred_count: usize,
     deferred_responses: Option<DeferredChannel>,
+    /// A query that waits for space in the slow path's queue.
+    blocked_job: Option<BlockedJob>,
     /// This connection's zone transfers, which are sent sequentially.
     transfers: VecDeque<ActiveTransfer>,
     /// Whether the client has closed its sending side.
@@ -204,6 +207,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
             pending_output,
             deferred_count,
             deferred_responses,
+            blocked_job: None,
             transfers,
             is_eof,
         }
@@ -307,7 +311,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         {
             return Poll::Ready(Ok(IoEvent::DeferredResponse(answer)));
         }
-        if self.is_eof { Poll::Pending } else { self.poll_read_and_respond(cx) }
+        self.blocked_job.take_if(|job| job.as_mut().poll(cx).is_ready());
+        if self.is_eof || !self.can_defer() { Poll::Pending } else { self.poll_read_and_respond(cx) }
+    }
+
+    fn can_defer(&self) -> bool {
+        self.deferred_count < MAX_DEFERRED && self.blocked_job.is_none()
     }
 
     /// Reads once, answers the complete queries, and writes once. This all happens within one poll, because
@@ -350,6 +359,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         let (mut consumed, mut written) = (0, 0);
         while let Some(query) = first_complete_message(&input[consumed..input_len])
             && written < FLUSH_THRESHOLD
+            && self.can_defer()
         {
             let len = query.len();
             if len < HEADER_LEN {
@@ -369,7 +379,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
                 match handler.handle_query(&snapshot, worker, &self.counters, now, buf, len, endpoints) {
                     QueryAction::Discard => None,
                     QueryAction::Respond(len) => Some(len),
-                    QueryAction::Defer(deferred) => self.defer_query(handler, deferred, endpoints, buf),
+                    QueryAction::Defer(deferred) => {
+                        self.defer_query(handler, deferred, endpoints);
+                        None
+                    }
                     QueryAction::Transfer(transfer) => {
                         self.queue_transfer(transfer, transfer_permits, query, buf)
                     }
@@ -406,8 +419,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
             });
             return None;
         }
-        buf[..HEADER_LEN].copy_from_slice(&build_servfail(read_header(query, query.len())?));
-        Some(HEADER_LEN)
+        Some(write_servfail(read_header(query, query.len())?, &mut buf[..query.len()]))
     }
 
     /// Sends the next DNS message of the first queued zone transfer, buffering whatever cannot be written
@@ -435,35 +447,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         Ok(())
     }
 
-    /// Queues the query and returns `None`. If the slow path is full, writes SERVFAIL to `buf` and returns
-    /// its length, because a TCP client would otherwise keep waiting.
     #[cold]
     fn defer_query(
         &mut self,
         handler: &HandlerContext,
         deferred: DeferredQuery,
         endpoints: ExchangeEndpoints,
-        buf: &mut [u8],
-    ) -> Option<usize> {
-        let query = read_header(&deferred.query, deferred.query.len())?;
-        if self.deferred_count >= MAX_DEFERRED {
-            self.counters.counts[QueryEvent::DeferredDropped].increment();
-        } else {
-            let deferred_responses = self.deferred_responses.get_or_insert_with(|| {
-                let (tx, rx) = mpsc::channel(MAX_DEFERRED);
-                DeferredChannel { tx, rx }
-            });
-            let reply_sender = DeferredReplySender { tx: deferred_responses.tx.clone(), response: None };
-            self.deferred_count += 1; // until `reply_sender` reports back, even if the queue rejects the query
-            let send_response = |message: &[u8]| reply_sender.send_response(message);
-            if handler.slow_path.try_enqueue(SlowPathJob::new(deferred, endpoints, send_response)) {
-                self.counters.counts[QueryEvent::Deferred].increment();
-                return None;
-            }
-            self.counters.record_slow_path_full();
-        }
-        buf[..HEADER_LEN].copy_from_slice(&build_servfail(query));
-        Some(HEADER_LEN)
+    ) {
+        let deferred_responses = self.deferred_responses.get_or_insert_with(|| {
+            let (tx, rx) = mpsc::channel(MAX_DEFERRED);
+            DeferredChannel { tx, rx }
+        });
+        let reply_sender = DeferredReplySender { tx: deferred_responses.tx.clone(), response: None };
+        self.deferred_count += 1; // until `reply_sender` reports back
+        self.counters.counts[QueryEvent::Deferred].increment();
+        let send_response = |message: &[u8]| reply_sender.send_response(message);
+        self.blocked_job = handler.slow_path.enqueue(SlowPathJob::new(deferred, endpoints, send_response));
     }
 }
 

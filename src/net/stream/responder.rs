@@ -6,8 +6,8 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 
 use super::connection::{FLUSH_THRESHOLD, MAX_MESSAGE_LEN, PREFIX_LEN, READ_CHUNK_LEN};
-use crate::deferred::SlowPathJob;
-use crate::handler::{CachedClock, HEADER_LEN, HandlerContext, QueryAction, build_servfail};
+use crate::deferred::{BlockedJob, SlowPathJob};
+use crate::handler::{CachedClock, HandlerContext, QueryAction};
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::Worker;
@@ -29,7 +29,7 @@ enum ResponderOutcome {
     /// The response, or `None` if the query gets none.
     Ready(Option<Vec<u8>>),
     /// The slow path will send the response, or close the channel if there is none.
-    Deferred(oneshot::Receiver<Vec<u8>>),
+    Deferred(Option<BlockedJob>, oneshot::Receiver<Vec<u8>>),
 }
 
 impl ThreadResponder {
@@ -52,8 +52,7 @@ impl ThreadResponder {
 }
 
 impl ThreadResponder {
-    /// Answers `query` immediately, or queues it for the slow path. Responds with SERVFAIL if that queue is
-    /// full.
+    /// Answers `query` immediately, or queues it for the slow path.
     fn handle_query(
         &mut self,
         counters: &QueryCounters,
@@ -70,13 +69,10 @@ impl ThreadResponder {
             QueryAction::Defer(deferred) => {
                 let (tx, rx) = oneshot::channel();
                 let send_response = |message: &[u8]| _ = tx.send(message.to_vec());
-                if handler.slow_path.try_enqueue(SlowPathJob::new(deferred, endpoints, send_response)) {
-                    counters.counts[QueryEvent::Deferred].increment();
-                    return ResponderOutcome::Deferred(rx);
-                }
-                counters.record_slow_path_full();
-                ResponderOutcome::Ready(
-                    query.first_chunk::<HEADER_LEN>().map(|header| build_servfail(*header).to_vec()),
+                counters.counts[QueryEvent::Deferred].increment();
+                ResponderOutcome::Deferred(
+                    handler.slow_path.enqueue(SlowPathJob::new(deferred, endpoints, send_response)),
+                    rx,
                 )
             }
             // The transports that use this function do not support zone transfers.
@@ -96,6 +92,11 @@ pub(crate) async fn answer_single_query(
     let outcome = responder.borrow_mut().handle_query(counters, query, endpoints);
     match outcome {
         ResponderOutcome::Ready(response) => response,
-        ResponderOutcome::Deferred(response) => response.await.ok(),
+        ResponderOutcome::Deferred(blocked, response) => {
+            if let Some(blocked) = blocked {
+                blocked.await;
+            }
+            response.await.ok()
+        }
     }
 }

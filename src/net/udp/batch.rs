@@ -264,15 +264,6 @@ impl<const BUFFER: usize> DatagramBatch for MmsgBatch<BUFFER> {
         self.response_count += 1;
     }
 
-    fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
-        assert!(index < self.received && bytes.len() <= BUFFER);
-        // SAFETY: as in `query_mut`.
-        let buffer = unsafe {
-            &mut *(*(*self.header_ptr(index)).msg_hdr.msg_iov).iov_base.cast::<AlignedBuffer<BUFFER>>()
-        };
-        buffer.0[..bytes.len()].copy_from_slice(bytes);
-    }
-
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let peer = self.peer_address(index)?;
         // SAFETY: the kernel filled this header and wrote `msg_controllen` bytes of control data, or none if

@@ -26,7 +26,7 @@ use socket2::{MsgHdr, SockRef};
 
 use self::batch::{BATCH_SIZE, DEFAULT_BUFFER_LEN, LARGE_BUFFER_LEN, MmsgBatch};
 use crate::deferred::SlowPathJob;
-use crate::handler::{CachedClock, HandlerContext, QueryAction, build_servfail};
+use crate::handler::{CachedClock, HandlerContext, QueryAction, write_servfail};
 use crate::panics::{HandlerPanicGuard, SavedPacket};
 use crate::proxy_protocol::unwrap_datagram;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
@@ -118,9 +118,6 @@ pub(crate) trait DatagramBatch {
     /// Marks the first `len` bytes of buffer `index` as a response to send. This may reorder the datagrams up
     /// to `index`.
     fn commit_response(&mut self, index: usize, len: usize);
-
-    /// Copies `bytes` to the start of buffer `index`.
-    fn write_buffer(&mut self, index: usize, bytes: &[u8]);
 
     /// Returns the client and server addresses of datagram `index`.
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints>;
@@ -225,11 +222,11 @@ fn answer_batch_untapped(
         });
         if catch_unwind(answer_remaining).is_err() {
             counters.record_panic();
-            if let Some((_, _, buf)) = batch.query_mut(index) {
+            if let Some((_, len, buf)) = batch.query_mut(index) {
                 handler.panic_log.log_panic(&saved, buf);
+                let len = write_servfail(saved.header, &mut buf[..len]);
+                batch.commit_response(index, len);
             }
-            batch.write_buffer(index, &build_servfail(saved.header));
-            batch.commit_response(index, saved.header.len());
             index += 1;
         }
     }

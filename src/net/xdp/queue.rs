@@ -343,12 +343,6 @@ impl DatagramBatch for ListenerBatch<'_> {
         self.queries[index].response_len = Some(len);
     }
 
-    fn write_buffer(&mut self, index: usize, bytes: &[u8]) {
-        if let Some((_, _, buffer)) = self.query_mut(index) {
-            buffer[..bytes.len()].copy_from_slice(bytes);
-        }
-    }
-
     fn endpoints(&self, index: usize) -> Option<ExchangeEndpoints> {
         let datagram = &self.queries[index].datagram;
         Some(ExchangeEndpoints {

@@ -30,8 +30,7 @@ use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::deferred::SlowPathJob;
 use steerdns_net::handler::CachedClock;
 
-/// Maximum number of queued queries. The DNS threads count any excess and drop it, or answer SERVFAIL over
-/// TCP.
+/// Maximum number of queued queries. Any excess is counted and dropped over UDP, and waits on other transports.
 pub(crate) const QUEUE_CAPACITY: usize = 4096;
 /// How often the slow path checks whether the first probes have finished.
 const WARMUP_POLL_INTERVAL: Duration = Duration::from_millis(10);

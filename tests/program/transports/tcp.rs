@@ -154,6 +154,7 @@ fn a_panic_returns_servfail_and_the_connection_stays_open() {
     client.write_all(&with_length_prefix(&build_query(0xABCD, "panic"))).unwrap();
     let response = Message::from_vec(&read_response(&mut client).unwrap()).unwrap();
     assert_eq!((response.metadata.id, response.metadata.response_code), (0xABCD, ResponseCode::ServFail));
+    assert_eq!(response.queries.len(), 1);
     assert_eq!(round_trip(&mut client, 2).unwrap(), 2);
     wait_until("the panic is counted", || {
         server.totals().by_transport[1].event_counts()[QueryEvent::Panicked] == 1
@@ -169,12 +170,21 @@ fn the_slow_path_does_not_block_other_queries() {
     assert_eq!(round_trip(&mut client, 2).unwrap(), 2);
     deferred.respond(&build_query(1, "later"));
     assert_eq!(read_response(&mut client).unwrap(), build_query(1, "later"));
-    // A full queue returns SERVFAIL, because a stream client would keep waiting for a missing response.
-    for n in 0..=SLOW_PATH_CAPACITY as u16 {
-        client.write_all(&with_length_prefix(&build_query(n, "later"))).unwrap();
+    // Queries beyond the limits of the queue and of the connection wait.
+    let send = |client: &mut std::net::TcpStream, count: u16| {
+        (0..count).for_each(|id| client.write_all(&with_length_prefix(&build_query(id, "later"))).unwrap())
+    };
+    send(&mut client, 48);
+    for first in [0, 16, 32] {
+        let jobs: Vec<_> = (0..16).map(|_| server.deferred_queries.blocking_recv().unwrap()).collect();
+        assert!(server.deferred_queries.is_empty());
+        for (job, id) in jobs.into_iter().zip(first..) {
+            assert_eq!(message_id(&job.query.query), id);
+            job.respond(&build_query(id, "later"));
+            assert_eq!(read_response(&mut client).unwrap(), build_query(id, "later"));
+        }
     }
-    let response = read_response(&mut client).unwrap();
-    assert_eq!((message_id(&response), response[3] & 15), (SLOW_PATH_CAPACITY as u16, 2));
+    send(&mut client, SLOW_PATH_CAPACITY as u16);
     // Queries that the slow path drops do not delay closing the connection.
     client.shutdown(Shutdown::Write).unwrap();
     for _ in 0..SLOW_PATH_CAPACITY {

@@ -105,7 +105,12 @@ fn dropped_queries_do_not_affect_the_rest_of_a_batch() {
                 let plain_len = build_query(0, "a").len() + 16;
                 assert_eq!(
                     received,
-                    [(1, 0, plain_len), (2, 2, 12), (3, 0, 1232), (4, 0, plain_len)],
+                    [
+                        (1, 0, plain_len),
+                        (2, 2, build_query(0, "panic").len()),
+                        (3, 0, 1232),
+                        (4, 0, plain_len)
+                    ],
                     "{engine:?}"
                 );
             }
