@@ -3,6 +3,7 @@
 use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 
 use crate::support::sim_server::MemoryFiles;
+use steerdns_core::topology::geo::site_country::likely_country;
 
 /// Addresses that the built-in table locates in India and in the United States. Nothing is sent to them.
 const INDIA: &str = "117.192.0.11";
@@ -11,6 +12,13 @@ const SINGAPORE: &str = "[1.35, 103.82]";
 
 /// Returns the diagnostics for a cluster with this location and address. A second cluster is in Frankfurt.
 fn load_diagnostics(location: &str, address: &str, geofeed: &str) -> String {
+    render_diagnostics(
+        &config_files(location, address, geofeed).load().unwrap().diagnostics,
+        DiagnosticFormat::Short,
+    )
+}
+
+fn config_files(location: &str, address: &str, geofeed: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     let geoip = if geofeed.is_empty() { "" } else { "[geoip]\ngeofeeds = [\"own.csv\"]\n" };
     files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n{geoip}"));
@@ -24,7 +32,7 @@ fn load_diagnostics(location: &str, address: &str, geofeed: &str) -> String {
         "small/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
-    render_diagnostics(&files.load().unwrap().diagnostics, DiagnosticFormat::Short)
+    files
 }
 
 #[test]
@@ -46,4 +54,30 @@ fn us_registered_addresses_may_be_anywhere_but_a_missing_minus_sign_gets_a_note(
     let hint =
         "(west longitudes are negative and east longitudes are positive; did you mean `[43.62, -116.2]`?)";
     assert!(boise.contains(hint), "{boise}");
+}
+
+#[test]
+fn country_near_a_border_is_known_stated_or_reported() {
+    let (attari, stated) = ("[31.60, 74.60]", "192.0.2.0/28,IN,,,\n");
+    let cases = [
+        ("[22.27, 113.58]", "", "CN", false),
+        ("[22.49, 114.14]", "", "HK", false),
+        ("[31.63, 74.87]", "", "IN", false),
+        ("[29.53, 35.01]", "", "JO", false),
+        (attari, "", "PK", true),
+        (attari, stated, "IN", false),
+        ("\"Lahore\"", stated, "PK", false),
+    ];
+    for (location, geofeed, country, is_reported) in cases {
+        let mut files = config_files(location, "192.0.2.11", geofeed);
+        files.insert(
+            "small/live.example.com.toml",
+            "[service.play]\ncheck = \"edge\"\ndistance = \"backbone\"\n",
+        );
+        let loaded = files.load().unwrap();
+        let cluster = &loaded.plan.inventory.clusters[0];
+        assert_eq!(cluster.country.unwrap_or(likely_country(cluster.location.unwrap())).code(), country);
+        let notes = render_diagnostics(&loaded.diagnostics, DiagnosticFormat::Short);
+        assert_eq!(notes.contains("but may be in"), is_reported, "{location}: {notes}");
+    }
 }

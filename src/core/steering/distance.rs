@@ -103,11 +103,17 @@ pub(super) struct SiteDistances {
 }
 
 impl SiteDistances {
-    pub(super) fn new(model: DistanceModel, points: impl Iterator<Item = Option<GeoPoint>>) -> SiteDistances {
-        let sites = points.map(|point| match (point, model) {
+    /// Each site has its coordinates and its stated country, if any.
+    pub(super) fn new(
+        model: DistanceModel,
+        points: impl Iterator<Item = (Option<GeoPoint>, Option<Country>)>,
+    ) -> SiteDistances {
+        let sites = points.map(|(point, country)| match (point, model) {
             (None, _) => Destination::Unlocated,
             (Some(point), DistanceModel::GreatCircle) => Destination::Point(UnitVector::from_point(point)),
-            (Some(point), DistanceModel::Backbone) => Destination::Backbone(BackbonePaths::to_site(point)),
+            (Some(point), DistanceModel::Backbone) => {
+                Destination::Backbone(BackbonePaths::to_site(point, country))
+            }
         });
         SiteDistances { model, sites: sites.collect() }
     }

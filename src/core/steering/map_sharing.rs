@@ -20,6 +20,7 @@ use crate::topology::geo::location::GeoPoint;
 use crate::topology::geo::location_table::LocationTable;
 use crate::topology::geo::prefix_map::PrefixMap;
 use crate::topology::geo::prefix_map::merge::PrefixMapMerger;
+use crate::topology::geo::site_country::BORDER_TOWNS;
 
 /// The inputs from which a map is compiled: a policy and the clusters that it may choose.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +47,8 @@ impl PolicyMapInput<'_> {
         let Policy { rules, spread, rtt_rows: rtt, rtt_margin, vantages, .. } = self.policy;
         (geo_fingerprint, spread, rtt_margin, self.candidates.len(), rules.len(), rtt.len()).hash(hasher);
         if self.policy.distance == DistanceModel::Backbone {
-            GRAPH_TEXT.hash(hasher);
+            (GRAPH_TEXT, BORDER_TOWNS).hash(hasher);
+            self.candidates.iter().for_each(|id| self.inventory.cluster(*id).country.hash(hasher));
         }
         for id in self.candidates {
             match &self.inventory.cluster(*id).location {

@@ -52,10 +52,19 @@ impl<'a> PathCosts<'a> {
         cluster: ClusterId,
     ) -> Option<f64> {
         let position = self.candidates.iter().position(|id| *id == cluster)?;
+        self.all_rtts_ms(location, match_id).nth(position)?
+    }
+
+    /// Like [`PathCosts::rtt_ms`], for each candidate.
+    pub(crate) fn all_rtts_ms(
+        &mut self,
+        location: &GeoLocation,
+        match_id: u32,
+    ) -> impl Iterator<Item = Option<f64>> {
         let no_match = PrefixMatch::default();
         let prefix_match =
             self.prefix_matches.as_ref().map_or(&no_match, |table| &table.matches[match_id as usize]);
         self.ranker.compute_costs(location, prefix_match, &mut self.client_costs);
-        self.ranker.path_ms(position, &self.client_costs)
+        (0..self.candidates.len()).map(|position| self.ranker.path_ms(position, &self.client_costs))
     }
 }

@@ -200,7 +200,7 @@ impl<'a> ClusterRanker<'a> {
         inventory: &Inventory,
     ) -> ClusterRanker<'a> {
         let sites =
-            SiteDistances::new(policy.distance, candidates.iter().map(|&id| inventory.cluster(id).location));
+            SiteDistances::new(policy.distance, candidates.iter().map(|&id| inventory.cluster(id).site()));
         let mut neighbors: Vec<Vec<usize>> =
             (0..candidates.len()).map(|site| sites.sort_by_distance(sites.site_origin(site))).collect();
         // Hubs with the same order share it, so that their clients can share a list.
@@ -229,7 +229,10 @@ impl<'a> ClusterRanker<'a> {
                 .collect(),
             rtt_index: RttIndex::new(policy, candidates),
             margin_ms: policy.rtt_margin.as_secs_f64() * 1000.0,
-            vantages: SiteDistances::new(policy.distance, policy.vantages.iter().copied().map(Some)),
+            vantages: SiteDistances::new(
+                policy.distance,
+                policy.vantages.iter().map(|point| (Some(*point), None)),
+            ),
             sites,
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
 use crate::topology::discovery::{DiscoverySource, NodeDiscovery};
-use crate::topology::geo::location::GeoPoint;
+use crate::topology::geo::location::{Country, GeoPoint};
 
 /// Maximum number of clusters in an inventory. Keeps IDs small.
 pub const CLUSTERS_MAX: usize = 1024;
@@ -85,6 +85,8 @@ pub struct Cluster {
     /// The cluster's coordinates. Optional only for an external target, which then ranks behind clusters that
     /// have a location.
     pub location: Option<GeoPoint>,
+    /// The country that a geofeed states for the nodes, if `location` is near a border.
+    pub country: Option<Country>,
     /// For an external target such as a CDN, the hostname outside our zones that clients connect to. `None`
     /// if clients connect to the node addresses.
     pub target: Option<Name>,
@@ -360,6 +362,10 @@ impl Inventory {
 }
 
 impl Cluster {
+    pub(crate) fn site(&self) -> (Option<GeoPoint>, Option<Country>) {
+        (self.location, self.country)
+    }
+
     pub fn new(key: &str, location: GeoPoint, nodes: Vec<Node>) -> Cluster {
         let (region, capacity, check, static_override) = (None, None, None, None);
         let (location, target) = (Some(location), None);
@@ -375,6 +381,7 @@ impl Cluster {
             min_nodes: 1,
             slow_start,
             has_admission_control: false,
+            country: None,
             failback,
             static_override,
             nodes,

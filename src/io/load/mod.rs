@@ -9,6 +9,7 @@
 
 mod archive;
 mod cache_file;
+mod cluster_countries;
 mod database_file;
 pub mod disk;
 pub mod emptied_files;
@@ -229,6 +230,7 @@ impl<'a> ConfigLoader<'a> {
         geo_data.read_geofeeds(&server.geoip, file_system, &cached_geofeeds, &mut diagnostics);
         parts.geofeed_prefixes =
             geo_data.geofeeds.iter().flat_map(|feed| &feed.special_prefixes).copied().collect();
+        cluster_countries::assign_countries(&mut parts.inventory, &geo_data);
         let from_cache = cache.and_then(|cache| {
             let databases = cache.unchanged_databases(
                 &server.state,
@@ -291,10 +293,13 @@ impl<'a> ConfigLoader<'a> {
                 compile_start,
             )
         });
-        let plan = unmapped.map(|plan| Arc::new(plan.with_maps(maps))).map_err(|too_large| {
+        let mut plan = unmapped.map(|plan| plan.with_maps(maps)).map_err(|too_large| {
             diagnostics.push(Diagnostic::global_error(too_large.to_string()));
             std::mem::take(&mut diagnostics)
         })?;
+        // The plan was started before the geofeeds were read.
+        cluster_countries::assign_countries(&mut plan.inventory, &geo_data);
+        let plan = Arc::new(plan);
         lint_ineffective_settings(&plan, &spans, &mut diagnostics);
         // A server only has the location table when its cached maps are outdated, so it would emit this note
         // on some reloads but not on others.
@@ -302,6 +307,7 @@ impl<'a> ConfigLoader<'a> {
             let is_by_country = geo_data.builtin == Some(BuiltinTable::Countries);
             let geoip_source =
                 if is_by_country { GeolocationBasis::Registries } else { GeolocationBasis::Databases };
+            cluster_countries::lint_countries(&plan, &spans, locations, &mut diagnostics);
             lint_location::lint_cluster_locations(
                 &plan.inventory,
                 &spans,

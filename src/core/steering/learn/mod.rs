@@ -68,7 +68,7 @@ pub fn learn_rtt_table(
 ) -> LearnedRttTable {
     let samples = samples.finish();
     let mut stats = LearnStats { sampling_interval: samples.sampling_interval, ..LearnStats::default() };
-    let sites = SiteDistances::new(model, inventory.clusters.iter().map(|cluster| cluster.location));
+    let sites = SiteDistances::new(model, inventory.clusters.iter().map(|cluster| cluster.site()));
     let (residuals, excesses) = RttResiduals::new(samples, locations, inventory, &sites, &mut stats);
     let delays = recent_delay::estimate_recent_delays(excesses, &residuals);
     stats.slowed_routes = delays.0.values().filter(|delay| delay.ms > 0.0).count();

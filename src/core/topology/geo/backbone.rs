@@ -9,9 +9,8 @@ use std::sync::LazyLock;
 
 use hashbrown::HashMap;
 
-use super::cities::all_cities;
 use super::location::{Country, GeoPoint};
-use super::plausibility::LandPoints;
+use super::site_country::likely_country;
 use super::vector::UnitVector;
 
 pub(crate) const GRAPH_TEXT: &str = include_str!("../../data/backbone.txt");
@@ -27,18 +26,9 @@ const METRO_KM: f64 = 100.0;
 /// A longer detour between two locations in one metro area means that their networks do not interconnect, as
 /// between Shenzhen and Hong Kong.
 const METRO_DETOUR_KM_MAX: f64 = 5000.0;
-/// A site within this distance of a known city is in that city's country.
-const CITY_RADIUS_KM: f64 = 50.0;
 
 static GRAPH: LazyLock<HubGraph> =
     LazyLock::new(|| HubGraph::parse(GRAPH_TEXT).expect("geoip/backbone.txt is valid"));
-
-/// Known cities, and points on land, with their countries.
-static COUNTRY_POINTS: LazyLock<[Vec<(UnitVector, Country)>; 2]> = LazyLock::new(|| {
-    let cities = all_cities().map(|city| (UnitVector::from_point(city.point()), city.country()));
-    let land = LandPoints::from_builtin_data().into_points();
-    [cities.collect(), land.map(|(point, country)| (UnitVector::from_point(point), country)).collect()]
-});
 
 #[derive(Debug, Default)]
 struct HubGraph {
@@ -52,6 +42,8 @@ struct Hub {
     name: &'static str,
     position: UnitVector,
     country: Country,
+    /// Whether the hub carries no transit traffic.
+    is_stub: bool,
     /// The index of each neighbor, and the length of the link in km.
     links: Vec<(usize, u32)>,
 }
@@ -78,14 +70,15 @@ impl HubGraph {
     }
 
     fn add_hub(&mut self, name: &'static str, fields: &str) -> Option<()> {
-        let mut fields = fields.split_whitespace();
+        let is_stub = fields.ends_with(" stub");
+        let mut fields = fields.trim_end_matches(" stub").split_whitespace();
         let point = GeoPoint::new(fields.next()?.parse().ok()?, fields.next()?.parse().ok()?)?;
         let countries: Vec<Country> = fields.map(Country::parse).collect::<Option<_>>()?;
         for country in &countries {
             self.hubs_by_country.entry(*country).or_default().push(self.hubs.len());
         }
         let position = UnitVector::from_point(point);
-        self.hubs.push(Hub { name, position, country: *countries.first()?, links: Vec::new() });
+        self.hubs.push(Hub { name, position, country: *countries.first()?, is_stub, links: Vec::new() });
         Some(())
     }
 
@@ -153,15 +146,18 @@ pub(crate) struct BackbonePaths {
 }
 
 impl BackbonePaths {
-    /// Runs Dijkstra's algorithm from `point`. Sites have only coordinates, so the country is inferred.
-    pub(crate) fn to_site(point: GeoPoint) -> BackbonePaths {
+    /// Runs Dijkstra's algorithm from `point`. Without a `country`, it is inferred from the coordinates.
+    pub(crate) fn to_site(point: GeoPoint, country: Option<Country>) -> BackbonePaths {
         let (graph, position) = (&*GRAPH, UnitVector::from_point(point));
-        let site = BackboneEntry::new(position, infer_country(position));
+        let site = BackboneEntry::new(position, country.or_else(|| Some(likely_country(point))));
         let mut from_hubs = vec![(u32::MAX, 0); graph.hubs.len()];
         let mut queue = BinaryHeap::from(site.hubs.map(|(hub, km)| Reverse((km as u32, hub, hub))));
         while let Some(Reverse((km, hub, next))) = queue.pop() {
             if from_hubs[hub].0 == u32::MAX {
                 from_hubs[hub] = (km, next);
+                if graph.hubs[hub].is_stub && hub != next {
+                    continue;
+                }
                 let links = graph.hubs[hub].links.iter().filter(|(to, _)| from_hubs[*to].0 == u32::MAX);
                 queue.extend(links.map(|&(to, link_km)| Reverse((km + link_km, to, hub))));
             }
@@ -200,19 +196,17 @@ impl BackbonePaths {
     }
 }
 
-fn infer_country(position: UnitVector) -> Option<Country> {
-    let nearest = |points: &[(UnitVector, Country)]| {
-        points.iter().min_by_key(|(point, _)| position.proximity_key(*point)).copied()
-    };
-    let [cities, land] = &*COUNTRY_POINTS;
-    let city = nearest(cities).filter(|(city, _)| position.distance_km(*city) <= CITY_RADIUS_KM);
-    city.or_else(|| nearest(land)).map(|(_, country)| country)
+/// Returns the length of the path to a site in `site_country` from the nearby hubs of `client_country`.
+pub fn border_detour_km(point: GeoPoint, client_country: Country, site_country: Country) -> f64 {
+    let client = BackboneEntry::new(UnitVector::from_point(point), Some(client_country));
+    let paths = BackbonePaths::to_site(point, Some(site_country));
+    client.hubs.map(|(hub, _)| f64::from(paths.from_hubs[hub].0)).into_iter().fold(f64::INFINITY, f64::min)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topology::geo::cities::{DataCenterCity, find_by_name};
+    use crate::topology::geo::cities::{DataCenterCity, all_cities, find_by_name};
     use crate::topology::geo::countries::{continent, is_known_country};
 
     fn client_in(city: &DataCenterCity) -> BackboneEntry {
@@ -221,13 +215,13 @@ mod tests {
 
     fn hubs_between(client: &str, site: &str) -> String {
         let [client, site] = [client, site].map(|name| find_by_name(name)[0]);
-        BackbonePaths::to_site(site.point()).hub_names(&client_in(client)).join(", ")
+        BackbonePaths::to_site(site.point(), None).hub_names(&client_in(client)).join(", ")
     }
 
     #[test]
     fn graph_is_connected_and_no_link_is_shorter_than_the_great_circle() {
         let graph = HubGraph::parse(GRAPH_TEXT).unwrap();
-        let paths = BackbonePaths::to_site(find_by_name("London")[0].point());
+        let paths = BackbonePaths::to_site(find_by_name("London")[0].point(), None);
         for (hub, (km, _)) in graph.hubs.iter().zip(&paths.from_hubs) {
             assert!(*km < 30_000, "{} is unreachable", hub.name);
             for (index, &(to, km)) in hub.links.iter().enumerate() {
@@ -265,18 +259,19 @@ mod tests {
         assert_eq!(hubs_between("Johannesburg", "London"), "Cape Town, Lisbon");
         assert_eq!(hubs_between("Mumbai", "Singapore"), "Chennai");
         assert_eq!(hubs_between("Philadelphia", "New York"), "");
+        assert!(!hubs_between("Johannesburg", "Singapore").contains("Mauritius"));
     }
 
     #[test]
     fn every_city_is_nearest_to_a_site_in_that_city() {
         for city in all_cities() {
-            let km = BackbonePaths::to_site(city.point()).distance_km(&client_in(city));
+            let km = BackbonePaths::to_site(city.point(), None).distance_km(&client_in(city));
             assert!(km < 1.0, "{}: {km} km", city.name);
         }
         // Buffalo is much nearer to a Canadian hub than to one in its own country.
         let buffalo = GeoPoint::new(42.89, -78.88).unwrap();
         let client = BackboneEntry::new(UnitVector::from_point(buffalo), Country::parse("US"));
-        assert!(BackbonePaths::to_site(buffalo).distance_km(&client) < 1.0);
+        assert!(BackbonePaths::to_site(buffalo, None).distance_km(&client) < 1.0);
     }
 
     #[test]
@@ -284,7 +279,7 @@ mod tests {
         let china = Country::parse("CN").unwrap();
         let (inside, abroad): (Vec<_>, Vec<_>) = all_cities().partition(|city| city.country() == china);
         let paths = |cities: &[&DataCenterCity]| -> Vec<BackbonePaths> {
-            cities.iter().map(|city| BackbonePaths::to_site(city.point())).collect()
+            cities.iter().map(|city| BackbonePaths::to_site(city.point(), None)).collect()
         };
         let (domestic, foreign) = (paths(&inside), paths(&abroad));
         for city in inside {

@@ -1,6 +1,6 @@
 //! IP geolocation: data sources, country data, distances, and the prefix map from addresses to ranked lists.
 
-pub(crate) mod backbone;
+pub mod backbone;
 pub mod cities;
 mod cities_table;
 pub mod codec;
@@ -26,6 +26,7 @@ mod range_builder;
 mod record;
 mod record_table;
 pub mod region_table;
+pub mod site_country;
 pub mod sources;
 mod subdivisions;
 pub mod subnet_locations;

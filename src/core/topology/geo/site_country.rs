@@ -1,0 +1,84 @@
+//! Infers the country of a site, such as a cluster, from its coordinates. The country decides where the site's
+//! traffic enters the [backbone](super::backbone).
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use super::cities::all_cities;
+use super::location::{Country, GeoPoint};
+use super::plausibility::LandPoints;
+use super::vector::UnitVector;
+
+/// Towns at borders that traffic rarely crosses directly, in addition to the cities that `place` accepts.
+pub(crate) const BORDER_TOWNS: &str = "\
+    CN 22.27 113.58 Zhuhai|CN 22.53 113.93 Nanshan|CN 22.56 114.24 Yantian|CN 22.55 114.13 Luohu|\
+    HK 22.49 114.14 Fanling|HK 22.45 114.03 Yuen Long|HK 22.39 113.98 Tuen Mun|MO 22.15 113.56 Taipa|\
+    IN 31.63 74.87 Amritsar|IN 32.73 74.86 Jammu|PK 32.49 74.53 Sialkot|IN 23.83 91.28 Agartala|\
+    JO 29.53 35.01 Aqaba|IL 29.56 34.95 Eilat|SG 1.44 103.79 Woodlands|ID 1.13 104.05 Batam|\
+    MX 32.51 -117.04 Tijuana|US 32.72 -117.16 San Diego|MX 31.69 -106.42 Ciudad Juárez|US 31.76 -106.49 El Paso";
+/// A site within this distance of a known city is most likely in that city's country.
+const CITY_RADIUS_KM: f64 = 50.0;
+/// Within this distance, only a city across the border raises doubt.
+const SUBURB_RADIUS_KM: f64 = 20.0;
+/// How far a country may extend beyond its points on land, which are the centers of large grid cells.
+const LAND_RADIUS_KM: f64 = 160.0;
+
+type CountryPoints = Vec<(UnitVector, Country)>;
+
+static CITIES: LazyLock<CountryPoints> = LazyLock::new(|| {
+    let parse = |town: &str| {
+        let mut fields = town.split(' ');
+        let country = Country::parse(fields.next()?)?;
+        Some((GeoPoint::new(fields.next()?.parse().ok()?, fields.next()?.parse().ok()?)?, country))
+    };
+    let towns = BORDER_TOWNS.split('|').map(|town| parse(town).expect("the border towns are valid"));
+    to_vectors(all_cities().map(|city| (city.point(), city.country())).chain(towns))
+});
+static LAND: LazyLock<CountryPoints> =
+    LazyLock::new(|| to_vectors(LandPoints::from_builtin_data().into_points()));
+
+pub fn likely_country(point: GeoPoint) -> Country {
+    match find_nearest(&CITIES, point) {
+        (..=CITY_RADIUS_KM, country) => country,
+        _ => find_nearest(&LAND, point).1,
+    }
+}
+
+/// Returns the countries that are near enough for other evidence to place the site there. The coordinates of a
+/// known city leave no choice.
+pub fn possible_countries(point: GeoPoint) -> BTreeSet<Country> {
+    let radius_km = if find_nearest(&CITIES, point).0 < 0.5 { 0.0 } else { LAND_RADIUS_KM };
+    countries_within(&LAND, point, radius_km)
+        .chain(countries_within(&CITIES, point, radius_km))
+        .chain([likely_country(point)])
+        .collect()
+}
+
+/// Returns those of the [`possible_countries`] that are plausible without other evidence.
+pub fn plausible_countries(point: GeoPoint) -> BTreeSet<Country> {
+    match find_nearest(&CITIES, point) {
+        (km @ ..=SUBURB_RADIUS_KM, country) => {
+            countries_within(&CITIES, point, 2.0 * km).chain([country]).collect()
+        }
+        _ => possible_countries(point),
+    }
+}
+
+fn to_vectors(points: impl Iterator<Item = (GeoPoint, Country)>) -> CountryPoints {
+    points.map(|(point, country)| (UnitVector::from_point(point), country)).collect()
+}
+
+/// Also returns the distance in km.
+fn find_nearest(points: &CountryPoints, point: GeoPoint) -> (f64, Country) {
+    let position = UnitVector::from_point(point);
+    let (nearest, country) = points
+        .iter()
+        .min_by_key(|(other, _)| position.proximity_key(*other))
+        .expect("the built-in tables are not empty");
+    (position.distance_km(*nearest), *country)
+}
+
+fn countries_within(points: &CountryPoints, point: GeoPoint, km: f64) -> impl Iterator<Item = Country> {
+    let position = UnitVector::from_point(point);
+    points.iter().filter(move |(other, _)| position.distance_km(*other) < km).map(|(_, country)| *country)
+}

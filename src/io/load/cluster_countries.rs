@@ -1,0 +1,80 @@
+//! Settles the country of clusters near a border, and reports those whose country is in doubt.
+//!
+//! Only a geofeed changes the country. GeoIP databases often place a hosting provider's block in its home country,
+//! so they only confirm or question what the coordinates suggest.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::geo_data::GeoData;
+use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::validate::DefinitionSpans;
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::steering::distance::DistanceModel;
+use steerdns_core::topology::cluster::{Cluster, Inventory};
+use steerdns_core::topology::geo::backbone::border_detour_km;
+use steerdns_core::topology::geo::location::Country;
+use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::geo::site_country::{likely_country, plausible_countries, possible_countries};
+
+/// A wrong country is worth a note if it adds about 20 ms.
+const MIN_DETOUR_KM: f64 = 1600.0;
+
+pub(super) fn assign_countries(inventory: &mut Inventory, geo_data: &GeoData) {
+    let lookup = |address: IpAddr| {
+        let geofeeds: Vec<_> =
+            geo_data.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
+        LocationTable::from_sources([], &geofeeds).lookup(address).country
+    };
+    for cluster in inventory.clusters.iter_mut().filter(|_| !geo_data.geofeeds.is_empty()) {
+        let Some(possible) = cluster.location.map(possible_countries).filter(|possible| possible.len() > 1)
+        else {
+            continue;
+        };
+        let stated = &node_countries(cluster, lookup) & &possible;
+        cluster.country = stated.first().copied().filter(|_| stated.len() == 1);
+    }
+}
+
+pub(super) fn lint_countries(
+    plan: &Plan,
+    spans: &DefinitionSpans,
+    locations: &LocationTable,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let policies = plan
+        .policies
+        .iter()
+        .filter(|policy| policy.distance == DistanceModel::Backbone && policy.clusters.len() > 1);
+    for id in policies.flat_map(|policy| &policy.clusters).collect::<BTreeSet<_>>() {
+        let cluster = plan.inventory.cluster(*id);
+        let (Some(point), None, Some(Some(span))) =
+            (cluster.location, cluster.country, spans.locations.get(usize::from(id.0)))
+        else {
+            continue;
+        };
+        let assumed = likely_country(point);
+        let located = &node_countries(cluster, |address| locations.lookup(address).country)
+            & &possible_countries(point);
+        let candidates = if located.is_empty() { plausible_countries(point) } else { located };
+        let others = candidates
+            .iter()
+            .filter(|other| **other != assumed && border_detour_km(point, **other, assumed) >= MIN_DETOUR_KM);
+        let others = others.map(Country::code).collect::<Vec<_>>().join(" or ");
+        if !others.is_empty() {
+            let message =
+                format!("cluster `{}` is assumed to be in {assumed}, but may be in {others}", cluster.key);
+            let hint = "a wrong country sends nearby clients elsewhere; state the country of the cluster's addresses \
+                        in a geofeed, or set `place` to a city in the same country";
+            diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
+        }
+    }
+}
+
+/// Each of an inventory's `networks` counts with its first address.
+fn node_countries(cluster: &Cluster, lookup: impl Fn(IpAddr) -> Option<Country>) -> BTreeSet<Country> {
+    let configured = cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip);
+    let networks =
+        cluster.discovery.iter().flat_map(|discovery| &discovery.networks).map(|network| network.address());
+    configured.chain(networks).filter(|_| cluster.target.is_none()).filter_map(lookup).collect()
+}
