@@ -5,13 +5,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::support::dns_client::{TestQuery, TestResponse, test_now};
+use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use serde_json::Value;
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::VerdictChange;
-use steerdns_core::observability::explain::AnswerExplanation;
+use steerdns_core::observability::explain::{AnswerExplanation, ExplainContext, explain_route};
 use steerdns_core::observability::why_txt::answer_why_query;
 use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_server::stats::ServerStats;
@@ -376,4 +378,68 @@ fn policy_change_is_reported_consistently() {
     let by_service = capture_views(&mut sim);
     let address = by_service.dns_answer.addresses()[0].to_string();
     by_service.assert_choice("fra", "first", &[&address], 45);
+}
+
+fn random_files(rng: &mut SeededRng) -> MemoryFiles {
+    let (mut files, mut clusters) =
+        (config_files(), "check.edge = { kind = \"tcp\", port = 80 }\n".to_owned());
+    for cluster in 0..3 + rng.next_below(3) {
+        let (lon, ramp) = (rng.next_below(100), 30 * rng.next_below(2));
+        clusters += &format!("[cluster.c{cluster}]\nplace = [50, {lon}]\nramp = \"{ramp}s\"\n");
+        for node in 0..=rng.next_below(4) {
+            clusters +=
+                &format!("node.n{node} = [\"192.0.2.1{cluster}{node}\", \"2001:db8:{cluster}::1{node}\"]\n");
+        }
+    }
+    files.insert("zones/clusters.toml", &clusters);
+    let size = rng.choose(&["", "answers = 1", "answers = 2", "spread_answers = 2", "spread_answers = 3"]);
+    let other = rng.choose(&["", "sticky = true", "all_down = \"servfail\"", "share = { c0 = 70, c1 = 30 }"]);
+    files.insert(
+        "zones/live.example.com.toml",
+        &format!("[service.play]\ncheck = \"edge\"\n{size}\n{other}\n"),
+    );
+    files
+}
+
+#[test]
+fn explain_shows_the_addresses_of_the_dns_response() {
+    let mut spread_count = 0;
+    for seed in 0..40 {
+        let rng = &mut SeededRng::new(seed);
+        let mut sim = SimServer::start(&random_files(rng)).unwrap();
+        sim.bring_all_up();
+        let targets = sim.snapshot.plan.targets.clone();
+        for _ in 0..60 {
+            let target = &targets[rng.next_below(targets.len())];
+            match rng.next_below(10) {
+                0 => drop(sim.apply_override(
+                    rng.choose(&["drain", "hold-down", "clear"]),
+                    &target.spec.key.cluster,
+                    None,
+                )),
+                1..4 => sim.bring_up(target),
+                _ => sim.bring_down(target),
+            }
+            sim.advance(Duration::from_secs(2));
+            let network = IpAddr::from([20, 1 + rng.next_below(2) as u8, rng.next_below(256) as u8, 0]);
+            for route in &sim.snapshot.plan.routes {
+                let query = TestQuery::new(SERVICE, route.rtype_name()).with_subnet(&format!("{network}/24"));
+                let mut answered = query.resolve(&sim.snapshot, &mut Worker::default(), sim.now).addresses();
+                let subnet: Option<ClientSubnet> = ClientSubnet::new(network, 24);
+                let mut explained = explain_route(
+                    &sim.snapshot,
+                    route,
+                    subnet.as_ref(),
+                    query.peer,
+                    sim.now,
+                    &ExplainContext::default(),
+                );
+                answered.sort();
+                explained.answer.sort();
+                assert_eq!(explained.answer, answered, "seed {seed}");
+                spread_count += explained.other_clusters.len();
+            }
+        }
+    }
+    assert!(spread_count > 100);
 }

@@ -53,11 +53,22 @@ impl Snapshot {
         let Ok(choice) = self.choose_cluster_in_pools(pools, route, &mapping) else {
             return Vec::new();
         };
+        self.choices_in_answer(pools, route, &mapping, choice).iter().map(|choice| choice.cluster).collect()
+    }
+
+    /// Returns the clusters whose addresses a client gets after following any CNAME, starting with `choice`.
+    pub(crate) fn choices_in_answer(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+        choice: ClusterChoice,
+    ) -> Vec<ClusterChoice> {
         // A CNAME to an external target points to one cluster.
         if self.plan.inventory.cluster(choice.cluster).target.is_some() {
-            return vec![choice.cluster];
+            return vec![choice];
         }
-        let (chosen, count) = self.choose_spread_clusters(pools, route, &mapping, choice);
-        chosen[..count].iter().map(|choice| choice.cluster).collect()
+        let (chosen, count) = self.choose_spread_clusters(pools, route, mapping, choice);
+        chosen[..count].to_vec()
     }
 }

@@ -20,7 +20,7 @@ use crate::authority::snapshot::view::ServiceView;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
-use crate::steering::choose::NoClusterReason;
+use crate::steering::choose::{ClusterChoice, NoClusterReason};
 use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
@@ -68,6 +68,9 @@ pub struct AnswerExplanation {
     pub cluster: Option<String>,
     /// The reason for that cluster: `first`, `next`, …
     pub reason: &'static str,
+    /// The clusters that `spread_answers` adds to the answer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_clusters: Vec<String>,
     /// The traffic-split bucket that a `share` assigns to this client; empty if no share applies.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub share: String,
@@ -123,9 +126,15 @@ pub fn explain_name(
     let locating_resolver = plan.resolver_fallback_client(route, &client);
     let result = view.choose_cluster(&placement);
     let choice = result.ok();
-    let (pools, buffer) = (snapshot.pools_for_client(route, &placement), &mut None);
-    let set = choice
-        .map(|choice| view.select_addresses(pools, &choice, (placement.node_slot, client.source, 0), buffer));
+    let pools = snapshot.pools_for_client(route, &placement);
+    let choices =
+        choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
+    let addresses = choices.iter().flat_map(|choice| {
+        let buffer = &mut None;
+        let set = view.select_addresses(pools, choice, (placement.node_slot, client.source, 0), buffer);
+        parse_packed_addresses(set.as_bytes(), route.family)
+    });
+    let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
     let dominant = context.vicinity.map(|vicinity| {
         let has_family = |id: &ClusterId| plan.inventory.cluster(*id).may_have_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(has_family).collect();
@@ -181,9 +190,10 @@ pub fn explain_name(
         start_rank: snapshot.current_ranking(route, &placement).1,
         scope: if subnet.is_some() { placement.scope_len } else { 0 },
         scope_why: describe_scope(&client, subnet, &placement),
-        cluster: choice.map(|choice| plan.inventory.cluster(choice.cluster).key.to_string()),
+        cluster: choices.first().map(cluster_key),
+        other_clusters: choices.iter().skip(1).map(cluster_key).collect(),
         reason: result.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
-        answer: set.map(|set| parse_packed_addresses(set.as_bytes(), route.family)).unwrap_or_default(),
+        answer: addresses.collect(),
         ttl_s: ttl.secs,
         ttl_why: ttl.why,
         is_ttl_reduced: ttl.is_reduced,
@@ -347,6 +357,14 @@ impl AnswerExplanation {
         self.rule.strip_prefix("rule ").map_or_else(|| self.rule.clone(), |rest| format!("#{rest}"))
     }
 
+    /// Returns a suffix for the name of the chosen cluster.
+    pub fn format_other_clusters(&self) -> String {
+        match self.other_clusters.is_empty() {
+            true => String::new(),
+            false => format!(", with {} (spread_answers)", self.other_clusters.join(", ")),
+        }
+    }
+
     /// Formats the cost in ms, or returns `-` if no cluster in this explanation has a cost.
     fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
         let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
@@ -397,7 +415,13 @@ impl AnswerExplanation {
                     self.scope_why
                 ),
             },
-            format!("answer {cluster} ({}) ttl {}: {}", self.reason, self.ttl_s, answer.join(" ")),
+            format!(
+                "answer {cluster} ({}){} ttl {}: {}",
+                self.reason,
+                self.format_other_clusters(),
+                self.ttl_s,
+                answer.join(" ")
+            ),
         ]);
         lines.extend(self.is_ttl_reduced.then(|| format!("ttl {}: {}", self.ttl_s, self.ttl_why)));
         let penalized = self.list.iter().take(MAX_SHORT_CLUSTERS).filter(|entry| entry.penalty_ms > 0.0);
@@ -436,7 +460,9 @@ impl fmt::Display for AnswerExplanation {
             writeln!(f, "costs    {}", self.basis)?;
         }
         for (rank, entry) in self.list.iter().enumerate() {
-            let mark = if self.cluster.as_deref() == Some(&*entry.cluster) { "*" } else { " " };
+            let is_in_answer =
+                self.cluster.iter().chain(&self.other_clusters).any(|key| *key == *entry.cluster);
+            let mark = if is_in_answer { "*" } else { " " };
             let mut line = format!(
                 "{:>7} {mark} {:<10} {:>9}  {}",
                 rank + 1,
@@ -516,7 +542,9 @@ impl fmt::Display for AnswerExplanation {
         }
         writeln!(f, "scope    {} ({})", self.scope, self.scope_why)?;
         match &self.cluster {
-            Some(cluster) => writeln!(f, "answer   {cluster} ({})", self.reason)?,
+            Some(cluster) => {
+                writeln!(f, "answer   {cluster} ({}){}", self.reason, self.format_other_clusters())?
+            }
             None if self.reason == NoClusterReason::FamilyDown.name() => {
                 writeln!(f, "answer   NODATA (this address family is down; clients use the other family)")?;
             }

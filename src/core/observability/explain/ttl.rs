@@ -31,7 +31,7 @@ pub(super) fn explain_ttl(
         Err(NoClusterReason::AllDown) => return without_reduction(0, "no records to cache"),
         Err(NoClusterReason::FamilyDown) => {
             let secs = snapshot.plan.served_zones[route.zone as usize].negative_ttl_secs;
-            return without_reduction(secs, "a short TTL lets clients detect a recovery quickly");
+            return without_reduction(secs, "the zone's negative TTL");
         }
     };
     let pools = snapshot.pools_for_client(route, mapping);

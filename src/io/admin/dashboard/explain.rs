@@ -48,7 +48,7 @@ fn render_answer(explanation: &AnswerExplanation) -> Markup {
     html! {
         p.answer {
             @if let Some(cluster) = &explanation.cluster {
-                b { (cluster) } " serves " (strip_trailing_dot(&explanation.service)) " " (explanation.family) ": "
+                b { (cluster) } " serves " (strip_trailing_dot(&explanation.service)) " " (explanation.family) (explanation.format_other_clusters()) ": "
                 @for address in &explanation.answer { code { (address) } " " }
             } @else if reason == "nodata" {
                 (strip_trailing_dot(&explanation.service)) " " (explanation.family) " returns an " b { "empty answer" } " (NODATA)"
