@@ -133,7 +133,7 @@ fn s4_3_2_2_closest_enclosing_zone_answers() {
     let response = PacketServer::from_config(&files).query("x.deep.live.example.com.", "A");
     assert_eq!(RawResponse::summarize_section(&response.message.authority), ["deep.live.example.com. 1 6"]);
     let response = PacketServer::from_config(&files).query("deep.live.example.com.", "DS");
-    assert_eq!(RawResponse::summarize_section(&response.message.authority), ["live.example.com. 5 6"]);
+    assert_eq!(RawResponse::summarize_section(&response.message.authority), ["live.example.com. 20 6"]);
 }
 
 /// §3.7: names outside our zones get REFUSED, without AA and without an upward referral.

@@ -54,10 +54,10 @@ fn s5_negative_ttl_is_the_lower_of_ttl_and_minimum() {
     }
 }
 
-/// A service without records of the queried type gives the same negative answer. Its TTL is short, because
+/// A service without records of the queried type gives the same negative answer. It has the service's TTL, because
 /// the service is dual-stack.
 #[test]
 fn service_without_the_queried_type_gives_nodata() {
     let response = PacketServer::new().query("play.live.example.com.", "TXT");
-    assert_eq!(RawResponse::summarize_section(&response.message.authority), ["live.example.com. 5 6"]);
+    assert_eq!(RawResponse::summarize_section(&response.message.authority), ["live.example.com. 20 6"]);
 }

@@ -386,7 +386,7 @@ fn a_dynamic_name_whose_ipv6_is_down_gets_nodata_while_its_own_ipv4_works() {
     let answer = zone.query_from_network("app", "AAAA", NEAR_SIN);
     assert_eq!(
         (&*answer.status(), answer.addresses().len(), answer.message.authorities[0].ttl),
-        ("NOERROR aa", 0, 5)
+        ("NOERROR aa", 0, 20)
     );
     assert_eq!(
         zone.query_from_network("solo", "AAAA", NEAR_SIN).addresses().len(),

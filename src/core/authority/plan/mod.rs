@@ -184,11 +184,6 @@ pub struct ChoiceKey {
     all_down: AllDownAction,
 }
 
-/// The longest negative TTL in a zone with dual-stack services, in seconds. It bounds how long clients miss
-/// the recovery of an address family. It must apply to all negative answers, because resolvers such as Unbound
-/// share one cached SOA record among them, and reuse cached NSEC records (RFC 9077).
-const FAMILY_DOWN_TTL_SECS: u32 = 5;
-
 /// What a route decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RouteRole {
@@ -435,10 +430,13 @@ impl UnmappedPlan {
             }
             apexes.insert(zone.origin.clone(), zone_index);
             let is_transferable = !zone.secondaries.grants.is_empty();
+            // Clients must notice the recovery of an address family within one TTL. The cap applies to all negative
+            // answers, because resolvers such as Unbound share one cached SOA record among them, and reuse cached
+            // NSEC records (RFC 9077).
             let negative_ttl_secs = layout.routes[first_route..]
                 .iter()
                 .filter(|route| route.other_family.is_some())
-                .map(|route| route.ttl_secs.min(FAMILY_DOWN_TTL_SECS))
+                .map(|route| route.ttl_secs)
                 .fold(soa.map_or(0, |soa| negative_ttl_secs(soa.ttl_secs, &soa.rdata)), u32::min);
             served.push(ServedZone {
                 negative_ttl_secs,
