@@ -179,7 +179,7 @@ fn joining_a_fleet_only_adds_a_note_about_the_voting_time() {
 #[test]
 fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
     let dir = tempfile::tempdir().unwrap();
-    let flags = "--cluster sin=192.0.2.1,192.0.2.2 --service play=hls/a.m3u8 --service ingest=rtmp";
+    let flags = "--cluster sin=192.0.2.1+2001:db8::1,192.0.2.2+2001:db8::2 --service play=hls/a.m3u8 --service ingest=rtmp";
     let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
     assert_eq!(code, 0, "{output}");
     // The only finding is the note that the stream check takes longer than the TTL.
@@ -187,9 +187,9 @@ fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
     let services = read_file(dir.path(), "zones/live.example.com.toml");
     let is_sticky = |name: &str| {
         let table = services.split("[service.").find(|table| table.starts_with(name)).unwrap();
-        table.contains("\nanswers = 1\nsticky = true ")
+        ["\nanswers = 1\nsticky = true ", "\nipv6 = \"off\" "].map(|line| table.contains(line))
     };
-    assert!(is_sticky("play") && !is_sticky("ingest"), "{services}");
+    assert_eq!([is_sticky("play"), is_sticky("ingest")], [[true; 2], [false; 2]], "{services}");
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub(super) struct TemplateComments {
     pub(super) services: &'static str,
     pub(super) detect_within: &'static str,
     pub(super) ipv6: &'static str,
+    pub(super) ipv6_off: &'static str,
     pub(super) sticky: &'static str,
     pub(super) zone: &'static str,
     pub(super) serial: &'static str,
@@ -53,6 +54,7 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
     detect_within: "maximum acceptable time to detect a failure; set because stream checks can take longer \
          than the TTL",
     ipv6: "answers AAAA queries from the nearest cluster that has IPv6; use \"off\" to disable AAAA answers",
+    ipv6_off: "A and AAAA answers may name different nodes, and a player must stay on one",
     sticky: "keeps each player on one node, because nodes may name their HLS segments differently",
     zone: "Static records. The parent zone needs the same NS records and glue addresses.",
     serial: "serial, refresh, retry, expire, negative caching TTL",
@@ -79,6 +81,7 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     services: "调度域名：默认把观众解析到最近的健康集群，也可以配置规则（docs/routing.md）。",
     detect_within: "拉流检查发现故障的耗时可能超过 TTL；已包含多台权威 DNS 投票的时间",
     ipv6: "部分集群没有 IPv6：AAAA 返回最近的有 IPv6 的集群；也可设为 \"off\"",
+    ipv6_off: "A 和 AAAA 可能返回不同的节点，而播放器必须固定访问一个节点",
     sticky: "让每个播放器固定访问一个节点，因为各节点的 HLS 切片名可能不同",
     zone: "静态记录。父域里要配置同样的 NS 记录和 glue 记录。",
     serial: "序列号、刷新、重试、过期、否定缓存 TTL",
