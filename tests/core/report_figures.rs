@@ -517,3 +517,17 @@ fn shares_are_of_queries_if_the_server_counted_them() {
     let markdown = build_report_document(&report, 0).to_markdown();
     assert!(markdown.contains("- **Traffic affected:** 50.0% of queries for 20.0 s."), "{markdown}");
 }
+
+#[test]
+fn split_between_destinations_is_labeled_as_address_space() {
+    for (second_order, basis) in [([0, 1, 2], "of queries"), ([0, 2, 1], "of address space")] {
+        let deployment = SampledDeployment::new([[0, 1, 2], second_order, [1, 2, 0]], "", "");
+        let mut server = ObservedServer::start(&deployment, Some([6, 1, 1]));
+        server.fail(&nodes_of(&[0]));
+        server.run_secs(20);
+        let markdown = build_report_document(&server.verified_report(basis), 0).to_markdown();
+        let table = markdown.split("Rerouted traffic").nth(1).unwrap().split("\n#").next().unwrap();
+        let rows: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).skip(2).collect();
+        assert!(!rows.is_empty() && rows.iter().all(|row| row.contains(basis)), "{table}");
+    }
+}

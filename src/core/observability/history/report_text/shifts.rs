@@ -73,7 +73,8 @@ impl ReportSectionBuilder<'_> {
         let note = "A share of queries refers to all steered queries, and is estimated from the queries that \
                     each cluster received before its clients moved. A share of address space refers to the \
                     client IP addresses of the most affected service, and is shown if too few queries were \
-                    counted. Countries are shares of the moved address space. Clients receive a new DNS answer \
+                    counted, or if the clients of a cluster moved to several others. \
+                    Countries are shares of the moved address space. Clients receive a new DNS answer \
                     within one TTL.";
         let avoidable: Vec<_> = shifts.into_iter().filter(|shift| shift.key.idle.is_some()).collect();
         section.remarks.extend((!avoidable.is_empty()).then(|| {
@@ -120,7 +121,17 @@ impl ReportSectionBuilder<'_> {
     fn traffic_shift_row(&self, group: &[&TrafficShift]) -> ReportRow {
         let keys = || group.iter().map(|shift| &shift.key);
         let phases: Vec<_> = group.iter().map(|shift| shift.as_phased()).collect();
-        let impact = TrafficImpact::measure(&phases, &self.report.query_weights);
+        // Queries are counted for the cluster that lost them. How they divide among destinations is not recorded.
+        let is_other_destination = |other: &TrafficShift| {
+            let is_concurrent = |own: &&TrafficShift| {
+                own.key.from == other.key.from && own.since < other.until && other.since < own.until
+            };
+            group.iter().any(is_concurrent) && keys().all(|key| key.to != other.key.to)
+        };
+        let impact = match self.report.moves.iter().any(is_other_destination) {
+            true => TrafficImpact::measure_address_space(&phases),
+            false => TrafficImpact::measure(&phases, &self.report.query_weights),
+        };
         let countries = mean_countries(&phases).into_iter();
         let countries: Vec<String> =
             countries.map(|(country, share)| format!("{country} {:.0}%", share * 100.0)).collect();
