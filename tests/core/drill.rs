@@ -21,6 +21,7 @@ use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::health::quality::ReportedLoad;
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::topology::cluster::Node;
+use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::{LocationRange, LocationTable};
 
 /// A geofeed with a quarter of the addresses in Singapore and the rest in Germany, for both families.
@@ -155,6 +156,27 @@ fn shares_and_rules_do_not_hide_the_added_latency() {
     for ms in [with_canary, added_ms(rule, "fra", "sin")] {
         assert!((ms / plain - 1.0).abs() < 0.25, "{ms} ms instead of {plain} ms");
     }
+}
+
+#[test]
+fn added_latency_does_not_depend_on_how_a_canary_divides_the_clients() {
+    let locations = LocationTable::from_sources([&BuiltinTable::Countries.load_database()], &[]);
+    let clusters =
+        CLUSTERS.replace("[52.37, 4.89]\nregion = \"europe\"", "[3.15, 101.71]").replace("asia", "europe");
+    let [plain, with_canary] =
+        ["clusters = [\"sin\", \"fra\"]", "share = { europe = 95, ams = 5 }"].map(|policy| {
+            let clusters = clusters.replace("[policy.everywhere]", &format!("[policy.everywhere]\n{policy}"));
+            let (before, after) = snapshots_before_and_after(&small_plan(&clusters, SERVICES), &["sin"]);
+            let impact = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.6)
+                .compute_impact(&after, None);
+            let added_ms = single_service(&impact).moves[0].added_ms.unwrap();
+            [added_ms.median, added_ms.p95]
+        });
+    assert!(plain[1] > plain[0] + 20.0, "clients differ: {plain:?}");
+    assert!(
+        (0..2).all(|index| (plain[index] - with_canary[index]).abs() < 1.0),
+        "{plain:?}, {with_canary:?}"
+    );
 }
 
 #[test]

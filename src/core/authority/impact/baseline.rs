@@ -14,6 +14,7 @@ use super::report::{
     ClusterLoadImpact, DegradedCluster, ImpactReport, ImpactScore, NodeShare, QueryImpact, ServiceImpact,
     ShareBreakdown, causes_overload,
 };
+use super::rtt_sample::{RttSample, sample_clients};
 use crate::authority::plan::{ChoiceKey, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::steering::choose::PoolStatus;
@@ -61,6 +62,7 @@ struct BaselineGroup<'s> {
     demand: f64,
     /// The demand of the group's clients by list and slot. Computed on first use.
     slot_demand: OnceCell<Vec<(u32, [f64; SLOTS as usize])>>,
+    rtts: Arc<RttSample>,
     weights: Arc<ClientWeights>,
     assignments: RouteAssignments,
     /// Each cluster's share of the group's clients.
@@ -116,6 +118,7 @@ impl<'s> ImpactBaseline<'s> {
         let mut groups: Vec<BaselineGroup<'s>> = Vec::new();
         let mut service_count = 0;
         let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
+        let (clients, mut rtt_cache) = (sample_clients(locations), HashMap::new());
         for route in &plan.routes {
             let service = &plan.services[route.service.0 as usize];
             // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already
@@ -145,8 +148,12 @@ impl<'s> ImpactBaseline<'s> {
                 .map(|id| assignments.cluster_share(id).combined_share(weights.has_clients))
                 .collect();
             let (names, demand) = (vec![service.owner.to_string()], service.demand);
+            let rtts = rtt_cache
+                .entry(route.map)
+                .or_insert_with(|| Arc::new(RttSample::new(plan, route, locations, &clients)));
             groups.push(BaselineGroup {
                 route,
+                rtts: Arc::clone(rtts),
                 names,
                 demand,
                 slot_demand: OnceCell::new(),
@@ -475,17 +482,25 @@ impl<'s> ImpactBaseline<'s> {
         let assigner = SlotAssigner::new(after, route);
         for AssignedSlots { list: list_index, slots, assignment: from } in served {
             let (list, shares) = (&lists[*list_index as usize], &group.weights.lists[*list_index as usize]);
+            let mut moved: BTreeMap<ClientAssignment, ClientShare> = BTreeMap::new();
             assigner.for_each_slot((list, *list_index), *slots, |slot, to, _| {
-                if *from == to {
-                    return;
-                }
-                let share = shares[usize::from(slot)];
+                moved.entry(to).or_default().add(shares[usize::from(slot)]);
+            });
+            for (to, share) in moved.into_iter().filter(|(to, _)| to != from) {
                 let flow = flows.entry((*from, to)).or_insert_with(|| ClientFlow::new(*from, to));
                 flow.share.add(share);
-                if let Some(delta) = added_cost_ms(list, *from, to) {
-                    flow.deltas.push((delta, share.combined_share(group.weights.has_clients)));
-                }
-            });
+                let (Some(mean_ms), Some(from), Some(to)) =
+                    (added_cost_ms(list, *from, to), from.cluster(), to.cluster())
+                else {
+                    continue;
+                };
+                let (sampled, weight) = (
+                    group.rtts.added_ms(*list_index, from, to),
+                    share.combined_share(group.weights.has_clients),
+                );
+                flow.deltas.extend(sampled.is_empty().then_some((mean_ms, weight)));
+                flow.deltas.extend(sampled.into_iter().map(|(ms, fraction)| (ms, fraction * weight)));
+            }
         }
         flows.into_values().collect()
     }

@@ -42,4 +42,5 @@ pub mod last_resort;
 mod percentiles;
 pub mod removals;
 pub mod report;
+mod rtt_sample;
 pub(crate) mod text;
