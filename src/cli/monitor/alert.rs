@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::status::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
@@ -15,6 +15,7 @@ use steerdns_config::text::wording::closest_match;
 use steerdns_core::base::text::format_list;
 use steerdns_core::observability::alert::message;
 use steerdns_core::observability::alert::receiver::AlertReceiver;
+use steerdns_core::observability::status::ServerStatus;
 use steerdns_io::admin::control;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load;
@@ -24,8 +25,6 @@ use steerdns_io::notifier::{NotifyDestination, deliver_notification};
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after a reload the server may take to start a new receiver.
 const RECEIVER_START_TIME: Duration = Duration::from_secs(2);
-/// A metric that the server exports for every receiver that it has loaded.
-const NOTIFICATIONS_METRIC: &str = "steerdns_alert_notifications_total";
 
 /// Test alert delivery
 #[derive(Debug, clap::Args)]
@@ -107,15 +106,16 @@ impl AlertTestArgs {
 /// settings that are older than the file `config`.
 pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&str]) {
     let socket = control::socket_path(state_dir);
-    let get = |path: &str| {
-        let reply = control::call_server(&socket, "GET", path, String::new());
-        crate::cli::block_on(async { tokio::time::timeout(SERVER_TIMEOUT, reply).await }).ok()?.ok()?.ok()
+    let fetch_status = || -> Option<ServerStatus> {
+        let reply = control::call_server(&socket, "GET", "/status", String::new());
+        let text = crate::cli::block_on(async { tokio::time::timeout(SERVER_TIMEOUT, reply).await });
+        serde_json::from_str(&text.ok()?.ok()?.ok()?).ok()
     };
     let find_missing = || -> Option<Vec<&str>> {
-        let metrics = get("/metrics")?;
-        let is_loaded =
-            |name: &str| metrics.contains(&format!("{NOTIFICATIONS_METRIC}{{receiver=\"{name}\""));
-        Some(receivers.iter().copied().filter(|name| !is_loaded(name)).collect())
+        let loaded = fetch_status()?.receivers;
+        let is_missing =
+            |name: &&str| loaded.as_ref().is_some_and(|loaded| !loaded.contains(&(*name).into()));
+        Some(receivers.iter().copied().filter(is_missing).collect())
     };
     let Some(mut missing) = find_missing() else { return };
     if !missing.is_empty() {
@@ -129,9 +129,8 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
         );
     }
     let is_file_newer = || {
-        let status: Value = serde_json::from_str(&get("/status")?).ok()?;
         let file_age = config.metadata().ok()?.modified().ok()?.elapsed().ok()?;
-        Some(file_age.as_secs() < status["loaded_s_ago"].as_u64()?)
+        Some(file_age.as_secs() < fetch_status()?.loaded_s_ago)
     };
     if missing.is_empty() && is_file_newer() == Some(true) {
         eprintln!(

@@ -40,6 +40,8 @@ pub struct ServerStatus {
     pub uptime_s: u64,
     /// How many seconds ago the active configuration was loaded.
     pub loaded_s_ago: u64,
+    /// The names of the active alert receivers; `None` from an earlier release.
+    pub receivers: Option<Vec<Arc<str>>>,
     pub commit: Option<CommitStatus>,
     pub repository: Option<RepositoryStatus>,
     /// Whether the server is waiting for its first probe results.

@@ -51,6 +51,8 @@ impl NotifierSet {
     /// The task of an unchanged receiver keeps running, and a changed one is restarted but keeps its queue.
     pub(crate) fn reconfigure(&mut self, inputs: &AlertInputs) {
         let receivers = inputs.config.receivers.values();
+        self.active_alerts
+            .set_receiver_names(receivers.clone().map(|receiver| Arc::clone(&receiver.name)).collect());
         let wanted =
             receivers.flat_map(|receiver| NotifyDestination::for_receiver(receiver, &inputs.server_name));
         let wanted: BTreeMap<_, _> = wanted.map(|notifier| (notifier.name(), notifier)).collect();

@@ -57,6 +57,7 @@ impl ServerStats {
                 .map(Into::into),
             version: plan.settings.version.to_string(),
             uptime_s: now.saturating_duration_since(self.started).as_secs(),
+            receivers: Some(self.state.alerts.receiver_names()),
             loaded_s_ago: now
                 .saturating_duration_since(*lock_ignore_poison(&self.metrics.reloads.loaded_at))
                 .as_secs(),
