@@ -17,6 +17,7 @@ mod alert_cache;
 mod alert_conditions;
 mod alert_flapping;
 mod alert_isolation;
+mod alert_outage_text;
 mod alert_properties;
 mod alert_rejected;
 mod alert_summary;

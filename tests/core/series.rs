@@ -308,7 +308,7 @@ fn destinations_are_by_address_space_if_two_failed_clusters_share_them() {
     server.run(5, TRAFFIC);
     let sin = &server.shares.failovers["sin"];
     assert_eq!(sin.before, ClusterShare { fraction: 0.4, of: Queries });
-    assert_eq!(sin.describe_destinations(), "its address space is now served by fra (100%)");
+    assert_eq!(sin.describe_destinations(), "its clients now go to fra (100%), estimated from address space");
     server.sim.apply_override("clear", "sea", None).unwrap();
     server.run(5, TRAFFIC);
     assert_eq!(server.shares.failovers.len(), 1);

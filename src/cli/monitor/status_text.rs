@@ -68,7 +68,7 @@ pub(crate) fn failover_rows(status: &ServerStatus) -> Vec<Vec<String>> {
         clusters.filter_map(|cluster| Some((&cluster.cluster, cluster.failover.as_ref()?))).collect();
     failovers.sort_by(|(_, a), (_, b)| b.before.fraction.total_cmp(&a.before.fraction));
     let rows = failovers.into_iter().map(|(cluster, failover)| {
-        vec![cluster.to_string(), format!("had {}", failover.before), failover.describe_destinations()]
+        vec![cluster.to_string(), format!("had {}; {}", failover.before, failover.describe_destinations())]
     });
     truncate_rows(rows.collect(), "steerdns status --format json")
 }
@@ -170,7 +170,10 @@ pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
             0 => String::new(),
             more => format!(" (+{more} similar)"),
         };
-        let description = format!("{}{more}; clients {}", problem.summary, problem.viewers.description());
+        let description = match problem.is_outage() {
+            true => problem.summary.clone(),
+            false => format!("{}{more}; clients {}", problem.summary, problem.viewers.description()),
+        };
         vec![problem.severity.name().to_owned(), description]
     };
     truncate_rows(status.problems().iter().map(row).collect(), "steerdns status --format json")

@@ -30,6 +30,8 @@ pub struct ActiveAlerts {
     /// Counters by receiver name. Entries are never removed, so that a reload loses no counts; operators
     /// configure few receivers.
     receivers: Mutex<BTreeMap<Arc<str>, Arc<ReceiverCounters>>>,
+    /// The receivers of the active configuration.
+    receiver_names: Mutex<Vec<Arc<str>>>,
 }
 
 /// A result of [`ActiveAlerts::problem_line`], and what it was computed from.
@@ -64,6 +66,14 @@ impl ActiveAlerts {
         let by_key = stages.into_iter().map(|(alert, stage)| (alert.identity.clone(), (alert, stage)));
         let stages = Arc::new(by_key.collect());
         *lock_ignore_poison(&self.stages) = stages;
+    }
+
+    pub fn set_receiver_names(&self, names: Vec<Arc<str>>) {
+        *lock_ignore_poison(&self.receiver_names) = names;
+    }
+
+    pub fn receiver_names(&self) -> Vec<Arc<str>> {
+        lock_ignore_poison(&self.receiver_names).clone()
     }
 
     pub fn receiver_counters(&self, name: &Arc<str>) -> Arc<ReceiverCounters> {

@@ -14,6 +14,7 @@ use super::limited::prolonged_limit_conditions;
 use super::message::format_date;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
+use super::outage_text::{format_checks, format_families};
 use super::overloaded::overload_conditions;
 use super::overridden::all_overridden_conditions;
 use super::traffic_share::{FAILED_OVER_TO, FAILS_OVER_WHERE_POSSIBLE, SERVED_BY_OTHERS};
@@ -286,10 +287,10 @@ fn detect_cluster_outage(
     analyzer: &ViewerImpactAnalyzer<'_>,
 ) -> Option<ClusterOutage> {
     let (cluster, check) = (&pool.cluster.key, pool.check_key());
-    let family = pool.family.name();
+    let for_family = format_families([pool.family]);
     let details = || {
         let cause = most_common_cause([pool]).map(|cause| format!(", {cause}")).unwrap_or_default();
-        format!("(health check \"{check}\"{cause})")
+        format!("({}{cause})", format_checks(&[check]))
     };
     match pool.status {
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
@@ -300,7 +301,7 @@ fn detect_cluster_outage(
         PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {
             kind: AlertKind::ClusterDown,
             summary: format!(
-                "cluster {cluster} is down for {family}: {} {}{}{}",
+                "cluster {cluster} is down {for_family}: {} {}{}{}",
                 match pool.status {
                     PoolStatus::Drained => "only drained nodes are healthy".to_owned(),
                     _ if pool.has_healthy_withdrawn_node() =>
@@ -322,7 +323,7 @@ fn detect_cluster_outage(
             Some(ClusterOutage {
                 kind: AlertKind::ClusterShort,
                 summary: format!(
-                    "cluster {cluster} has too few healthy nodes for {family}: {up} available, {needed} \
+                    "cluster {cluster} has too few healthy nodes {for_family}: {up} available, {needed} \
                      required {}; unavailable nodes: {}{}{}",
                     details(),
                     if names.is_empty() { "none".into() } else { names.join(", ") },
@@ -433,8 +434,8 @@ fn all_down_condition(
     };
     AlertCondition {
         summary: sanitize_line(&format!(
-            "{subject} down for {}: no healthy nodes in any cluster{cause}{effect}{}",
-            family.name(),
+            "{subject} down {}: no healthy nodes in any cluster{cause}{effect}{}",
+            format_families([family]),
             group
                 .candidates
                 .iter()

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::notification::{Alert, AlertEvent, Notification};
+use super::outage_text::merge_summaries;
 use super::receiver::SecretString;
 use super::runbook::RunbookLink;
 
@@ -86,8 +87,8 @@ pub fn placeholder_value(
         }
         "server" => text(server),
         "since" => Some(format_rfc3339(notification.since)),
-        "details" => Some(format_details(notification)),
-        "chat" => Some(format_chat_text(notification)),
+        "details" => Some(format_details(&merge_outages(notification))),
+        "chat" => Some(format_chat_text(&merge_outages(notification))),
         "speech" => Some(format_speech_text(notification)),
         "runbook" => Some(runbook.link_for(notification.kind)),
         TOKEN_PLACEHOLDER => token.map(|token| token.0.clone()),
@@ -124,6 +125,15 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
         "summary": alert.summary,
         "since": format_rfc3339(alert.since),
     })
+}
+
+/// Returns a notification with one alert for each outage, for text that people read.
+fn merge_outages(notification: &Notification) -> Notification {
+    let merged = merge_summaries(notification.alerts.iter().map(|alert| (&alert.identity, &*alert.summary)));
+    let count = notification.count.saturating_sub(notification.alerts.len() - merged.len());
+    let alerts =
+        merged.into_iter().map(|(index, summary)| Alert { summary, ..notification.alerts[index].clone() });
+    Notification { alerts: alerts.collect(), count, ..notification.clone() }
 }
 
 /// Formats one line per alert up to the length limit, followed by the number of omitted alerts.
@@ -195,7 +205,7 @@ pub fn format_bot_message(
 ) -> String {
     let MessageContext { server, runbook } = context;
     let (severity, page) = (notification.kind.severity().name(), runbook.link_for(notification.kind));
-    let mut listed = notification.clone();
+    let mut listed = merge_outages(notification);
     loop {
         let mut text =
             format!("steerdns {server}: {severity}: {}\nRunbook: {page}", format_chat_text(&listed));
@@ -223,6 +233,7 @@ pub fn format_email(
     notification: &Notification,
     MessageContext { server, runbook }: MessageContext<'_>,
 ) -> (String, String) {
+    let notification = &merge_outages(notification);
     let severity = notification.kind.severity();
     let subject = format!("[steerdns {server}] {}: {}", severity.name(), notification.summary);
     let reminder =

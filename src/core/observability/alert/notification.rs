@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use super::outage_text::format_headline;
 
 /// The maximum number of alerts that a notification lists. Nobody reads more, and some receivers accept no
 /// more.
@@ -126,8 +127,8 @@ pub(super) fn format_summary(
             format!("{}; {scope}: {affected} of {total} {plural_noun} {firing_state}", only.summary)
         }
         (_, Some(scope), Some(counts)) => format_count_summary(event, kind, scope, conditions, counts),
-        ([first, others @ ..], _, _) => format!("{} (and {} more)", first.summary, others.len()),
-        ([], _, _) => kind.name().to_owned(),
+        _ => format_headline(conditions.iter().map(|condition| (&condition.identity, &*condition.summary)))
+            .unwrap_or_else(|| kind.name().to_owned()),
     };
     let prefix = if event == AlertEvent::Resolved { "resolved: " } else { "" };
     sanitize_line(&format!("{prefix}{sentence}"))

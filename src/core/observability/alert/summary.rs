@@ -15,6 +15,7 @@ use super::manager::{AlertStage, AlertStages};
 use super::message::format_rfc3339;
 use super::names::format_names_subject;
 use super::notification::Alert;
+use super::outage_text::{OUTAGE_KINDS, format_headline};
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
@@ -31,7 +32,7 @@ pub struct ActiveProblem {
     /// The alert's labels by name, which identify what is affected.
     pub labels: BTreeMap<Cow<'static, str>, Arc<str>>,
     pub region: Option<Arc<str>>,
-    /// The summary of the first condition.
+    /// The summary of the first condition, or of all for an [outage](ActiveProblem::is_outage).
     pub summary: String,
     pub viewers: ViewerImpact,
     /// When the earliest condition started (RFC 3339).
@@ -62,6 +63,11 @@ impl ActiveProblem {
     /// Returns an empty string if the label is absent.
     pub fn label(&self, label: AlertLabel) -> &str {
         self.labels.get(label.name()).map_or("", |value| value)
+    }
+
+    /// Returns whether a cluster or a service is down. The summary then also says what becomes of the clients.
+    pub fn is_outage(&self) -> bool {
+        OUTAGE_KINDS.iter().any(|kind| kind.name() == self.alert)
     }
 
     /// Keeps the worse impact, the earlier start time and both summaries, and is firing if either is.
@@ -110,7 +116,14 @@ impl ProblemSummary {
         let (mut problems, mut index_by_key): (Vec<ActiveProblem>, HashMap<AlertKey, usize>) =
             Default::default();
         let analyzer = ViewerImpactAnalyzer::new(snapshot);
+        let mut outages: HashMap<AlertKey, Vec<(&AlertKey, &str)>> = HashMap::new();
         for condition in conditions.into_iter().filter(|condition| !condition.is_inhibited) {
+            if OUTAGE_KINDS.contains(&condition.identity.kind) {
+                outages
+                    .entry(problem_key(&condition.identity))
+                    .or_default()
+                    .push((&condition.identity, &condition.summary));
+            }
             let tracked = stages.get(&condition.identity).map(|(alert, stage)| (*stage, alert.since));
             let (stage, since) = tracked.unwrap_or((AlertStage::Pending, condition.since));
             // After a restart, a restored alert is `Ending` until the alert manager receives its condition,
@@ -126,6 +139,9 @@ impl ProblemSummary {
                     problems.push(problem);
                 }
             }
+        }
+        for (key, alerts) in outages {
+            problems[index_by_key[&key]].summary = format_headline(alerts.into_iter()).unwrap_or_default();
         }
         problems.sort_by_key(|problem| std::cmp::Reverse((problem.severity, problem.viewers)));
         let context = SummaryContext {

@@ -82,7 +82,7 @@ impl ClusterFailover {
             _ if self.to.is_empty() => "no other cluster has taken over".into(),
             ClusterShareBasis::Queries => format!("its queries now go to {}", self.list_destinations()),
             ClusterShareBasis::AddressSpace => {
-                format!("its address space is now served by {}", self.list_destinations())
+                format!("its clients now go to {}, estimated from address space", self.list_destinations())
             }
         }
     }

@@ -1,0 +1,67 @@
+//! Tests that messages state an outage once, however many alerts it raises.
+
+use std::time::Duration;
+
+use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::manager::AlertManager;
+use steerdns_core::observability::alert::message::{MessageContext, format_bot_message, placeholder_value};
+use steerdns_core::observability::alert::notification::Notification;
+use steerdns_core::observability::alert::runbook::RunbookLink;
+
+use crate::support::sim_server::{MemoryFiles, SimServer};
+
+const CLUSTERS: &str = r#"
+check = { ingest = { kind = "tcp", port = 1935 }, play = { kind = "tcp", port = 80 } }
+cluster.sin = { place = "Singapore", node.a = ["192.0.2.11", "2001:db8:1::11"] }
+cluster.fra = { place = "Frankfurt", node.a = ["192.0.2.21", "2001:db8:2::21"] }
+"#;
+
+/// Returns the firing and the resolution after the targets of `sin` fail, given their check and whether they are IPv4.
+fn notify(fails: fn(&str, bool) -> bool) -> [Notification; 2] {
+    let mut files = MemoryFiles::default();
+    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\ngeoip.databases = [\"countries.mmdb\"]\n");
+    files.insert("zones/clusters.toml", CLUSTERS);
+    files
+        .insert("zones/example.com.toml", "service = { play.check = \"play\", ingest.check = \"ingest\" }\n");
+    files.insert(
+        "zones/example.com.zone",
+        "$TTL 1h\n@ SOA ns1 h 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
+    );
+    let mut sim = SimServer::start(&files).unwrap();
+    sim.bring_all_up();
+    for target in sim.select_targets("sin", None) {
+        if fails(&target.spec.key.check, target.spec.key.address.is_ipv4()) {
+            sim.bring_down(&target);
+        }
+    }
+    let (mut manager, mut times) = (AlertManager::default(), (0..1000).map(Duration::from_secs));
+    [health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap(), Vec::new()].map(|conditions| {
+        manager.update_conditions(conditions, times.next().unwrap());
+        times.find_map(|now| manager.tick(now).pop()).unwrap()
+    })
+}
+
+#[test]
+fn cluster_outage_is_stated_once() {
+    let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+    let outage = "cluster sin is down for IPv4 and IPv6: 0/1 nodes healthy (health checks \"ingest\", \"play\", \
+                  connect: refused); traffic has failed over to fra";
+    for (notification, prefix) in notify(|_, _| true).iter().zip(["", "resolved: "]) {
+        assert_eq!((notification.count, notification.alerts.len()), (4, 4));
+        assert_eq!(
+            placeholder_value("chat", notification, context, None).unwrap(),
+            format!("{prefix}{outage}")
+        );
+        assert_eq!(format_bot_message(notification, context, 4000).matches("is down").count(), 1);
+    }
+}
+
+#[test]
+fn checks_that_fail_in_different_families_are_not_merged() {
+    let [fired, _] = notify(|check, is_ipv4| (check == "play") == is_ipv4);
+    assert!(
+        fired.summary.contains("for IPv4:") && fired.summary.ends_with("(and 1 more)"),
+        "{}",
+        fired.summary
+    );
+}
