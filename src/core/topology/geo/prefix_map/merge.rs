@@ -6,20 +6,18 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::PrefixMap;
-use super::runs::overlay_runs;
+use super::partition::AddressPartition;
 use super::view::{SharedTrie, TrieView};
 use crate::topology::geo::codec::{BinaryReader, BinaryWriter};
 
-/// The most classes in one trie. More would double the size of its entries, and each costs four bytes in every
-/// map. A map that would exceed the limit starts another trie.
-const CLASSES_MAX: usize = 1 << 15;
 /// The longest prefix of any map.
 const PREFIX_LEN_MAX: u8 = 56;
 
-/// Merges the tries of maps one at a time, so that they are never all in memory.
+/// Reads each map once and drops it, so that their tries are never all in memory, and builds the shared trie last.
 #[derive(Default)]
 pub(crate) struct PrefixMapMerger {
     groups: Vec<MapGroup>,
+    open: Option<OpenGroup>,
     /// The maps that already share a trie, with their indexes. Those of one trie are merged in one step.
     views: Vec<(usize, PrefixMap)>,
     map_count: usize,
@@ -47,11 +45,18 @@ impl PrefixMapMerger {
         for batch in batches {
             self.add_group(MapGroup::new(batch).without_redundant_classes());
         }
+        self.groups.extend(self.open.map(OpenGroup::finish));
         ungroup(self.groups)
     }
 
     fn add_group(&mut self, group: MapGroup) {
-        if !self.groups.last_mut().is_some_and(|last| last.try_merge(&group)) {
+        // A group is only opened when a second one arrives, so that a single map keeps its trie.
+        if self.open.is_none() {
+            let mut open = OpenGroup { partition: AddressPartition::new(), members: Vec::new() };
+            self.open = self.groups.pop_if(|last| open.try_add(last)).map(|_| open);
+        }
+        if !self.open.as_mut().is_some_and(|open| open.try_add(&group)) {
+            self.groups.extend(self.open.take().map(OpenGroup::finish));
             self.groups.push(group);
         }
     }
@@ -145,33 +150,28 @@ impl MapGroup {
         let members = self.members.iter().map(|member| member.reindex(old_classes.iter().copied())).collect();
         MapGroup { trie: PrefixMap::new(runs, PREFIX_LEN_MAX), members }
     }
+}
 
-    /// Adds the members of `other`, unless that needs too many classes. Returns whether it did.
-    fn try_merge(&mut self, other: &MapGroup) -> bool {
-        // Each new class is a pair of a class of `self` and one of `other`.
-        let (mut ids, mut pairs) = (HashMap::<[u32; 2], u32>::default(), Vec::new());
-        for (_, _, pair) in overlay_runs(&self.trie, &other.trie) {
-            ids.entry(pair).or_insert_with(|| {
-                pairs.push(pair);
-                pairs.len() as u32 - 1
-            });
-            if pairs.len() > CLASSES_MAX {
-                return false;
-            }
+/// Maps whose shared trie has not been built yet.
+struct OpenGroup {
+    partition: AddressPartition,
+    members: Vec<GroupMember>,
+}
+
+impl OpenGroup {
+    /// Adds the members of `group`, unless that needs too many classes. Returns whether it did.
+    fn try_add(&mut self, group: &MapGroup) -> bool {
+        let Some(pairs) = self.partition.refine(group.trie.runs()) else { return false };
+        for member in self.members.iter_mut().filter(|member| member.values.len() < pairs.len()) {
+            *member = member.reindex(pairs.iter().map(|pair| pair[0]));
         }
-        // If `other` splits no class, the trie stays as it is.
-        let by_class: HashMap<u32, [u32; 2]> = pairs.iter().map(|pair| (pair[0], *pair)).collect();
-        let last_class = by_class.keys().copied().max().unwrap_or(0);
-        if by_class.len() == pairs.len() && (last_class as usize) < CLASSES_MAX {
-            pairs = (0..=last_class).map(|class| by_class.get(&class).copied().unwrap_or(pairs[0])).collect();
-        } else {
-            let runs = overlay_runs(&self.trie, &other.trie).map(|(start, _, pair)| (start, ids[&pair]));
-            self.trie = PrefixMap::new(runs, PREFIX_LEN_MAX);
-        }
-        let own = self.members.iter().map(|member| member.reindex(pairs.iter().map(|pair| pair[0])));
-        let added = other.members.iter().map(|member| member.reindex(pairs.iter().map(|pair| pair[1])));
-        self.members = own.chain(added).collect();
+        let added = group.members.iter().map(|member| member.reindex(pairs.iter().map(|pair| pair[1])));
+        self.members.extend(added);
         true
+    }
+
+    fn finish(self) -> MapGroup {
+        MapGroup { trie: PrefixMap::new(self.partition.into_runs(), PREFIX_LEN_MAX), members: self.members }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A compressed trie that partitions the address space into the fewest prefixes that each have one value.
 
 pub(crate) mod merge;
+mod partition;
 pub(crate) mod runs;
 mod view;
 
