@@ -236,11 +236,12 @@ impl<'d> TableReader<'d> {
         Some(self.document.source_span(key.span()))
     }
 
-    /// Consumes all remaining nested tables, and returns their keys and spans.
+    /// Consumes the remaining nested tables, except for misplaced top-level keys, and returns their keys and spans.
     pub(crate) fn take_remaining_tables(&mut self) -> Vec<(&'d str, SourceSpan)> {
+        let is_top_level = |name: &str| self.document.root_schema.all_keys().any(|key| key.name == name);
         let (tables, remaining) = std::mem::take(&mut self.remaining)
             .into_iter()
-            .partition(|(_, value)| value.get_ref().is_table());
+            .partition(|(key, value)| value.get_ref().is_table() && !is_top_level(key.get_ref()));
         self.remaining = remaining;
         let tables: Vec<TomlEntry<'d>> = tables;
         tables.into_iter().map(|(key, _)| (&**key.get_ref(), self.document.source_span(key.span()))).collect()
