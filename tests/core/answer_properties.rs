@@ -433,9 +433,9 @@ proptest! {
                     let answer = send_query(&sim, query);
                     // SERVFAIL means that the data exists but is currently unavailable.
                     let status = answer.status().replace("SERVFAIL", "NOERROR aa");
-                    // So does NODATA with the short TTL of an address family that is down, instead of the
+                    // So does NODATA with the service's TTL, for an address family that is down, instead of the
                     // zone's 300 s.
-                    let is_family_down = |line: &String| ["A", "AAAA"].contains(&qtype) && line.split_whitespace().nth(1) == Some("5");
+                    let is_family_down = |line: &String| ["A", "AAAA"].contains(&qtype) && line.split_whitespace().nth(1) == Some(&TTL_SECS.to_string());
                     let has_soa = answer.authorities().iter().any(|line| line.contains(" SOA ") && !is_family_down(line));
                     (status, has_soa)
                 };
