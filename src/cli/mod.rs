@@ -239,7 +239,9 @@ fn print_version(verbose: bool) -> ExitCode {
     } else {
         String::new()
     };
-    print_stdout(format_args!("{VERSION}\n{details}"))
+    // packaging/release sets this. A build script that asked Git would recompile the program after every commit.
+    let commit = option_env!("STEERDNS_COMMIT").map(|commit| format!(" ({commit})")).unwrap_or_default();
+    print_stdout(format_args!("{VERSION}{commit}\n{details}"))
 }
 
 /// Prints `text` to standard output without adding a newline. A closed pipe (`| head`) is not an error.
