@@ -14,6 +14,7 @@ import argparse
 import contextlib
 import itertools
 import json
+import math
 import resource
 import selectors
 import socket
@@ -38,7 +39,9 @@ COUNTRIES = "US CA MX BR AR CL DE FR GB NL ES IT PL TR JP KR IN ID AU ZA".split(
 PEER_WORKLOADS = {"w1": "12 steered names", "w2": "10,000 steered names", "w3": "100,000 static names"}
 EXPLAIN_PATH = f"/explain?name=play.{ZONE}&client=177.32.10.0/24"
 TYPE_A, TYPE_TXT = 1, 16
+FLAG_TRUNCATED = 2
 TIMEOUT_S = 300
+CLUSTER_NODES_MAX = 100
 # The shortest interval that leaves room for gdnsd's timeout, which is in whole seconds.
 GDNSD_INTERVAL_MS = 2000
 USUAL_NAMES, USUAL_POLICIES, USUAL_NODES = 100_000, 10, 500
@@ -87,19 +90,27 @@ class HttpNodes:
 
 @dataclass
 class Workload:
-    """The size of a configuration with five clusters and the steered name `play`."""
+    """The size of a configuration with at least five clusters and the steered name `play`."""
 
     names: int = 0
     policies: int = 0
     database: Path | None = None
     nodes: HttpNodes | None = None
+    ttl_s: int = 5
+
+    def places(self) -> dict[str, list[float]]:
+        """Returns the location of each cluster. Nodes that do not fit into five clusters form more in the same cities."""
+        per_city = math.ceil(len(self.nodes.addresses) / len(PLACES) / CLUSTER_NODES_MAX) if self.nodes else 1
+        return {f"{key}{number or ''}": place for number in range(per_city) for key, place in PLACES.items()}
 
     def clusters(self) -> dict[str, list[str]]:
         addresses = self.nodes.addresses if self.nodes else [f"127.1.0.{host}" for host in range(1, len(PLACES) + 1)]
-        return {key: addresses[index :: len(PLACES)] for index, key in enumerate(PLACES)}
+        places = self.places()
+        return {key: addresses[index :: len(places)] for index, key in enumerate(places)}
 
     def zone(self) -> str:
-        return SOA_AND_NS + "".join(f"h{number} A 203.0.113.{number % 254 + 1}\n" for number in range(self.names))
+        records = 'h{0} A 203.0.113.{1}\nh{0} AAAA 2001:db8::{2:x}:{3:x}\nh{0} TXT "host {0}"\n'
+        return SOA_AND_NS + "".join(records.format(number, number % 254 + 1, *divmod(number, 65536)) for number in range(self.names))
 
     def gdnsd_files(self, directory: str, dns_port: int) -> dict[str, str]:
         config = f"options => {{ listen => 127.0.0.1, dns_port => {dns_port}, udp_threads => 1, tcp_threads => 1\n"
@@ -110,12 +121,12 @@ class Workload:
             checks = [f"edge{number}" for number in range(GDNSD_INTERVAL_MS // self.nodes.interval_ms)]
             check = f"plugin => http_status, port => {self.nodes.port}, interval => {GDNSD_INTERVAL_MS // 1000}, timeout => 1"
             config += "service_types => { " + " ".join(f"{name} => {{ {check} }}" for name in checks) + " }\n"
-        coordinates = " ".join(f"{key} => {place}" for key, place in PLACES.items())
+        coordinates = " ".join(f"{key} => {place}" for key, place in self.places().items())
         source = f'geoip2_db => "{self.database}", auto_dc_coords => {{ {coordinates} }}' if self.database else ""
         pools = " ".join(f"{key} => [{', '.join(members)}]" for key, members in self.clusters().items())
-        config += f"plugins => {{ geoip => {{ maps => {{ world => {{ datacenters => [{', '.join(PLACES)}] {source} }} }}\n"
+        config += f"plugins => {{ geoip => {{ maps => {{ world => {{ datacenters => [{', '.join(self.places())}] {source} }} }}\n"
         config += f"resources => {{ play => {{ map => world, service_types => [{', '.join(checks)}], dcmap => {{ {pools} }} }} }} }} }}\n"
-        return {"config": config, f"zones/{ZONE}": self.zone() + "play 5 DYNA geoip!play\n"}
+        return {"config": config, f"zones/{ZONE}": self.zone() + f"play {self.ttl_s} DYNA geoip!play\n"}
 
     def steerdns_files(self, dns_port: int, admin_port: int, closed_port: int) -> dict[str, str]:
         config = f'edition = 2\nlisten = ["127.0.0.1:{dns_port}"]\nstate = "state"\n[admin]\nlisten = "127.0.0.1:{admin_port}"\n'
@@ -123,12 +134,12 @@ class Workload:
         topology = '[check.edge]\nkind = "http"\n'
         topology += f'port = {self.nodes.port}\ninterval = "{self.nodes.interval_ms}ms"\n' if self.nodes else f"port = {closed_port}\n"
         for key, members in self.clusters().items():
-            topology += f'[cluster.{key}]\nplace = {PLACES[key]}\ncheck = "edge"\n'
+            topology += f'[cluster.{key}]\nplace = {self.places()[key]}\ncheck = "edge"\n'
             topology += "".join(f'node.{key}-{number} = ["{address}"]\n' for number, address in enumerate(members))
-        services = "[service.play]\n"
+        services = f'[service.play]\nttl = "{self.ttl_s}s"\n'
         for number, (country, key) in enumerate(itertools.islice(itertools.product(COUNTRIES, PLACES), self.policies)):
             topology += f'[policy.p{number}]\nrule = [{{ from = {{ country = ["{country}"] }}, prefer = ["{key}"] }}]\n'
-            services += f'[service.s{number}]\npolicy = "p{number}"\n'
+            services += f'[service.s{number}]\npolicy = "p{number}"\nttl = "{self.ttl_s}s"\n'
         return {"steerdns.toml": config, "zones/clusters.toml": topology, f"zones/{ZONE}.toml": services, f"zones/{ZONE}.zone": self.zone()}
 
 
@@ -154,7 +165,9 @@ class Server:
         with socket.socket(type=socket.SOCK_DGRAM) as client, contextlib.suppress(OSError):
             client.settimeout(timeout_s)
             client.sendto(struct.pack(">6H", 1, 0, 1, 0, 0, 1) + name + struct.pack(">HH", rtype, 1) + subnet, ("127.0.0.1", self.dns_port))
-            return client.recv(4096)[6:8] != b"\0\0"
+            response = client.recv(4096)
+            # gdnsd returns all addresses of a cluster, which may not fit into a datagram.
+            return response[6:8] != b"\0\0" or bool(response[2] & FLAG_TRUNCATED)
         return False
 
     def is_why_answered(self) -> bool:
@@ -262,7 +275,7 @@ def measure_city(program: str, args: argparse.Namespace) -> Rows:
 
 def measure_names(program: str, args: argparse.Namespace) -> Rows:
     with serve(program, Workload(names=args.names)) as server:
-        yield f"{args.names:,} static names: peak; CPU to start; steady", describe_start(server)
+        yield f"{args.names:,} names with A, AAAA and TXT: peak; CPU to start; steady", describe_start(server)
         _, peak, cpu_s = server.measure(server.reload)
         yield "a reload of these names: peak; CPU", f"{peak:.0f} MiB; {cpu_s:.1f} s"
 
@@ -302,7 +315,7 @@ def measure_capped(program: str, args: argparse.Namespace) -> Rows:
         return
     names, policies, node_count = (round(usual * args.scale) for usual in (USUAL_NAMES, USUAL_POLICIES, USUAL_NODES))
     nodes = HttpNodes(node_count, interval_ms=2000)
-    with serve(program, Workload(names, policies, args.city_db, nodes), args.cap_mib) as server:
+    with serve(program, Workload(names, policies, args.city_db, nodes, ttl_s=20), args.cap_mib) as server:
         yield "static names; policies; nodes; memory cap", f"{names:,}; {policies}; {node_count:,}; {args.cap_mib} MiB"
         time.sleep(10)
         yield "start: peak; 10 s later", f"{server.mib('VmHWM'):.0f}; {server.mib('VmRSS'):.0f} MiB"
