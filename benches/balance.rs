@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "allowed in benchmarks")]
 #![allow(unreachable_pub, dead_code, reason = "the tests use the remaining fixtures")]
 
-#[path = "../tests/core/balance/fixtures.rs"]
+#[path = "../tests/core/steering/balance/fixtures.rs"]
 mod fixtures;
 #[path = "../tests/support/mod.rs"]
 mod support;

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Frozen picture when a failover overloads a small cluster: `benches/overload.py target/release/steerdns`.
 
-Runs the reference scenario of tests/core/overload in real time, with the binary and the files from `steerdns init`.
+Runs the reference scenario of tests/core/steering/overload in real time, with the binary and the files from `steerdns init`.
 The nodes are HTTP servers on loopback whose response time depends on their load. Viewers and resolver caches are models.
 """
 import argparse

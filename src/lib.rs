@@ -14,7 +14,7 @@
 //! # Crates
 //!
 //! Each directory of `src` except `cli` is a crate. Imports point only to earlier rows of this table, and
-//! `tests/core/layering.rs` checks the same within a crate.
+//! `tests/core/repository/layering.rs` checks the same within a crate.
 //!
 //! | directory | contents |
 //! | --- | --- |

@@ -12,7 +12,7 @@ module.exports = [
     languageOptions: { ecmaVersion: 2021, sourceType: "script", globals: { ...globals.browser, module: "readonly" } },
   },
   // The tests run in Node.js, and send some of their functions to the browser.
-  { files: ["tests/peers/*.js"], languageOptions: { sourceType: "commonjs", globals: { ...globals.node, ...globals.browser } } },
+  { files: ["tests/peers/**/*.js"], languageOptions: { sourceType: "commonjs", globals: { ...globals.node, ...globals.browser } } },
   // page.js defines the global `dashboard` for the other scripts.
   {
     files: ["src/io/admin/dashboard/*.js"],
@@ -20,7 +20,7 @@ module.exports = [
     rules: { "no-unused-vars": ["error", { vars: "local" }] },
   },
   {
-    files: ["src/io/admin/dashboard/*.js", "tests/peers/dashboard*.js"],
+    files: ["src/io/admin/dashboard/*.js", "tests/peers/observability/dashboard*.js"],
     ignores: ["**/page.js"],
     languageOptions: { globals: { dashboard: "readonly" } },
   },

@@ -10,52 +10,16 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod acme;
-mod acme_update;
-mod alerts;
-#[cfg(target_os = "linux")]
-mod anycast;
-mod cargo_install;
-mod cdn;
-mod chaos;
-mod ci_workflows;
-#[cfg(target_os = "linux")]
-mod consul;
-mod cookies;
+mod config;
 #[cfg(target_os = "linux")]
 mod daemons;
-mod dashboard_actions;
-mod dashboard_browser;
-mod differential;
-mod differential_load;
-mod dnssec;
-mod dnstap;
-#[cfg(target_os = "linux")]
-mod dual_stack;
-#[cfg(target_os = "linux")]
-mod dynamic;
-mod encrypted;
-mod eviction;
-mod failover;
-mod faults;
+mod deployment;
+mod dns;
 mod fleet;
-mod flood;
-mod importers;
-mod init_checks;
-mod key_files;
-mod learn;
-mod listeners;
-#[cfg(target_os = "linux")]
-mod load_balancers;
-mod media_servers;
-mod packaging;
-mod probing;
-mod prometheus;
-mod publish;
-mod secondaries;
-mod secondaries_chaos;
-#[cfg(target_os = "linux")]
-mod viewer_failover;
-#[cfg(target_os = "linux")]
-mod xdp;
-mod zonefile_typos;
+mod health;
+mod https;
+mod media;
+mod net;
+mod observability;
+mod steering;
+mod updates;

@@ -2,7 +2,7 @@
 //! their observations and operator commands.
 //!
 //! Events and time go in, and actions come out. `server/fleet` performs the actions, and
-//! `tests/core/fleet_simulation` runs whole fleets on this code under overlapping faults.
+//! `tests/core/fleet/fleet_simulation` runs whole fleets on this code under overlapping faults.
 //!
 //! | module | purpose |
 //! | --- | --- |

@@ -3,7 +3,7 @@
 //!
 //! `config::zonefile::rdata` checks the field layout of the types that master files can spell out. This
 //! module has the constraints on the values of those fields, and the layouts of the remaining assigned types.
-//! `tests/peers/dynamic/record_types.py` compares both with BIND.
+//! `tests/peers/updates/dynamic/record_types.py` compares both with BIND.
 
 mod naptr;
 pub mod svcb;

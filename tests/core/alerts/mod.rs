@@ -1,0 +1,11 @@
+//! Tests of alert conditions and notifications.
+
+mod alert_cache;
+pub(crate) mod alert_conditions;
+mod alert_flapping;
+mod alert_isolation;
+mod alert_outage_text;
+mod alert_properties;
+mod alert_rejected;
+mod alert_summary;
+mod incident_keys;

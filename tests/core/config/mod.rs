@@ -1,0 +1,12 @@
+//! Tests of reading, validating and generating configurations.
+
+mod diagnostics;
+mod editions;
+mod ignored_files;
+mod init_inputs;
+mod lint_location;
+mod master_files;
+mod no_effect;
+pub(crate) mod short_ttl;
+mod wrong_file_kinds;
+mod zonefile_typos;

@@ -1,0 +1,6 @@
+//! Tests of geolocation data and address maps.
+
+mod builtin_geoip;
+mod geo_files;
+mod geoip;
+mod shared_tries;

@@ -1,0 +1,9 @@
+//! Tests of probe scheduling and health decisions.
+
+mod certificates;
+mod family_down;
+mod partial_failure_sim;
+mod partly_failing;
+mod probe_grid;
+mod probe_properties;
+mod segment_mismatch;

@@ -1,0 +1,119 @@
+//! Tests nodes that fail some probes and pass others: which nodes serve instead, and which alerts fire.
+
+use std::time::Duration;
+
+use steerdns_core::health::quorum::ClusterVotes;
+use steerdns_core::health::target::ProbeTarget;
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind};
+
+use crate::alerts::alert_conditions::{active_conditions, config_files};
+use crate::support::sim_server::SimServer;
+
+const CLUSTERS: &str = "\
+[check.edge]
+kind = \"http\"
+interval = \"100ms\"
+timeout = \"1s\"
+fall = 3
+rise = 3
+[policy.everywhere]
+[cluster.sin]
+place = [1.35, 103.82]
+check = \"edge\"
+node = { sin-1 = [\"192.0.2.11\"], sin-2 = [\"192.0.2.12\"] }
+[cluster.fra]
+place = [50.11, 8.68]
+check = \"edge\"
+node = { fra-1 = [\"192.0.2.21\"] }
+";
+
+/// Starts a server on which each selected node fails the given number of every four probes.
+fn server_with_partial_failures(failure_rates: &[(&str, u32)]) -> SimServer {
+    let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
+    sim.bring_all_up();
+    for (selector, failures_in_four) in failure_rates {
+        let target = sim.select_targets(selector, None).remove(0);
+        sim.simulate_partial_failure(&target, *failures_in_four);
+    }
+    sim
+}
+
+/// Returns, for each cluster, the number of slots that each node serves, and whether the cluster accepts its
+/// clients.
+fn slot_counts(sim: &SimServer) -> Vec<(Vec<u8>, bool)> {
+    let pools = sim.snapshot.pools.iter().map(|pools| &pools.pools[0]);
+    pools.map(|pool| (pool.slots.to_vec(), pool.pool.accepts_slot(0))).collect()
+}
+
+fn kinds_and_summaries(conditions: &[AlertCondition]) -> Vec<(AlertKind, &str)> {
+    conditions.iter().map(|condition| (condition.identity.kind, &*condition.summary)).collect()
+}
+
+#[test]
+fn partially_failing_node_is_replaced_by_the_rest_of_its_cluster() {
+    let sim = server_with_partial_failures(&[("sin/sin-2", 1)]);
+    assert_eq!(slot_counts(&sim), [(vec![64, 0], true), (vec![64], true)]);
+    let conditions = active_conditions(&sim);
+    let summary = "node sin-2 (192.0.2.12) in cluster sin is failing intermittently and was removed from \
+                   rotation (health check \"edge\", http port 80): 5 of the last 20 regular probes failed \
+                   (last error: status: 503)";
+    assert_eq!(kinds_and_summaries(&conditions), [(AlertKind::NodeDown, summary)]);
+}
+
+#[test]
+fn partially_failing_nodes_stay_and_alert_if_too_few_would_remain() {
+    let sim = server_with_partial_failures(&[("sin/sin-1", 1), ("sin/sin-2", 1)]);
+    assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true));
+    let conditions = active_conditions(&sim);
+    let kinds: Vec<AlertKind> = conditions.iter().map(|condition| condition.identity.kind).collect();
+    assert_eq!(kinds, [AlertKind::NodePartlyFailing; 2]);
+    assert!(conditions[0].summary.contains("remains in rotation because too few"), "{conditions:?}");
+}
+
+#[test]
+fn mostly_failing_cluster_fails_over_only_to_a_healthy_cluster() {
+    let mut sim = server_with_partial_failures(&[("sin/sin-1", 3), ("sin/sin-2", 3)]);
+    assert_eq!(slot_counts(&sim), [(vec![0, 0], false), (vec![64], true)]);
+    let fra = sim.select_targets("fra", None).remove(0);
+    sim.simulate_partial_failure(&fra, 3);
+    assert_eq!(slot_counts(&sim), [(vec![64, 64], true), (vec![64], true)], "no cluster is better");
+    sim.bring_down(&fra);
+    assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last working nodes stay in rotation");
+}
+
+#[test]
+fn prediction_treats_partially_failing_nodes_as_the_server_does() {
+    let sim = server_with_partial_failures(&[("sin/sin-2", 3)]);
+    let is_first = |target: &ProbeTarget| &*target.spec.key.node == "sin-1";
+    let predicted = sim.publisher().simulate_failure(is_first, sim.now);
+    let mut actual = self::server_with_partial_failures(&[("sin/sin-2", 3)]);
+    let first = actual.select_targets("sin/sin-1", None).remove(0);
+    actual.bring_down(&first);
+    let pool = |snapshot: &steerdns_core::authority::snapshot::Snapshot| {
+        let pool = &snapshot.pools[0].pools[0];
+        (pool.slots.to_vec(), pool.pool)
+    };
+    assert_eq!(pool(&predicted), pool(&actual.snapshot));
+}
+
+#[test]
+fn partial_failure_survives_a_restart_and_clears_after_a_clean_minute() {
+    let sim = server_with_partial_failures(&[("sin/sin-2", 1)]);
+    let mut restarted = sim.restart_after(Duration::from_secs(5));
+    let all = restarted.select_targets("all", None);
+    all.iter().for_each(|target| restarted.record_success(target));
+    assert_eq!(slot_counts(&restarted)[0].0, [64, 0]);
+    let second = restarted.select_targets("sin/sin-2", None).remove(0);
+    restarted.simulate_partial_failure(&second, 0);
+    assert_eq!(slot_counts(&restarted)[0].0, [64, 64]);
+}
+
+#[test]
+fn vote_on_a_partially_failing_node_is_compatible_with_earlier_releases() {
+    for (failures_in_four, letter) in [(0, 'u'), (1, 'h'), (3, 'H')] {
+        let sim = server_with_partial_failures(&[("fra", failures_in_four)]);
+        let votes = sim.snapshot.pools[1].targets.iter().map(|state| state.vote).collect();
+        let cluster_votes = ClusterVotes { targets_fingerprint: 1, votes, target_hashes: Vec::new() };
+        assert_eq!(cluster_votes.encode(), format!("1 {letter}"));
+    }
+}

@@ -1,0 +1,8 @@
+//! Tests of overrides, inventories and evictions.
+
+mod drain_progress;
+mod drained_removal;
+mod eviction;
+mod inventory;
+mod scheduled_overrides;
+mod starting_nodes;

@@ -1,0 +1,11 @@
+//! Tests of explanations, predictions, history and reports.
+
+mod drill;
+mod events;
+mod explain_consistency;
+pub(crate) mod history;
+mod live_prediction;
+mod override_preview;
+mod prediction;
+mod report_figures;
+mod series;

@@ -1,0 +1,14 @@
+//! Tests of the choice of clusters and nodes.
+
+mod balance;
+mod cdn_properties;
+mod content_steering;
+mod failback;
+mod learn;
+mod many_services;
+mod node_choice;
+mod overload;
+mod path_quality;
+mod rerank;
+mod scenarios;
+mod spread_answers;

@@ -1,0 +1,5 @@
+//! Tests of installation and the files in packaging/.
+
+mod cargo_install;
+mod ci_workflows;
+mod packaging;

@@ -1,0 +1,7 @@
+//! Tests of probes and failure detection.
+
+mod chaos;
+mod failover;
+mod faults;
+mod listeners;
+pub(crate) mod probing;

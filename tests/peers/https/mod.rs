@@ -1,0 +1,3 @@
+//! Tests of encrypted DNS, HTTPDNS and Content Steering.
+
+mod encrypted;

@@ -1,0 +1,7 @@
+//! Tests of alerts, metrics, query logs and the dashboard.
+
+mod alerts;
+mod dashboard_actions;
+mod dashboard_browser;
+mod dnstap;
+mod prometheus;
