@@ -552,9 +552,10 @@ impl EvictionSubject {
             last.eligibility,
             EvictionEligibility::InService | EvictionEligibility::Eligible(_, ClientAlternative::LastResort)
         );
-        if !matches!(last.eligibility, EvictionEligibility::Eligible(_, ClientAlternative::Healthy))
-            && !(last.is_removed && last.ttl.is_zero())
-        {
+        let was_absent =
+            matches!(last.eligibility, EvictionEligibility::Eligible(_, ClientAlternative::Healthy))
+                || last.is_removed && last.ttl.is_zero();
+        if !was_absent {
             // Responses may have contained the node until now, with the TTL from before any reload. A restored
             // machine has no TTL if the previous run had already stopped returning it.
             self.cached_until = self.cached_until.max(now + last.ttl);
