@@ -108,7 +108,7 @@ fn every_known_difference_is_documented() {
 }
 
 /// Returns the path, relative to docs/, and text of every page.
-fn read_pages() -> Vec<(String, String)> {
+pub(super) fn read_pages() -> Vec<(String, String)> {
     let mut names = Vec::new();
     for directory in ["", "zh/"] {
         let entries =
@@ -131,14 +131,14 @@ fn read_pages_and_readmes() -> Vec<(String, String)> {
 }
 
 /// A fenced code block.
-struct CodeBlock<'p> {
-    language: &'p str,
+pub(super) struct CodeBlock<'p> {
+    pub(super) language: &'p str,
     line: usize,
-    text: String,
+    pub(super) text: String,
 }
 
 /// Splits a page into its code blocks and the prose between them.
-fn split_code_blocks(page: &str) -> (Vec<CodeBlock<'_>>, String) {
+pub(super) fn split_code_blocks(page: &str) -> (Vec<CodeBlock<'_>>, String) {
     let (mut blocks, mut prose): (Vec<CodeBlock<'_>>, _) = (Vec::new(), String::new());
     let mut is_open = false;
     for (line, text) in (1..).zip(page.lines()) {
@@ -159,7 +159,7 @@ fn split_code_blocks(page: &str) -> (Vec<CodeBlock<'_>>, String) {
 
 /// Splits a TOML code block into file names and contents. A line such as `# steerdns.toml` starts a file.
 /// Text before the first such line gets an empty name.
-fn split_toml_files(text: &str) -> Vec<(String, String)> {
+pub(super) fn split_toml_files(text: &str) -> Vec<(String, String)> {
     let mut files = vec![(String::new(), String::new())];
     for line in text.lines() {
         let name = line.strip_prefix("# ").filter(|name| name.ends_with(".toml") && !name.contains(' '));
@@ -237,7 +237,7 @@ fn config_snippets_parse_without_errors() {
 }
 
 /// Returns the tables of a TOML snippet, each with its header, such as `check.web`.
-fn split_tables(text: &str) -> Vec<(&str, &str)> {
+pub(super) fn split_tables(text: &str) -> Vec<(&str, &str)> {
     let starts = text.match_indices('[').map(|(start, _)| start);
     let starts: Vec<usize> = starts.filter(|start| *start == 0 || text[..*start].ends_with('\n')).collect();
     let ends = starts.iter().copied().skip(1).chain([text.len()]);

@@ -5,3 +5,4 @@ mod documentation;
 mod fuzz_seeds;
 mod layering;
 mod log_targets;
+mod recipes;

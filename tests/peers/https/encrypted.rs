@@ -28,15 +28,15 @@ const CLUSTERS: &str = "[check.edge]\nkind = \"tcp\"\nport = 80\n\
                         sin-1 = { addresses = [\"192.0.2.11\", \"2001:db8:1::11\"], probe = [\"AT\", \"AT\"] }\n\
                         [cluster.fra]\nplace = [50.11, 8.68]\n[cluster.fra.node]\nfra-1 = { addresses = [\"192.0.2.21\", \"2001:db8:2::21\"], probe = [\"AT\", \"AT\"] }\n";
 const SERVICES: &str = "expose = { names = \"clusters\", check = \"edge\" }\n\
-                        [service.play]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"20s\"\n\
-                        [service.ingest]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"20s\"\n";
+                        [service.play]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"5s\"\n\
+                        [service.ingest]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"5s\"\n";
 
 /// Starts a server with the setup that the manual assumes, and also returns its encrypted listener
 /// addresses.
 fn start_server() -> (ServerFixture, ServerProcess, EncryptedClient) {
     let fixture = ServerFixture::new();
     write_certificate(&fixture);
-    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{HTTPS_TOML}"));
+    fixture.write_file("steerdns.toml", &format!("edition = 2\n{SERVER_TOML}{HTTPS_TOML}"));
     fixture
         .write_file("zones/clusters.toml", &CLUSTERS.replace("AT", &fixture.backends[0].address.to_string()));
     fixture.write_file("zones/live.example.com.toml", SERVICES);

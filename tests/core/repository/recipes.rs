@@ -1,0 +1,91 @@
+//! Applies the manual's recipes to the files from `steerdns init`, as a reader would, and loads the result.
+
+use super::documentation::{read_pages, split_code_blocks, split_tables, split_toml_files};
+use crate::config::short_ttl::init_files;
+use crate::support::sim_server::MemoryFiles;
+use std::path::PathBuf;
+
+/// These guides start from other files. `tests/program` follows the routing guide, and `documentation` applies the
+/// checks for media servers.
+const PAGES_WITH_OWN_SETUP: [&str; 2] = ["routing.md", "media-servers.md"];
+
+fn key_of(line: &str) -> Option<&str> {
+    line.split_once('=').and_then(|(path, _)| path.split(['.', ' ']).next()).filter(|key| *key != "#")
+}
+
+/// Returns `table` with the keys in `lines` added or replaced.
+fn set_keys(table: &str, lines: &str) -> String {
+    let is_replaced = |line: &str| lines.lines().filter_map(key_of).any(|key| key_of(line) == Some(key));
+    table
+        .lines()
+        .filter(|line| !is_replaced(line))
+        .chain(lines.lines())
+        .flat_map(|line| [line, "\n"])
+        .collect()
+}
+
+fn top_level_keys(text: &str) -> &str {
+    &text[..text.len() - split_tables(text).iter().map(|(_, table)| table.len()).sum::<usize>()]
+}
+
+/// Edits the tables that `file` already has, and appends the others.
+fn apply(file: &str, recipe: &str) -> String {
+    let mut added = split_tables(recipe);
+    let mut result = set_keys(top_level_keys(file), top_level_keys(recipe));
+    for (header, table) in split_tables(file) {
+        let index = added.iter().position(|(other, _)| *other == header && !header.starts_with('['));
+        result +=
+            &set_keys(table, index.map_or("", |index| added.remove(index).1.split_once('\n').unwrap().1));
+    }
+    result.extend(added.iter().map(|(_, table)| *table));
+    result
+}
+
+/// Creates the secrets that `recipe` names, and the zone file that belongs to `path`.
+fn add_referenced_files(files: &mut MemoryFiles, path: &str, recipe: &str) {
+    for name in recipe.split('"') {
+        match name.rsplit_once('.') {
+            Some((_, "token" | "password" | "secret" | "key")) => {
+                files.insert(name, &"0123456789abcdef".repeat(4))
+            }
+            Some((_, "env")) => files.insert(name, "SECRET=0123456789abcdef"),
+            _ => {}
+        }
+    }
+    if let Some(zone) = path.strip_suffix(".com.toml") {
+        let text = "$TTL 1h\n@ SOA ns1.example.com. hostmaster 1 1h 15m 2w 5m\n@ NS ns1.example.com.\n";
+        files.0.entry(format!("{zone}.com.zone").into()).or_insert(text.into());
+    }
+}
+
+/// The recipes under one heading are applied together.
+#[test]
+fn recipes_load_on_top_of_the_files_from_init() {
+    let (mut section_count, mut failures) = (0, Vec::new());
+    for (name, page) in read_pages().iter().filter(|(name, _)| !PAGES_WITH_OWN_SETUP.contains(&&**name)) {
+        for section in page.split("\n##").filter(|section| section.contains("```toml")) {
+            let location = format!("docs/{name}, {}", section.lines().next().unwrap());
+            let mut files = init_files("http");
+            for block in split_code_blocks(section).0.iter().filter(|block| block.language == "toml") {
+                for (path, recipe) in split_toml_files(&block.text) {
+                    let path = path.trim_start_matches("/etc/steerdns/");
+                    // Appended to the file, such a key would become part of its last service.
+                    if path.starts_with("zones/") && top_level_keys(&recipe).contains('=') {
+                        failures.push(format!("{location}: a key is outside of a table"));
+                    }
+                    let file = files.0.entry(PathBuf::from(path)).or_default();
+                    *file = apply(file, &recipe);
+                    add_referenced_files(&mut files, path, &recipe);
+                }
+            }
+            // The reader supplies the certificates, databases and Git repository that a recipe names.
+            let is_missing = |line: &str| line.contains("cannot read") || line.contains("not been fetched");
+            let errors = files.load().err().unwrap_or_default();
+            let errors = errors.lines().filter(|line| line.contains("error:") && !is_missing(line));
+            failures.extend(errors.map(|error| format!("{location}: {error}")));
+            section_count += 1;
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(section_count > 40, "{section_count}");
+}
