@@ -341,7 +341,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=500)
     parser.add_argument("--idle-secs", type=int, default=60, help="use 3600 to include the hourly writes")
     parser.add_argument("--scale", type=float, default=10, help="the multiple of the usual size in `capped`, at most 10")
-    parser.add_argument("--cap-mib", type=int, default=1024, help="the memory cap in `capped`")
+    parser.add_argument("--cap-mib", type=int, default=2048, help="the memory cap in `capped`")
     args = parser.parse_args()
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))

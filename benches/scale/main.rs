@@ -5,7 +5,7 @@
 //! ```text
 //! cargo bench --bench scale                 all configurations, as a Markdown table
 //! cargo bench --bench scale -- services     those whose label contains "services"
-//! cargo bench --bench scale -- --renew      updates the table in docs/performance.md and the plot docs/scale.svg
+//! cargo bench --bench scale -- --renew      updates the table in benches/README.md and the plot benches/scale.svg
 //! cargo bench --bench scale -- --write DIR platform 10     writes that configuration, to try commands on
 //! ```
 //!
@@ -59,8 +59,8 @@ const VERDICT_CHANGES: usize = 200;
 /// The number of queries that the engine answers from one snapshot.
 const BATCH_SIZE: usize = 32;
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(91, 198, 174, 53));
-const DOC_PATH: &str = "docs/performance.md";
-const PLOT_PATH: &str = "docs/scale.svg";
+const DOC_PATH: &str = "benches/README.md";
+const PLOT_PATH: &str = "benches/scale.svg";
 const PLOT_LINK: &str = "![Load time, memory usage and response time by configuration size](scale.svg)\n\n";
 const TABLE_MARKERS: [&str; 2] = ["<!-- scale -->\n", "<!-- /scale -->\n"];
 

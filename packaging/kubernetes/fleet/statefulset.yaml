@@ -91,7 +91,7 @@ spec:
               port: admin
             periodSeconds: 10
             failureThreshold: 6
-          # The example needs 100 MB; for a City database, see docs/performance.md. There is no CPU limit because throttling adds latency.
+          # The example needs 100 MB; for a City database, see docs/sizing.md. There is no CPU limit because throttling adds latency.
           resources:
             requests:
               cpu: 500m

@@ -71,7 +71,7 @@ spec:
             preStop:
               sleep:
                 seconds: 15
-          # The example needs 100 MB; for a City database, see docs/performance.md. There is no CPU limit because throttling adds latency.
+          # The example needs 100 MB; for a City database, see docs/sizing.md. There is no CPU limit because throttling adds latency.
           resources:
             requests:
               cpu: 500m
