@@ -1,4 +1,4 @@
-//! Settles the country of clusters near a border, and reports those whose country is in doubt.
+//! Determines the country of clusters near a border, and reports those whose country is ambiguous.
 //!
 //! Only a geofeed changes the country. GeoIP databases often place a hosting provider's block in its home country,
 //! so they only confirm or question what the coordinates suggest.

@@ -6,7 +6,7 @@ use super::condition::{AlertKey, AlertKind, AlertLabel};
 use crate::base::text::format_and_more;
 use crate::topology::cluster::IpFamily;
 
-/// The kinds whose summaries name a family and a check with the two functions below.
+/// Their summaries must use `format_families` and `format_checks`, whose output `merge_summaries` replaces.
 pub(super) const OUTAGE_KINDS: [AlertKind; 3] =
     [AlertKind::AllDown, AlertKind::ClusterDown, AlertKind::ClusterShort];
 

@@ -18,7 +18,7 @@ pub(crate) const BORDER_TOWNS: &str = "\
     MX 32.51 -117.04 Tijuana|US 32.72 -117.16 San Diego|MX 31.69 -106.42 Ciudad Juárez|US 31.76 -106.49 El Paso";
 /// A site within this distance of a known city is most likely in that city's country.
 const CITY_RADIUS_KM: f64 = 50.0;
-/// Within this distance, only a city across the border raises doubt.
+/// Within this distance, only a city across the border makes the country ambiguous.
 const SUBURB_RADIUS_KM: f64 = 20.0;
 /// How far a country may extend beyond its points on land, which are the centers of large grid cells.
 const LAND_RADIUS_KM: f64 = 160.0;
