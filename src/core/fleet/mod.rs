@@ -9,6 +9,7 @@
 //! | [`lifecycle`] | the phases of startup, handover and shutdown; readiness |
 //! | [`join_state`] | whether this server has joined its fleet, and if not, why |
 //! | [`local`] | this server as a member: what it publishes, and what follows from its peers' values |
+//! | [`alerting`], [`eviction`] | one step of each periodic task; they reach the member through [`member_access`] |
 //! | [`notifications`] | which member notifies a receiver, and with which incident key |
 //! | [`members`], [`member_state`] | each peer's verified values, and whether it is alive |
 //! | [`commands`], [`command_store`] | signed operator commands; the newest for each subject is in effect |
@@ -16,14 +17,17 @@
 //! | [`clock_report`] | lets a restarted member catch up with its earlier logical clock |
 //! | [`gossip_entry`], [`signing`] | the interfaces to the gossip engine and to cryptography |
 
+pub mod alerting;
 pub mod clock_report;
 pub mod command_store;
 pub mod commands;
+pub mod eviction;
 pub mod gossip_entry;
 pub mod join_state;
 pub mod key_election;
 pub mod lifecycle;
 pub mod local;
+pub mod member_access;
 pub mod member_state;
 pub mod members;
 pub mod notifications;

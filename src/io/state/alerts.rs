@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_message, write_atomically};
+use steerdns_core::fleet::alerting::StoredAlerts;
 use steerdns_core::fleet::notifications::DeferredNotification;
 use steerdns_core::fleet::notifications::shared_incidents::SharedIncidents;
 use steerdns_core::observability::alert::incident_keys::OpenIncidents;
@@ -15,24 +16,6 @@ use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
 
 pub const ALERTS_FILE: &str = "alerts.json";
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct StoredAlerts {
-    /// Alerts that were reported and have not been resolved.
-    #[serde(rename = "told")]
-    pub reported: Vec<manager::StoredAlert>,
-    /// Undelivered notifications by receiver, or by mailbox for email.
-    pub waiting: BTreeMap<Arc<str>, Vec<Arc<Notification>>>,
-    /// The keys of the fleet's open incidents.
-    #[serde(default)]
-    pub incidents: Arc<OpenIncidents>,
-    /// Notifications that wait for this server's turn in its fleet.
-    #[serde(default)]
-    pub deferred: Vec<DeferredNotification>,
-    /// The open incidents of all fleet members.
-    #[serde(default)]
-    pub shared: Arc<SharedIncidents>,
-}
 
 /// The file format. A notification that is queued for many receivers is stored only once.
 #[derive(Serialize, Deserialize)]

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use crate::alert_inputs::AlertInputs;
 use crate::history::{HistoryWriter, deliveries};
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::fleet::alerting::StoredAlerts;
 use steerdns_core::fleet::notifications::{NotifierQueues, QueueRevisions, QueuedNotifications};
 use steerdns_core::observability::alert::active::{ActiveAlerts, NotificationCount};
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
@@ -21,7 +22,6 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::notifier::{
     self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,
 };
-use steerdns_io::state::StoredAlerts;
 
 /// The notifiers of all configured receivers.
 pub(crate) struct NotifierSet {

@@ -10,10 +10,13 @@ use crate::identity;
 use crate::stats::ServerStats;
 use crate::stats::readiness::ReadinessState;
 use steerdns_config::server::ServerConfig;
+use steerdns_core::base::time::CurrentTime;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::join_state::JoinStage;
 use steerdns_core::fleet::lifecycle::FirstSyncStage;
+use steerdns_core::fleet::local::LocalMember;
 use steerdns_core::fleet::local::sync_state::StoredFleetSync;
+use steerdns_core::fleet::member_access::MemberAccess;
 use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_io::state;
 
@@ -102,5 +105,11 @@ impl FleetHandle {
         };
         let unreached = fleet.unreached_peers(Instant::now());
         fleet.member().explain_missing_keys(origin, &unreached)
+    }
+}
+
+impl MemberAccess for FleetHandle {
+    fn with_member<T>(&mut self, operation: impl FnOnce(&mut LocalMember, CurrentTime) -> T) -> Option<T> {
+        self.get().map(|fleet| fleet.update(operation))
     }
 }

@@ -17,6 +17,8 @@ pub(super) const NODES: [(&str, IpAddr); 3] =
     [("sin-1", address(11)), ("sin-2", address(12)), ("fra-1", address(21))];
 /// The node whose outage may outlast the faults. No override selects it, so it always raises an alert.
 pub(super) const LASTING_NODE: usize = 1;
+/// The configured node that the eviction hook selects.
+pub(super) const EVICTED_NODE: usize = 2;
 pub(super) const OVERRIDE_TARGETS: [&str; 3] = ["sin/sin-1", "fra", "fra/fra-1"];
 /// The name and the network of each client. A rule limits the first to `fra`, and the second may also use `sin`. The
 /// third uses [`SITE`], or else `fra`.

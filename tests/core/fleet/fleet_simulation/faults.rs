@@ -133,7 +133,12 @@ impl Simulation {
                 (0..self.hosts.len()).for_each(|index| _ = self.hand_over(index, 1));
                 "handover on all hosts".into()
             }
-            _ => self.site.change_randomly(&mut self.rng, self.second),
+            _ => {
+                for address in self.site.release_addresses(self.second) {
+                    self.site_observed.with_clients.remove(&address);
+                }
+                self.site.change_randomly(&mut self.rng, self.second)
+            }
         };
         self.log(description);
     }
@@ -188,6 +193,18 @@ impl Simulation {
             process.reload(version, now);
         }
         version
+    }
+
+    /// Hands over or restarts, as an upgrade does.
+    pub(super) fn restart(&mut self, index: usize) {
+        if self.rng.next_bool(50) {
+            self.hand_over(index, 1);
+            self.log(format!("ns{index}: handover"));
+        } else {
+            self.stop(index);
+            self.take_offline(index, 1);
+            self.log(format!("ns{index}: restart"));
+        }
     }
 
     /// Returns `false` if the host has no running process.

@@ -12,11 +12,10 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::fleet::commands::SignedCommand;
 use steerdns_core::health::overrides::OverrideChange;
 
-use super::config::{CLIENTS, LASTING_NODE, NODES};
+use super::config::{CLIENTS, NODES};
 use super::gossip::FakeCredentials;
 use super::incidents::IncidentKnowledge;
 use super::process::{Disk, Process};
-use super::receivers::RECEIVER_NAMES;
 use super::simulation::Simulation;
 use super::violation::{Invariant, InvariantResult};
 use crate::support::dns_client::{TestQuery, TestResponse};
@@ -338,38 +337,6 @@ impl Simulation {
             }
         }
         Ok(())
-    }
-
-    pub(super) fn check_outage_notified(&self) -> InvariantResult {
-        let node = NODES[LASTING_NODE].0;
-        match self
-            .receivers
-            .iter()
-            .position(|receiver| !self.is_node_up[LASTING_NODE] && !receiver.has_alert_for("sin", node))
-        {
-            Some(index) => Invariant::OutageNotified
-                .violated(format!("{} has no open incident for {node}", RECEIVER_NAMES[index])),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn check_incidents_resolved(&mut self) -> InvariantResult {
-        for (receiver, name) in self.receivers.iter().zip(RECEIVER_NAMES) {
-            if let Some(key) = receiver.open.keys().find(|key| !self.observed.incidents.is_lost(name, key)) {
-                return Invariant::IncidentsResolved.violated(format!("{key} stays open at {name}"));
-            }
-        }
-        let has_alerts = |files: &Disk| {
-            !(files.alerts.reported.is_empty()
-                && files.alerts.waiting.is_empty()
-                && files.alerts.deferred.is_empty()
-                && files.alerts.shared.is_empty())
-        };
-        match (0..self.hosts.len()).find(|index| has_alerts(&self.hosts[*index].disk)) {
-            Some(index) => Invariant::AlertsCleared
-                .violated(format!("ns{index} keeps its alerts: {:?}", self.hosts[index].disk.alerts)),
-            None => Ok(()),
-        }
     }
 
     fn query(&mut self, index: usize, snapshot: &Snapshot, query: &TestQuery) -> TestResponse {

@@ -25,8 +25,6 @@ pub(super) struct Machine {
     keeps_ipv6: bool,
     /// Whether its address has been without a running machine.
     has_been_down: bool,
-    /// Whether a nameserver has returned the machine since its last eviction. A frozen machine keeps its clients.
-    pub(super) has_clients: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,10 +87,17 @@ impl Site {
         (self.fault != ListFault::Unavailable).then(|| entries.collect())
     }
 
+    /// Removes the machines whose addresses may be reused.
+    pub(super) fn release_addresses(&mut self, second: u64) -> Vec<IpAddr> {
+        let is_gone =
+            |machine: &Machine| second >= machine.stops_at.max(machine.leaves_at) + REUSE_DELAY_SECS;
+        let gone = self.machines.iter().filter(|(_, machine)| is_gone(machine)).map(|(ip, _)| *ip).collect();
+        self.machines.retain(|_, machine| !is_gone(machine));
+        gone
+    }
+
     /// Changes the machines or the inventory, and returns a description.
     pub(super) fn change_randomly(&mut self, rng: &mut SeededRng, second: u64) -> String {
-        self.machines
-            .retain(|_, machine| second < machine.stops_at.max(machine.leaves_at) + REUSE_DELAY_SECS);
         let has_space = self.machines.len() < MACHINES_MAX;
         let mut selected: Vec<_> =
             self.machines.values_mut().filter(|machine| second < machine.leaves_at).collect();
@@ -161,15 +166,8 @@ impl Site {
         let address = addresses.find(|ip| !self.machines.contains_key(ip)).unwrap();
         let has_been_down = Some(address) <= self.last_address;
         self.last_address = self.last_address.max(Some(address));
-        let machine = Machine {
-            name,
-            has_booted,
-            has_been_down,
-            stops_at: NEVER,
-            leaves_at: NEVER,
-            keeps_ipv6: false,
-            has_clients: false,
-        };
+        let machine =
+            Machine { name, has_booted, has_been_down, stops_at: NEVER, leaves_at: NEVER, keeps_ipv6: false };
         self.machines.insert(address, machine);
     }
 }
