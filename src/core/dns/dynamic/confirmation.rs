@@ -52,6 +52,7 @@ impl<Peer: Clone + PartialEq> PendingConfirmation<Peer> {
         is_reachable: impl Fn(&Peer) -> bool,
     ) -> ConfirmationStatus<Peer> {
         self.awaited.retain(|peer| elapsed < MIN_WAIT || is_reachable(peer));
+        self.in_handover.retain(&is_reachable);
         if self.awaited.is_empty() && self.in_handover.is_empty() {
             ConfirmationStatus::Confirmed
         } else if elapsed < REPLICATION_TIMEOUT {
