@@ -126,8 +126,8 @@ fn approximate_state(status: &ServerStatus) -> LiveState {
             without_hold_down: verdict,
             draining: target.drain,
             never_up: target.is_starting,
-            age_s: target.age_s,
-            cause: target.cause.clone(),
+            age_s: target.health().age_s,
+            cause: target.health().cause.clone(),
             ..LiveTargetHealth::default()
         }
     };

@@ -344,7 +344,8 @@ fn nameserver_row(server: &NameserverStatus, local: &NameserverStatus) -> Vec<St
     let compare = |theirs: &str, ours: &str| if theirs == ours { "same" } else { "differs" }.to_owned();
     let config = match server.edition {
         edition @ 1.. if edition != local.edition => format!("differs (edition {edition})"),
-        _ => compare(&server.files, &local.files),
+        _ if server.has_same_config(local) => "same".into(),
+        _ => "differs".into(),
     };
     vec![
         server.server.clone(),

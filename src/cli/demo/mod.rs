@@ -313,18 +313,14 @@ fn print_nodes(server: &Server) {
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         for target_state in &pools.targets {
             let key = &target_state.target.spec.key;
-            let cause = target_state
-                .local_verdict
-                .current_cause()
-                .map(|cause| format!("  {cause}"))
-                .unwrap_or_default();
+            let cause = target_state.health.cause().map(|cause| format!("  {cause}")).unwrap_or_default();
             print_stdout(format_args!(
                 "{:<5} {:<7} {:<18} {:<7} {:<8}{cause}\n",
                 cluster.key,
                 key.node,
                 key.address.to_string(),
                 key.check,
-                target_state.local_verdict.verdict.as_str()
+                target_state.health.status.verdict.as_str()
             ));
         }
     }

@@ -94,8 +94,8 @@ fn describe_problems(target: &TargetStatus) -> String {
     let expires = |days: u64| format!("certificate expires in {}", format_count(days as usize, "day"));
     let days_left = target.certificate_days_left.filter(|_| target.certificate_ends_soon == Some(true));
     let parts = [
-        target.cause.clone(),
-        target.held_down_for_s.map(hold_down),
+        target.health().cause.clone(),
+        target.health().held_down_for_s.map(hold_down),
         target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
         target.drain.then(|| "draining at the node's request".into()),
         target.warning.clone(),
@@ -106,7 +106,7 @@ fn describe_problems(target: &TargetStatus) -> String {
 }
 
 pub(crate) fn has_problem(target: &TargetStatus) -> bool {
-    target.verdict != DisplayState::Up || !describe_problems(target).is_empty()
+    target.health().verdict != DisplayState::Up || !describe_problems(target).is_empty()
 }
 
 pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
@@ -128,8 +128,8 @@ pub(crate) fn rows_by_node<'v>(
     for (cluster, target) in targets {
         let row = target_row(cluster, target);
         // Durations differ from address to address.
-        let cause = strip_digits(target.cause.as_deref().unwrap_or_default());
-        let is_held_down = target.held_down_for_s.is_some();
+        let cause = strip_digits(target.health().cause.as_deref().unwrap_or_default());
+        let is_held_down = target.health().held_down_for_s.is_some();
         // A check that counts clients gets its own row, which shows the count.
         let counting_check = target.clients.map(|_| &target.check);
         let problem =
@@ -150,16 +150,21 @@ pub(crate) fn rows_by_node<'v>(
 }
 
 pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
-    let TargetStatus { node, address, check, age_s: age_secs, .. } = target;
+    let TargetStatus { node, address, check, .. } = target;
     let node = format!("{cluster}/{node}");
     let problems = Some(describe_problems(target)).filter(|problems| !problems.is_empty());
-    let details: Vec<String> = problems.into_iter().chain(target.clients.map(format_client_count)).collect();
+    let is_dissenting =
+        target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
+    let dissent = target.local.cause.as_ref().filter(|_| is_dissenting);
+    let dissent = dissent.map(|cause| format!("down only from this nameserver ({cause})"));
+    let details: Vec<String> =
+        problems.into_iter().chain(dissent).chain(target.clients.map(format_client_count)).collect();
     vec![
         node,
         address.clone(),
         check.to_string(),
         target.display_state().display_name().into(),
-        format_age(*age_secs),
+        format_age(target.health().age_s),
         details.join("; "),
     ]
 }

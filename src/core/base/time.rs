@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// One moment on both of a server's clocks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CurrentTime {
     /// The monotonic clock.
     pub instant: Instant,
@@ -12,6 +12,22 @@ pub struct CurrentTime {
 }
 
 impl CurrentTime {
+    pub(crate) fn unix_time_at(self, instant: Instant) -> Duration {
+        let (ahead, behind) = (
+            instant.saturating_duration_since(self.instant),
+            self.instant.saturating_duration_since(instant),
+        );
+        self.unix_time.saturating_add(ahead).saturating_sub(behind)
+    }
+
+    /// Returns the present if the monotonic clock cannot represent `unix_time`.
+    pub(crate) fn instant_at(self, unix_time: Duration) -> Instant {
+        let ahead = self.instant.checked_add(unix_time.saturating_sub(self.unix_time));
+        ahead
+            .and_then(|ahead| ahead.checked_sub(self.unix_time.saturating_sub(unix_time)))
+            .unwrap_or(self.instant)
+    }
+
     pub(crate) fn unix_ms(self) -> u64 {
         duration_to_millis(self.unix_time)
     }

@@ -5,6 +5,7 @@
 //!                                                         \--> one queue per notifier
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,9 @@ pub struct StoredAlerts {
     /// The open incidents of all fleet members.
     #[serde(default)]
     pub shared: Arc<SharedIncidents>,
+    /// The groups whose incidents were opened outside a fleet, under this server's own key.
+    #[serde(default)]
+    pub standalone: BTreeSet<Arc<str>>,
 }
 
 /// What the caller of a step must log, pass on and store.
@@ -110,6 +114,13 @@ impl AlertCoordinator {
     ) -> AlertActions {
         self.update_conditions(snapshot, server_conditions, active, time);
         let due = self.manager.tick(time.unix_time);
+        if self.last_shared.is_none() {
+            let has_been_member = fleet.with_member(|member, _| !member.is_new_member()).unwrap_or(false);
+            // Earlier releases did not store which groups were reported outside a fleet.
+            let reported =
+                self.stored.reported.iter().map(|alert| &alert.group.name).filter(|_| !has_been_member);
+            self.dedup.restore_standalone_groups(self.stored.standalone.iter().chain(reported));
+        }
         let reports = fleet.with_member(|member, time| member.notification_reports(time.instant));
         let is_in_fleet = reports.is_some();
         if is_in_fleet {
@@ -148,7 +159,10 @@ impl AlertCoordinator {
         }
         self.stored_revisions = revisions;
         let (reported, waiting) = (self.manager.alerts_to_store(), queues.undelivered());
-        let current = StoredAlerts { reported, waiting, incidents, deferred, shared };
+        let standalone =
+            if self.last_shared.is_some() { dedup.standalone_groups() } else { &stored.standalone };
+        let current =
+            StoredAlerts { reported, waiting, incidents, deferred, shared, standalone: standalone.clone() };
         (current != *self.stored).then(|| {
             self.stored = Arc::new(current);
             Arc::clone(&self.stored)

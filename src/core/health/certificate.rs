@@ -13,19 +13,33 @@ pub struct CertificateExpiry {
     is_expiring_soon: bool,
 }
 
-/// How a target's certificate differs from the previous one.
+/// A change to a target's certificate that operators are notified of, once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CertificateChange {
-    /// The certificate is the first one seen, or has a different expiry time than the previous one. Not
-    /// reported.
-    Other,
-    /// The certificate now expires within the check's `expires_within`. Operators are warned once.
+    /// The certificate now expires within the check's `expires_within`.
     ExpiringSoon,
-    /// The previous certificate was due to expire within `expires_within`, and the new one is not.
+    /// The previous certificate was expiring soon, and the new one is not.
     Renewed,
 }
 
+impl CertificateChange {
+    pub(super) fn between(
+        old: Option<CertificateExpiry>,
+        new: Option<CertificateExpiry>,
+    ) -> Option<CertificateChange> {
+        match (old.is_some_and(|old| old.is_expiring_soon), new?.is_expiring_soon) {
+            (false, true) => Some(CertificateChange::ExpiringSoon),
+            (true, false) => Some(CertificateChange::Renewed),
+            _ => None,
+        }
+    }
+}
+
 impl CertificateExpiry {
+    pub(super) fn new(expires_at: Instant, is_expiring_soon: bool) -> CertificateExpiry {
+        CertificateExpiry { expires_at, is_expiring_soon }
+    }
+
     /// Returns when the certificate expires, which is in the past if it already has.
     pub fn expires_at(&self) -> Instant {
         self.expires_at
@@ -35,15 +49,14 @@ impl CertificateExpiry {
         self.is_expiring_soon
     }
 
-    /// Compares a certificate that is valid for `remaining` with the `previous` one, and returns its expiry
-    /// and the change, or `None` if nothing changed. A certificate is expiring soon if `remaining` is less
-    /// than `warn_within`.
+    /// Compares a certificate that is valid for `remaining` with the `previous` one, and returns its expiry,
+    /// or `None` if nothing changed. A certificate is expiring soon if `remaining` is less than `warn_within`.
     pub(crate) fn detect_change(
         previous: Option<CertificateExpiry>,
         remaining: Duration,
         warn_within: Duration,
         now: Instant,
-    ) -> Option<(CertificateExpiry, CertificateChange)> {
+    ) -> Option<CertificateExpiry> {
         let expires_at = now.checked_add(remaining)?;
         let is_same = |previous: &CertificateExpiry| {
             let both_expired = remaining.is_zero() && previous.expires_at <= now;
@@ -56,18 +69,7 @@ impl CertificateExpiry {
         // certificate.
         let expires_at = previous.filter(is_same).map_or(expires_at, |previous| previous.expires_at);
         let is_expiring_soon = expires_at.saturating_duration_since(now) < warn_within;
-        let current = CertificateExpiry { expires_at, is_expiring_soon };
-        match previous {
-            Some(previous) if previous == current => None,
-            Some(CertificateExpiry { is_expiring_soon: true, .. }) if is_expiring_soon => {
-                Some((current, CertificateChange::Other))
-            }
-            Some(CertificateExpiry { is_expiring_soon: true, .. }) => {
-                Some((current, CertificateChange::Renewed))
-            }
-            _ if is_expiring_soon => Some((current, CertificateChange::ExpiringSoon)),
-            _ => Some((current, CertificateChange::Other)),
-        }
+        Some(CertificateExpiry { expires_at, is_expiring_soon }).filter(|current| previous != Some(*current))
     }
 }
 
@@ -85,10 +87,9 @@ mod tests {
         let observe_day = |(day, remaining): (u32, &u32)| {
             let observed =
                 CertificateExpiry::detect_change(previous, DAY * *remaining, WARN_WITHIN, start + DAY * day);
-            if let Some((current, _)) = observed {
-                previous = Some(current);
-            }
-            observed.map(|(_, change)| change)
+            let change = CertificateChange::between(previous, observed);
+            previous = observed.or(previous);
+            change
         };
         (0..).zip(days).map(observe_day).collect()
     }
@@ -96,12 +97,8 @@ mod tests {
     #[test]
     fn approaching_expiry_and_renewal_are_each_reported_once() {
         let changes = daily_changes(&[16, 15, 14, 13, 12, 90, 89]);
-        let (other, expiring, renewed) = (
-            Some(CertificateChange::Other),
-            Some(CertificateChange::ExpiringSoon),
-            Some(CertificateChange::Renewed),
-        );
-        assert_eq!(changes, [other, None, None, expiring, None, renewed, None]);
+        let (expiring, renewed) = (Some(CertificateChange::ExpiringSoon), Some(CertificateChange::Renewed));
+        assert_eq!(changes, [None, None, None, expiring, None, renewed, None]);
     }
 
     #[test]
@@ -115,18 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_expires_soon_again_is_reported_as_another_certificate() {
-        assert_eq!(
-            daily_changes(&[3, 10]),
-            [Some(CertificateChange::ExpiringSoon), Some(CertificateChange::Other)]
-        );
+    fn a_renewal_that_expires_soon_again_is_not_reported() {
+        assert_eq!(daily_changes(&[3, 10]), [Some(CertificateChange::ExpiringSoon), None]);
     }
 
     #[test]
     fn one_second_clock_adjustment_is_not_a_change() {
         let start = Instant::now();
-        let (first, _) =
-            CertificateExpiry::detect_change(None, WARN_WITHIN + DAY, WARN_WITHIN, start).unwrap();
+        let first = CertificateExpiry::detect_change(None, WARN_WITHIN + DAY, WARN_WITHIN, start).unwrap();
         let second = Duration::from_secs(1);
         assert_eq!(
             CertificateExpiry::detect_change(Some(first), WARN_WITHIN + DAY + second, WARN_WITHIN, start),

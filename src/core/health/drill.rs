@@ -13,11 +13,13 @@ pub const MAX_DRILL_DURATION: Duration = Duration::from_secs(600);
 /// A drill ends if nobody has polled its state for this long, since its operator is gone.
 pub const DRILL_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Nodes by their cluster key and node key.
+pub type NodeKeys = BTreeSet<(Arc<str>, Arc<str>)>;
+
 /// The nodes whose probes fail in a drill.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DrilledNodes {
-    /// Cluster and node keys.
-    nodes: BTreeSet<(Arc<str>, Arc<str>)>,
+    nodes: NodeKeys,
     /// When the drill expires.
     until: Instant,
     cause: FailureCause,
@@ -25,8 +27,12 @@ pub struct DrilledNodes {
 
 impl DrilledNodes {
     /// `description` names the drill and its operator in failure causes.
-    pub fn new(nodes: BTreeSet<(Arc<str>, Arc<str>)>, until: Instant, description: &str) -> DrilledNodes {
+    pub fn new(nodes: NodeKeys, until: Instant, description: &str) -> DrilledNodes {
         DrilledNodes { nodes, until, cause: FailureCause::new(DRILL_LAYER, description) }
+    }
+
+    pub fn nodes(&self) -> &NodeKeys {
+        &self.nodes
     }
 
     pub fn with_end_time(&self, until: Instant) -> DrilledNodes {

@@ -11,6 +11,8 @@
 //! state_table      the publisher's view of all targets of a Plan
 //! first_success    whether a target has ever been up; a node from an inventory is starting until then
 //! quorum           combines the votes of all nameservers of a fleet into one verdict
+//! shared_details   the cause, slowness and certificate that the probing nameservers share
+//! record           the result of both, which all decisions and views use
 //! failback         clusters that have failed and wait for a manual failback
 //! segments         the HLS segments that each target lists, for comparison between nodes
 //! quality          latency and loss to each cluster    TargetResult -> PathQuality (PathStats for each target)
@@ -38,9 +40,11 @@ pub mod probe_lag;
 pub(crate) mod probe_timer;
 pub mod quality;
 pub mod quorum;
+pub mod record;
 pub(crate) mod reprobe_budget;
 pub mod scheduler;
 pub mod segments;
+pub mod shared_details;
 pub mod stalls;
 pub mod state_machine;
 pub mod state_table;

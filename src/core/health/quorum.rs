@@ -18,10 +18,13 @@ use std::time::Duration;
 
 use siphasher::sip::SipHasher13;
 
+use super::drill::NodeKeys;
 use super::failback::FailbackRecords;
+use super::shared_details::DetailsByCluster;
 use super::state_machine::VerdictTracker;
 use super::target::{ProbeTarget, TargetKey};
 use super::verdict::{DRILL_LAYER, Verdict};
+use crate::base::time::CurrentTime;
 
 /// The maximum number of vantage regions in clusters.toml.
 pub const MAX_VANTAGES: usize = 32;
@@ -198,7 +201,11 @@ impl ClusterVotes {
 /// Hashes each target separately, so that nameservers with different lists of nodes can still count each
 /// other's votes on those that they share.
 pub fn hash_each_target<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> Vec<u64> {
-    targets.map(|target| fingerprint_targets(std::iter::once(target))).collect()
+    targets.map(hash_target).collect()
+}
+
+pub fn hash_target(target: &ProbeTarget) -> u64 {
+    fingerprint_targets(std::iter::once(target))
 }
 
 /// Hashes a cluster's targets and their order. Nameservers count each other's votes if this shows that they
@@ -222,7 +229,7 @@ pub fn fingerprint_targets<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -
 pub type VotesByCluster = BTreeMap<Arc<str>, Arc<ClusterVotes>>;
 
 /// Another vantage point that is reachable from this nameserver and does not consider itself isolated.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumPeer {
     /// The name of its nameserver.
     pub name: Arc<str>,
@@ -230,6 +237,7 @@ pub struct QuorumPeer {
     pub region: Arc<str>,
     /// Its votes, by cluster.
     pub cluster_votes: Arc<VotesByCluster>,
+    pub cluster_details: Arc<DetailsByCluster>,
     /// The peer's record of which clusters with manual failback have failed.
     pub failbacks: Arc<FailbackRecords>,
 }
@@ -245,6 +253,8 @@ pub struct Quorum {
     pub peers: Vec<QuorumPeer>,
     /// The vantage points that share this region's probes, including this one.
     pub region_probers: Vec<Arc<str>>,
+    /// When the quorum was built, which places the Unix times in the peers' details on the monotonic clock.
+    pub built_at: Option<CurrentTime>,
 }
 
 /// The index of each voter's region: its position among the vantage regions of clusters.toml, or a higher
@@ -327,7 +337,7 @@ impl Quorum {
             (Arc::clone(cluster), probers.cloned().collect())
         };
         let probers = clusters.map(cluster_probers).collect();
-        ProbeAssignment { name: Arc::clone(&self.name), probers, unshared_checks: Vec::new() }
+        ProbeAssignment { name: Arc::clone(&self.name), probers, ..ProbeAssignment::default() }
     }
 }
 
@@ -339,6 +349,8 @@ pub(crate) struct ProbeAssignment {
     probers: BTreeMap<Arc<str>, Vec<Arc<str>>>,
     /// The keys of the checks whose targets every nameserver probes.
     unshared_checks: Vec<Arc<str>>,
+    /// A drill works by failing this nameserver's probes, so it must probe these nodes.
+    drilled_nodes: NodeKeys,
 }
 
 impl ProbeAssignment {
@@ -346,9 +358,14 @@ impl ProbeAssignment {
         ProbeAssignment { unshared_checks, ..self }
     }
 
+    pub(crate) fn with_drilled_nodes(self, drilled_nodes: NodeKeys) -> ProbeAssignment {
+        ProbeAssignment { drilled_nodes, ..self }
+    }
+
     /// If more than two nameservers of a region could probe `key`, two are chosen by hash.
     pub(crate) fn should_probe(&self, key: &TargetKey) -> bool {
-        if self.unshared_checks.contains(&key.check) {
+        let node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
+        if self.unshared_checks.contains(&key.check) || self.drilled_nodes.contains(&node) {
             return true;
         }
         let Some(probers) =
@@ -537,9 +554,9 @@ mod tests {
     fn two_vantage_points_probe_each_target_and_few_targets_move_when_one_leaves() {
         let names: Vec<Arc<str>> = (1..=5).map(|number| format!("ns{number}").into()).collect();
         let assignment = |name: &Arc<str>, probers: &[Arc<str>]| ProbeAssignment {
-            unshared_checks: Vec::new(),
             name: name.clone(),
             probers: BTreeMap::from([("sin".into(), probers.to_vec())]),
+            ..ProbeAssignment::default()
         };
         let key = |node: u8| TargetKey {
             cluster: "sin".into(),

@@ -1,6 +1,7 @@
 //! The publisher's table of the health of all targets of a Plan, as reported by the probe scheduler
 //! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
 
+pub(crate) mod records;
 pub mod transfer;
 
 use std::collections::HashMap;
@@ -8,12 +9,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::certificate::{CertificateChange, CertificateExpiry};
+use super::certificate::CertificateExpiry;
 use super::check::{CheckKind, HealthCheck};
 use super::composite::combine_verdicts;
 use super::first_success::{FirstSuccess, UpHistory};
 use super::probe_details::{ProbeDetail, SelfReport};
 use super::quorum::{MAX_VOTE_PROPAGATION, QuorumResult, TargetVote, VoteStatus, is_drilled};
+use super::record::HealthRecord;
 use super::scheduler::ProbeListEntry;
 use super::state_machine::VerdictTracker;
 use super::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
@@ -33,6 +35,12 @@ pub struct HealthTable {
 #[derive(Clone, Debug)]
 struct HealthTableEntry {
     target: ProbeTarget,
+    record: HealthRecord,
+    /// Whether the status in `record` is the fleet's, or was until the other voters left.
+    has_fleet_record: bool,
+    /// Whether the target was starting when `record` was last updated.
+    was_starting: bool,
+    /// This nameserver's own results, like the next two fields.
     status: TargetVerdict,
     certificate: Option<CertificateExpiry>,
     self_report: SelfReport,
@@ -52,6 +60,7 @@ struct HealthTableEntry {
 /// How long this nameserver's last verdict stays valid after a handoff, if no other nameserver votes on the
 /// target.
 const HANDOFF_GRACE: Duration = Duration::from_secs(30);
+const RESTORED_HANDOFF_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 struct FleetVerdict {
@@ -62,7 +71,7 @@ struct FleetVerdict {
 
 /// The status that a target had before [`HealthTable::simulate_verdict`] replaced it.
 #[derive(Debug)]
-pub(crate) struct SavedTargetStatus(TargetId, TargetVerdict, Option<FleetVerdict>);
+pub(crate) struct SavedTargetStatus(TargetId, HealthTableEntry);
 
 /// The verdict of a pool's check on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +88,7 @@ pub(crate) struct MemberVerdict {
     pub is_draining: bool,
     /// Whether the member is held down and fails most of its probes.
     pub is_mostly_failing: bool,
-    /// See [`VerdictTracker::is_slow`]. This is not part of the fleet's vote.
+    /// Whether any nameserver that probes the member finds it [slow](VerdictTracker::is_slow).
     pub is_slow: bool,
     pub is_drilled: bool,
     /// Bit n is set if the vantage points of region n see the opposite of `without_hold_down`. 0 without a
@@ -135,6 +144,9 @@ impl HealthTable {
                     let self_report = SelfReport::default();
                     let has_been_up = history.has_been_up(&target.spec.key).unwrap_or(false);
                     HealthTableEntry {
+                        record: HealthRecord::new(status.tracker.dated_verdict()),
+                        has_fleet_record: false,
+                        was_starting: target.is_discovered && !has_been_up,
                         target,
                         status,
                         certificate: None,
@@ -196,22 +208,28 @@ impl HealthTable {
         &self.entry(id).target
     }
 
-    pub fn status(&self, id: TargetId) -> &TargetVerdict {
-        &self.entry(id).status
+    /// Returns the verdict that responses use, or that a reload carries over. Suspect counts as up.
+    pub(crate) fn up_or_down(&self, id: TargetId) -> Option<Verdict> {
+        self.entry(id).status.up_or_down()
     }
 
-    /// Returns this nameserver's own verdict.
+    /// Returns `false` if this nameserver cannot probe the target.
+    pub(crate) fn is_awaiting_first_result(&self, id: TargetId) -> bool {
+        self.entry(id).status.is_awaiting_first_result()
+    }
+
+    /// See [`VerdictTracker::is_unconfirmed`].
+    pub(crate) fn is_unconfirmed(&self, id: TargetId) -> bool {
+        self.entry(id).status.tracker.is_unconfirmed()
+    }
+
+    pub(crate) fn is_drilled(&self, id: TargetId) -> bool {
+        is_drilled(&self.entry(id).status.tracker)
+    }
+
+    /// Returns the status in the target's record.
     pub fn dated_verdict(&self, id: TargetId) -> DatedVerdict {
-        self.entry(id).status.tracker.dated_verdict()
-    }
-
-    /// Returns the expiry of the certificate that the target last presented.
-    pub(crate) fn certificate(&self, id: TargetId) -> Option<CertificateExpiry> {
-        self.entry(id).certificate
-    }
-
-    pub(crate) fn self_report(&self, id: TargetId) -> &SelfReport {
-        &self.entry(id).self_report
+        self.entry(id).record.status.clone()
     }
 
     /// `is_withdrawn` returns whether an operator has taken an address's node out of rotation.
@@ -277,7 +295,9 @@ impl HealthTable {
             entry.first_success = FirstSuccess::Seen;
         }
         if let (FirstSuccess::Pending, Some(fleet)) = (entry.first_success, &mut entry.fleet_verdict) {
-            if entry.target.is_discovered {
+            if entry.target.is_discovered && entry.handoff_expiry.is_some() {
+                entry.first_success = FirstSuccess::Seen;
+            } else if entry.target.is_discovered {
                 // Nameservers vote on such a node only once it has been up, so any vote is proof of that.
                 let check = &entry.target.spec.check;
                 let rise_time = check.interval * (check.rise + 1) + check.timeout;
@@ -303,6 +323,11 @@ impl HealthTable {
         if matches!(entry.first_success, FirstSuccess::SeenByPeers(deadline) if deadline <= now) {
             entry.first_success = FirstSuccess::Seen;
         }
+    }
+
+    pub(crate) fn assume_has_been_up(&mut self, id: TargetId) {
+        let entry = &mut self.entries[id.0 as usize];
+        (entry.first_success, entry.was_starting) = (FirstSuccess::Seen, false);
     }
 
     /// Treats every probed address as having been up, so that a simulated failure is not mistaken for a node
@@ -368,6 +393,9 @@ impl HealthTable {
         let entry = &mut self.entries[target.0 as usize];
         entry.handoff_expiry = None;
         let previous = std::mem::replace(&mut entry.status, status.clone());
+        if !entry.has_fleet_record {
+            entry.use_local_status();
+        }
         let routing_state = |status: &TargetVerdict| {
             let tracker = &status.tracker;
             let raw = tracker.raw_verdict().verdict;
@@ -396,15 +424,14 @@ impl HealthTable {
     ) -> SavedTargetStatus {
         let simulated = TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, now, None));
         let entry = &mut self.entries[target.0 as usize];
-        SavedTargetStatus(target, std::mem::replace(&mut entry.status, simulated), entry.fleet_verdict.take())
+        let saved = SavedTargetStatus(target, entry.clone());
+        (entry.status, entry.fleet_verdict) = (simulated, None);
+        entry.use_local_status();
+        saved
     }
 
-    pub(crate) fn undo_simulation(
-        &mut self,
-        SavedTargetStatus(target, before, fleet_verdict): SavedTargetStatus,
-    ) {
-        let entry = &mut self.entries[target.0 as usize];
-        (entry.status, entry.fleet_verdict) = (before, fleet_verdict);
+    pub(crate) fn undo_simulation(&mut self, SavedTargetStatus(target, before): SavedTargetStatus) {
+        self.entries[target.0 as usize] = before;
     }
 
     /// Abstains while a discovered node is still booting.
@@ -421,7 +448,7 @@ impl HealthTable {
         self.entry(target).member_verdict()
     }
 
-    /// If `quorum` is `None`, this nameserver's own verdict applies.
+    /// If `quorum` is `None`, this nameserver's own verdict applies. `is_draining` is what the peers report.
     ///
     /// Returns when to call this again: disagreement between nameservers makes an address suspect only
     /// temporarily, and this nameserver's last verdict on an address that others probe expires.
@@ -436,10 +463,10 @@ impl HealthTable {
         let previous = entry.fleet_verdict.take();
         let Some(QuorumResult { is_down, is_held, is_split, is_mostly_failing, dissenting_regions }) = quorum
         else {
-            if let (Some(until), Some(previous)) = (&mut entry.handoff_expiry, previous) {
+            if let (Some(until), Some(_)) = (&mut entry.handoff_expiry, previous) {
                 // The nameservers that probed this target are gone. Their verdict applies until this one has
                 // its own.
-                (entry.status.effective, *until) = (previous.member.verdict, now + HANDOFF_GRACE);
+                *until = now + HANDOFF_GRACE;
             }
             let expiry = entry.handoff_expiry.filter(|until| *until > now);
             if entry.handoff_expiry.is_some() && expiry.is_none() {
@@ -475,12 +502,15 @@ impl HealthTable {
             without_hold_down,
             recovered_at,
             is_released: false,
-            is_draining,
+            is_draining: is_draining || local.is_draining,
             is_mostly_failing,
             is_slow: local.is_slow,
             is_drilled: false,
             dissenting_regions,
         };
+        if entry.handoff_expiry.is_some() {
+            entry.status.effective = verdict;
+        }
         entry.fleet_verdict = Some(FleetVerdict { member: member_verdict, split_since });
         until
     }
@@ -500,36 +530,39 @@ impl HealthTable {
         entry.is_held_out = verdict == Verdict::Down && entry.member_verdict().is_passing();
     }
 
-    /// Discards the local verdict on a target that other nameservers now probe. Responses keep using it
+    /// Discards the local results for a target that other nameservers now probe. Responses keep using the verdict
     /// briefly, until those report theirs.
     pub(crate) fn hand_off_target(&mut self, target: TargetId, now: Instant) {
-        let effective = self.entry(target).member_verdict().verdict;
         let entry = &mut self.entries[target.0 as usize];
-        if entry.handoff_expiry.is_none() {
-            (entry.status, entry.handoff_expiry) =
-                (TargetVerdict { effective, ..TargetVerdict::unknown(now) }, Some(now + HANDOFF_GRACE));
+        if entry.handoff_expiry.is_some() {
+            return;
         }
+        // A verdict from before a restart is not worth more than the time that the peers need for a vote.
+        let grace =
+            if entry.status.tracker.is_unconfirmed() { RESTORED_HANDOFF_GRACE } else { HANDOFF_GRACE };
+        entry.status =
+            TargetVerdict { effective: entry.member_verdict().verdict, ..TargetVerdict::unknown(now) };
+        (entry.handoff_expiry, entry.has_fleet_record) = (Some(now + grace), true);
+        (entry.certificate, entry.self_report) = Default::default();
     }
 
     /// Returns `None` if the target was removed, is now probed differently, or reported the same detail
-    /// before. Loads are compared as whole percentages. The returned change is `CertificateChange::Other` for
-    /// every detail except certificates.
+    /// before. Loads are compared as whole percentages.
     pub(crate) fn record_detail(
         &mut self,
         spec: &ProbeSpec,
         detail: &ProbeDetail,
         now: Instant,
-    ) -> Option<(TargetId, CertificateChange)> {
+    ) -> Option<TargetId> {
         let id = self.find_target(spec)?;
         let entry = &mut self.entries[id.0 as usize];
         let before = entry.self_report.clone();
         match detail {
             ProbeDetail::Certificate { remaining } => {
                 let warn_within = spec.check.kind.tls()?.expires_within;
-                let (current, change) =
-                    CertificateExpiry::detect_change(entry.certificate, *remaining, warn_within, now)?;
-                entry.certificate = Some(current);
-                return Some((id, change));
+                entry.certificate =
+                    Some(CertificateExpiry::detect_change(entry.certificate, *remaining, warn_within, now)?);
+                return Some(id);
             }
             ProbeDetail::Load { used } => entry.self_report.load = Some((used * 100.0).round() / 100.0),
             ProbeDetail::Clients(clients) => entry.self_report.clients = *clients,
@@ -540,14 +573,21 @@ impl HealthTable {
             ProbeDetail::Segments(_) => return None,
             ProbeDetail::Warning(warning) => entry.self_report.warning.clone_from(warning),
         }
-        (entry.self_report != before).then_some((id, CertificateChange::Other))
+        (entry.self_report != before).then_some(id)
     }
 
     /// Returns the verdicts of all addresses that were ever probed or up.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
         let to_stored = |entry: &HealthTableEntry| {
             let (spec, has_been_up) = (&entry.target.spec, entry.first_success.has_been_up());
-            let stored = entry.status.to_stored(spec, has_been_up, now);
+            // The record of a target that peers probe is stored, so that it keeps its start time across a restart.
+            let delegated = entry.handoff_expiry.and(entry.fleet_verdict).map(|_| {
+                let DatedVerdict { verdict, since, cause } = entry.record.status.clone();
+                TargetVerdict::from_tracker(
+                    VerdictTracker::from_verdict(verdict, since, cause).into_unconfirmed(now, None),
+                )
+            });
+            let stored = delegated.as_ref().unwrap_or(&entry.status).to_stored(spec, has_been_up, now);
             stored.or_else(|| has_been_up.then(|| StoredVerdict::without_result(spec)))
         };
         self.entries.iter().filter_map(to_stored).collect()
@@ -570,6 +610,7 @@ impl HealthTable {
             let is_assumed_up = stored.is_empty() && !entry.target.is_discovered;
             entry.first_success =
                 FirstSuccess::from_history(history.has_been_up(&spec.key).unwrap_or(is_assumed_up));
+            entry.was_starting = entry.is_starting();
             let Some(candidates) = by_probe_addr.get(&(spec.probe_addr, spec.check.kind.as_str())) else {
                 continue;
             };
@@ -578,6 +619,7 @@ impl HealthTable {
                 && entry.status.tracker.verdict() == Verdict::Unknown
             {
                 entry.status = status;
+                entry.use_local_status();
             }
         }
     }

@@ -21,6 +21,11 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    /// Ignores the deadline of a suspect verdict.
+    pub(crate) fn has_same_status(self, other: Verdict) -> bool {
+        std::mem::discriminant(&self) == std::mem::discriminant(&other)
+    }
+
     /// Returns the name used in files, logs, metrics and responses.
     pub fn as_str(self) -> &'static str {
         match self {

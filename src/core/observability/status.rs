@@ -283,6 +283,8 @@ pub struct NameserverStatus {
     pub edition: u8,
     /// The digest of the nameserver's configuration.
     pub files: String,
+    /// The digest of the records in the nameserver's zone files, or an empty string if it is unknown.
+    pub zone_records: String,
     /// The digest of the nameserver's databases.
     pub geoip: String,
     /// The digest of the nameserver's health status of all nodes.
@@ -292,6 +294,13 @@ pub struct NameserverStatus {
     /// The nameserver's probe region, or an empty string if it has none.
     pub region: String,
     pub version: String,
+}
+
+impl NameserverStatus {
+    pub fn has_same_config(&self, other: &NameserverStatus) -> bool {
+        let is_comparable = !self.zone_records.is_empty() && !other.zone_records.is_empty();
+        self.files == other.files && (!is_comparable || self.zone_records == other.zone_records)
+    }
 }
 
 impl FleetStatus {

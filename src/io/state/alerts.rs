@@ -1,6 +1,6 @@
 //! Persists reported alerts and undelivered notifications.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +41,8 @@ struct WrittenAlerts<'s> {
     deferred: &'s [DeferredNotification],
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     shared: &'s SharedIncidents,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    standalone: &'s BTreeSet<Arc<str>>,
 }
 
 /// Also fails if the state is too large to be read back.
@@ -56,8 +58,9 @@ pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
     let undelivered = waiting
         .map(|(receiver, queue)| (Arc::clone(receiver), queue.iter().map(&mut intern).collect()))
         .collect();
-    let StoredAlerts { reported, incidents, deferred, shared, .. } = stored;
-    let stored = WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents, deferred, shared };
+    let StoredAlerts { reported, incidents, deferred, shared, standalone, .. } = stored;
+    let stored =
+        WrittenAlerts { told: reported, waiting: BTreeMap::new(), incidents, deferred, shared, standalone };
     let file = AlertsFile { steerdns_alerts: FORMAT_VERSION, state: stored, notifications, undelivered };
     let text = serde_json::to_string(&file)? + "\n";
     if text.len() > MAX_FILE_BYTES {

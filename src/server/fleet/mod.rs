@@ -214,7 +214,12 @@ async fn run_event_loop(
         run_id,
     });
     fleet.publish_certificate();
+    let has_predecessor = fleet.shared.stats.state.readiness.lifecycle().has_predecessor;
     fleet.update(|member, time| {
+        if !has_predecessor {
+            // The previous run may have stopped during a handover.
+            member.end_handover(time);
+        }
         member.publish_region(time);
         member.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal, time);
     });
@@ -266,7 +271,7 @@ async fn run_event_loop(
                 fleet.gossip_received.send_replace(());
             }
         }
-        let quorum = fleet.member().update_quorum(Instant::now());
+        let quorum = fleet.member().update_quorum(read_clocks());
         if let Some(quorum) = quorum
             && !fleet.shared.requests.send_event(PublisherEvent::QuorumChanged(quorum)).await
         {

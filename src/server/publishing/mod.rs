@@ -118,6 +118,7 @@ impl PublishingTask {
                 Some(request) = self.requests.recv() => self.handle_request(request, &mut deferred),
                 () = wait_for_shutdown(&mut self.context.shutdown) => break,
             }
+            self.publisher.set_drilled_nodes(&self.drill_runner.drilled_nodes(), Instant::now());
             let (snapshot, changes) = self.publisher.publish(Instant::now());
             let has_changes = snapshot.is_some() || !changes.verdicts.is_empty();
             if let Some(snapshot) = snapshot {
@@ -143,7 +144,7 @@ impl PublishingTask {
                 lock_quality(&self.context.quality).record_result(&observation);
                 local_failures.log_if_local_failure(&observation, observation.timed.timestamp);
             }
-            is_dirty |= !changes.verdicts.is_empty() || deferred.clock_stepped;
+            is_dirty |= changes.has_new_verdicts() || deferred.clock_stepped;
             self.finish_publish(&changes, deferred);
             if saved_at.elapsed() >= if is_dirty { CHANGED_SAVE_INTERVAL } else { IDLE_SAVE_INTERVAL } {
                 let save = if is_dirty { VerdictsSaver::save_all } else { VerdictsSaver::refresh };

@@ -232,15 +232,15 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
         .add_sample(&[], balance.reranking.shortage);
 }
 
-/// Writes this server's own verdicts: 1 if up or suspect, 0 if down, NaN if unknown. Omits nodes from an
+/// Writes the status of each health record: 1 if up or suspect, 0 if down, NaN if unknown. Omits nodes from an
 /// inventory that are still booting, so that dashboards and alerting rules do not count them as down.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
-    let help = "Result of a health check for a node address, as seen by this nameserver: 1 if up or \
-                suspect, 0 if down, NaN if unknown.";
+    let help = "Result of a health check for a node address: 1 if up or suspect, 0 if down, NaN if unknown. \
+                In a fleet, this is the result of the vote.";
     let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
     let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     for target_state in targets.filter(|state| !state.is_starting) {
-        let up = match target_state.local_verdict.verdict {
+        let up = match target_state.health.status.verdict {
             Verdict::Up | Verdict::Suspect { .. } => 1.0,
             Verdict::Down => 0.0,
             Verdict::Unknown => f64::NAN,
@@ -291,7 +291,7 @@ fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: In
                 based on the certificate most recently seen at the node's address.";
     let mut expiry = text.family("steerdns_certificate_expiry_seconds", MetricKind::Gauge, help);
     for target_state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
-        let Some(certificate) = target_state.certificate else { continue };
+        let Some(certificate) = target_state.health.certificate else { continue };
         let address = target_state.target.spec.format_address();
         let seconds = certificate.expires_at().saturating_duration_since(now).as_secs();
         expiry.add_sample(&target_labels(&target_state.target.spec.key, &address), seconds);

@@ -12,7 +12,6 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::certificate::CertificateExpiry;
 use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
 use steerdns_core::health::probe_lag::LAG_ALERT_THRESHOLD;
-use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::display_state::{
     ClusterNodeStates, DisplayState, collect_node_states,
 };
@@ -237,29 +236,23 @@ fn target_status(
         address: state.target.spec.format_address(),
         check: Arc::clone(&state.target.spec.key.check),
         probe: state.target.spec.format_probe_endpoint(),
-        verdict: state.local_verdict.verdict.into(),
+        fleet: Some(state.health.summarize(now)),
+        local: state.local.summarize(now),
         counts_as: state.effective_verdict.into(),
-        age_s: now.saturating_duration_since(state.local_verdict.since).as_secs(),
-        decided_within_s: match state.local_verdict.verdict {
-            Verdict::Suspect { until } => Some(until.saturating_duration_since(now).as_secs_f64()),
-            _ => None,
-        },
-        cause: state.local_verdict.current_cause().map(ToString::to_string),
-        relapses: state.flap_count,
-        held_down_for_s: state
-            .hold_down_until
-            .filter(|until| *until > now)
-            .map(|until| seconds_until(until, now)),
         active_override: effective.and_then(Option::as_ref).map(|node_override| status::NodeOverrideStatus {
             verdict: node_override.kind.keyword().into(),
             why: Arc::clone(&node_override.reason),
         }),
-        certificate_days_left: state.certificate.map(|certificate| days_until_expiry(&certificate, now)),
-        certificate_ends_soon: state.certificate.map(|certificate| certificate.is_expiring_soon()),
-        load: state.self_report.load,
-        clients: state.self_report.clients,
-        drain: state.self_report.drain,
+        certificate_days_left: state
+            .health
+            .certificate
+            .map(|certificate| days_until_expiry(&certificate, now)),
+        certificate_ends_soon: state.health.certificate.map(|certificate| certificate.is_expiring_soon()),
+        load: state.health.self_report.load,
+        clients: state.health.self_report.clients,
+        drain: state.health.self_report.drain,
         warning: state
+            .health
             .self_report
             .warning
             .as_deref()

@@ -132,7 +132,7 @@ fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Insta
         snapshot.plan.inventory.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
     let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let unhealthy: HashMap<&TargetKey, Verdict> = targets
-        .map(|status| (&status.target.spec.key, status.local_verdict.verdict_for_path_stats()))
+        .map(|status| (&status.target.spec.key, status.local.verdict_for_path_stats()))
         .filter(|(_, verdict)| *verdict != Verdict::Up)
         .collect();
     let verdict = |key: &TargetKey| unhealthy.get(key).copied().unwrap_or(Verdict::Up);

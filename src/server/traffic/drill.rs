@@ -18,6 +18,7 @@ use steerdns_core::authority::plan::ServiceRoute;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::authority::snapshot::{PoolSnapshot, Snapshot};
+use steerdns_core::health::drill::NodeKeys;
 use steerdns_core::health::drill::{DRILL_POLL_TIMEOUT, DrilledNodes, MAX_DRILL_DURATION};
 use steerdns_core::health::overrides::MAX_TEXT_CHARS;
 use steerdns_core::health::target::TargetKey;
@@ -228,7 +229,7 @@ impl DrillRunner {
             let key = &status.target.spec.key;
             is_drilled(&status.target)
                 && in_rotation.contains(&key.address)
-                && status.local_verdict.verdict != Verdict::Down
+                && status.health.status.verdict != Verdict::Down
         });
         let run = DrillRun {
             // Use 53 bits so that every JSON parser preserves the number exactly.
@@ -260,6 +261,11 @@ impl DrillRunner {
         let id = Some(run.id);
         self.latest = Some(run);
         Ok(DrillDescription { state: DrillState::Running, id, ..preview })
+    }
+
+    /// The result is empty unless a drill is running.
+    pub(crate) fn drilled_nodes(&self) -> NodeKeys {
+        self.drilled_nodes.borrow().as_ref().map(|drilled| drilled.nodes().clone()).unwrap_or_default()
     }
 
     fn stop_drill(&mut self, reason: &'static str, now: Instant) {

@@ -79,6 +79,7 @@ fn peer_votes(sim: &SimServer, status_for: impl Fn(&str) -> VoteStatus) -> Arc<V
 /// Delivers the votes of these peers, all in the server's own region.
 fn receive_votes(sim: &mut SimServer, peer_list: &[(&str, Arc<VotesByCluster>)]) {
     let to_peer = |(name, votes): &(&str, Arc<VotesByCluster>)| QuorumPeer {
+        cluster_details: Arc::default(),
         name: (*name).into(),
         region: "".into(),
         cluster_votes: Arc::clone(votes),
@@ -93,6 +94,7 @@ fn receive_votes(sim: &mut SimServer, peer_list: &[(&str, Arc<VotesByCluster>)])
         region: "".into(),
         peers,
         region_probers: sharers,
+        built_at: None,
     })));
 }
 

@@ -459,6 +459,23 @@ fn dead_node_keeps_its_alert_while_the_list_is_empty_but_not_after_scaling_to_ze
 }
 
 #[test]
+fn failed_node_that_was_missing_only_from_an_empty_list_is_still_failed() {
+    // Node 1 fails while it is listed, and node 2 while the list is empty, which also looks like scaling in.
+    for (empty_secs, expected) in [(5, 2), (3600, 1)] {
+        let mut sim = start_with_ten_nodes();
+        fail_checks(&mut sim, 1..=1);
+        list_hosts(&mut sim, []);
+        fail_checks(&mut sim, 2..=2);
+        sim.advance(Duration::from_secs(empty_secs));
+        pass_checks(&mut sim, 3..=3);
+        list_hosts(&mut sim, 1..=10);
+        fail_checks(&mut sim, 1..=2);
+        let node_alerts = alert_kinds(&sim).into_iter().filter(|kind| *kind == AlertKind::NodeDown).count();
+        assert_eq!(node_alerts, expected, "after {empty_secs} s");
+    }
+}
+
+#[test]
 fn empty_list_keeps_dead_nodes_next_to_a_drained_or_booting_one() {
     let mut sim = start_with_ten_nodes();
     list_hosts(&mut sim, 1..=11);

@@ -105,6 +105,7 @@ fn receive_votes<const N: usize>(sim: &mut SimServer, targets: &[ProbeTarget], s
         target_hashes: hash_each_target(targets.iter()),
     };
     let peer = QuorumPeer {
+        cluster_details: Arc::default(),
         name: "ns2".into(),
         region: "".into(),
         cluster_votes: Arc::new([(Arc::from("sin"), Arc::new(votes))].into()),
@@ -129,7 +130,7 @@ fn booting_node_is_silent_until_it_rises_and_ordinary_afterward() {
     sim.bring_down(&targets[0]);
     assert_eq!(sin_states(&sim), [DisplayState::Down, DisplayState::Starting]);
     assert_eq!(alert_kinds(&sim).iter().filter(|kind| **kind == AlertKind::NodeDown).count(), 1);
-    assert_eq!(sim.snapshot.pools[0].targets[0].flap_count, 0, "booting was not a failure");
+    assert_eq!(sim.snapshot.pools[0].targets[0].health.flap_count, 0, "booting was not a failure");
 }
 
 #[test]

@@ -223,6 +223,7 @@ fn build_peer(sim: &SimServer, region: &str, down: &BTreeSet<IpAddr>) -> QuorumP
         (Arc::<str>::from(*key), Arc::new(votes))
     });
     QuorumPeer {
+        cluster_details: Arc::default(),
         name: region.into(),
         region: region.into(),
         cluster_votes: Arc::new(cluster_votes.collect()),
@@ -275,7 +276,7 @@ fn special_states(snapshot: &Snapshot) -> Vec<&'static str> {
     let pools = || snapshot.pools.iter().flat_map(|pools| &pools.pools);
     let states = [
         ("down", targets().any(|state| state.effective_verdict == Verdict::Down)),
-        ("draining", targets().any(|state| state.self_report.drain)),
+        ("draining", targets().any(|state| state.health.self_report.drain)),
         ("failback", pools().any(|pool| pool.failback_pending.is_some())),
         ("override", !snapshot.overrides.is_empty()),
         ("regional", !snapshot.regional_pools.is_empty()),

@@ -196,6 +196,7 @@ fn exchange_failback_state(fleet: &mut [SimServer], seconds: u64) {
         for (index, sim) in fleet.iter_mut().enumerate() {
             let others = failbacks_by_server.iter().enumerate().filter(|(other, _)| *other != index);
             let peers = others.map(|(other, failbacks)| QuorumPeer {
+                cluster_details: Arc::default(),
                 name: format!("ns{other}").into(),
                 region: "".into(),
                 cluster_votes: Arc::default(),

@@ -254,9 +254,8 @@ impl PathSimulation {
         let clusters: Vec<Arc<str>> =
             snapshot.plan.inventory.clusters.iter().map(|cluster| cluster.key.clone()).collect();
         let states = snapshot.pools.iter().flat_map(|pools| &pools.targets);
-        let verdicts: HashMap<&TargetKey, Verdict> = states
-            .map(|state| (&state.target.spec.key, state.local_verdict.verdict_for_path_stats()))
-            .collect();
+        let verdicts: HashMap<&TargetKey, Verdict> =
+            states.map(|state| (&state.target.spec.key, state.local.verdict_for_path_stats())).collect();
         let paths =
             compute_path_quality(&self.quality.collect_recent_stats(|key| verdicts[key], now), &clusters);
         let rerankings = self.reranker.rerank_lists(

@@ -17,7 +17,6 @@ use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::authority::snapshot::name_groups::{LISTED_NAMES_MAX, NameGroup, collect_name_groups};
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::health::verdict::DRILL_LAYER;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
@@ -273,9 +272,7 @@ impl ClusterNodeFlags {
         let is_absent = |state: &TargetState| {
             state.is_starting || cluster.nodes[usize::from(state.target.node)].origin.is_delisted()
         };
-        let is_drilled = |state: &TargetState| {
-            state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
-        };
+        let is_drilled = |state: &TargetState| state.health.is_drilled();
         ClusterNodeFlags {
             is_overridden: pools.overrides.iter().any(Option::is_some),
             is_scaled_to_zero: cluster.discovery.is_some() && pools.targets.iter().all(is_absent),

@@ -31,6 +31,7 @@ use crate::dns::wire::qname::QueryName;
 use crate::dns::zone::acme_challenge::{CHALLENGE_TTL_SECS, ChallengeName};
 use crate::dns::zone::denial::DenialMethod;
 use crate::dns::zone::lookup::CompiledZones;
+use crate::dns::zone::record::digest_records;
 use crate::dns::zone::record::{negative_ttl_secs, rtype};
 use crate::dns::zone::tree::{BindingId, RouteId, RrsetTooLargeError, SteeredKind, SteeredName, ZoneRecords};
 use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
@@ -444,6 +445,7 @@ impl UnmappedPlan {
                 origin: zone.origin,
                 serial,
                 soa: soa.cloned(),
+                records_digest: digest_records(&zone.records),
                 records: if is_transferable { zone.records.clone().into() } else { [].into() },
                 steered: steered.iter().map(SteeredName::owner_ttl_and_types).collect(),
                 secondaries: zone.secondaries,

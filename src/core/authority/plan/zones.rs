@@ -41,6 +41,8 @@ pub struct ServedZone {
     pub dynamic: Option<Arc<DynamicZoneConfig>>,
     /// The records in the zone's file; empty if the zone is not transferable.
     pub records: Arc<[Record]>,
+    /// See [`digest_records`](crate::dns::zone::record::digest_records).
+    pub records_digest: u64,
     /// The zone's steered names: owners, TTLs, types.
     pub steered: Vec<(Name, u32, Vec<u16>)>,
 }

@@ -71,7 +71,7 @@ pub(super) fn admit_clients(
     let observation = PoolObservation {
         condition: classify_condition(health, &state),
         slots: state.availability.open_slots.count_ones() as u8,
-        // In a fleet, a nameserver may probe only some of the nodes.
+        // The nodes of a cluster do not all slow down at the same time.
         is_slow: 3 * health.count_nodes(pool.slow & state.accepting)
             >= health.count_nodes(state.accepting).max(1),
     };

@@ -16,8 +16,10 @@ use crate::topology::cluster::IpFamily;
 /// The state changes since the last publication, for alerts, logs, the dashboard and the state directory.
 #[derive(Debug, Default)]
 pub struct StateChanges {
-    /// Changed verdicts, in order.
+    /// Changes to the status in health records, in order.
     pub verdicts: Vec<VerdictChange>,
+    /// Whether this server's own verdict on a target changed, even if the fleet's did not.
+    pub(super) results_changed: bool,
     /// Service groups that lost their last node or regained one.
     pub all_down: Vec<AllDownEvent>,
     /// Override changes.
@@ -46,6 +48,13 @@ pub struct StateChanges {
     pub zone_versions: Vec<Arc<ZoneVersion>>,
     /// Certificates that expire soon, and those that were renewed afterward. Each is reported once.
     pub certificates: Vec<CertificateExpiryEvent>,
+}
+
+impl StateChanges {
+    /// Returns whether the verdicts must be stored again.
+    pub fn has_new_verdicts(&self) -> bool {
+        self.results_changed || !self.verdicts.is_empty()
+    }
 }
 
 /// A change to the nodes that a cluster has from its inventory. All counts are zero if only names, weights or

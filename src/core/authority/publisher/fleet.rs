@@ -8,15 +8,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Publisher;
+use super::changes::CertificateExpiryEvent;
 use super::pools::{PoolInputs, build_cluster_pools};
 use super::reloads::target_ranges;
 use super::spare_capacity::SpareCapacity;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::ClusterPools;
+use crate::health::certificate::CertificateChange;
+use crate::health::drill::NodeKeys;
 use crate::health::quorum::{
     PROBERS_PER_REGION, ProbeAssignment, Quorum, QuorumPeer, QuorumResult, RegionIndexes, TargetVote,
-    VoteStatus, fingerprint_targets, hash_each_target, is_drilled, tally_votes,
+    VoteStatus, fingerprint_targets, hash_each_target, hash_target, tally_votes,
 };
+use crate::health::state_table::records::PeerDetails;
 use crate::health::target::TargetId;
 use crate::topology::cluster::ClusterId;
 
@@ -27,6 +31,7 @@ pub(super) struct PublisherFleet {
     voter_regions: RegionIndexes,
     /// Which targets this nameserver probes.
     pub(super) probe_shares: ProbeAssignment,
+    drilled_nodes: NodeKeys,
     /// A fingerprint of each cluster's targets. Empty until computed.
     fingerprints: Vec<u64>,
     /// Pools that differ for the clients of a region, by region and cluster.
@@ -46,7 +51,8 @@ impl PublisherFleet {
         if self.fingerprints.is_empty() && !self.quorum.peers.is_empty() {
             self.fingerprints = fingerprint_clusters(plan);
         }
-        self.probe_shares = compute_probe_shares(&self.quorum, plan, &self.fingerprints);
+        self.probe_shares = compute_probe_shares(&self.quorum, plan, &self.fingerprints)
+            .with_drilled_nodes(self.drilled_nodes.clone());
     }
 
     /// Returns the probe shares under a `plan` that is not active yet.
@@ -89,24 +95,39 @@ impl Publisher {
         if !has_same_peers || previous.region != quorum.region {
             self.dirty.extend(self.plan.inventory.ids());
         } else {
-            let changed = previous.peers.iter().zip(&quorum.peers);
-            for (previous, peer) in
-                changed.filter(|(previous, peer)| !Arc::ptr_eq(&previous.cluster_votes, &peer.cluster_votes))
-            {
+            let has_changed = |(previous, peer): &(&QuorumPeer, &QuorumPeer)| {
+                !Arc::ptr_eq(&previous.cluster_votes, &peer.cluster_votes)
+                    || !Arc::ptr_eq(&previous.cluster_details, &peer.cluster_details)
+            };
+            for (previous, peer) in previous.peers.iter().zip(&quorum.peers).filter(has_changed) {
                 let has_new_votes = |id: &ClusterId| {
                     let key = &self.plan.inventory.cluster(*id).key;
                     previous.cluster_votes.get(key) != peer.cluster_votes.get(key)
+                        || previous.cluster_details.get(key) != peer.cluster_details.get(key)
                 };
                 self.dirty.extend(self.plan.inventory.ids().filter(has_new_votes));
             }
         }
         self.needs_publish |= self.dirty.len() > before;
         self.reconcile_failbacks(now);
+        self.reassign_probes(now);
+    }
+
+    /// Makes this nameserver probe the nodes of a running drill, even if that is otherwise left to its peers.
+    pub fn set_drilled_nodes(&mut self, nodes: &NodeKeys, now: Instant) {
+        if self.fleet.drilled_nodes != *nodes {
+            self.fleet.drilled_nodes.clone_from(nodes);
+            self.reassign_probes(now);
+        }
+    }
+
+    fn reassign_probes(&mut self, now: Instant) {
         let before = self.fleet.probe_shares.clone();
         self.fleet.update_probe_shares(&self.plan);
         if before != self.fleet.probe_shares {
             self.clear_delegated_verdicts(now);
-            self.changes.probe_list_changed = true;
+            self.dirty.extend(self.plan.inventory.ids());
+            (self.changes.probe_list_changed, self.needs_publish) = (true, true);
         }
     }
 
@@ -121,15 +142,16 @@ impl Publisher {
         }
     }
 
-    /// Returns when to count again, or `None` if no timer is pending.
+    /// Also updates the health records. Returns when to count again, or `None` if no timer is pending.
     pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
         let index = usize::from(cluster.0);
         let (targets, quorum) = (self.target_ranges[index].clone(), Arc::clone(&self.fleet.quorum));
         let mut ballots: Vec<(u8, Cow<'_, [TargetVote]>)> = Vec::new();
+        let key = &self.plan.inventory.cluster(cluster).key;
+        let details: Vec<_> = quorum.peers.iter().filter_map(|peer| peer.cluster_details.get(key)).collect();
         if !quorum.peers.is_empty() {
             let own = &self.plan.targets[targets.start as usize..targets.end as usize];
             let fingerprint = self.fleet.fingerprints[index];
-            let key = &self.plan.inventory.cluster(cluster).key;
             let has_inventory = self.plan.inventory.cluster(cluster).discovery.is_some();
             let hashes = if has_inventory { hash_each_target(own.iter()) } else { Vec::new() };
             for (peer, region) in quorum.peers.iter().zip(&self.fleet.voter_regions.peers) {
@@ -149,17 +171,37 @@ impl Publisher {
             let observations = votes()
                 .map(|(region, vote)| (region, vote.status))
                 .chain([(self.fleet.voter_regions.local, observation)]);
-            let is_decided_locally = ballots.is_empty() || is_drilled(&self.health.status(id).tracker);
+            let is_decided_locally = ballots.is_empty() || self.health.is_drilled(id);
             let result = if is_decided_locally { None } else { tally_votes(observations) };
             let mostly_fails = votes().map(|(_, vote)| vote).chain([own]).any(TargetVote::is_mostly_failing);
             let result = result
                 .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });
-            let drains = self.health.self_report(id).drain || votes().any(|(_, vote)| vote.is_draining());
-            let next_count = self.health.apply_quorum_result(id, result, drains, now);
-            let grace_end = self.health.record_first_success(id, now);
+            let peers =
+                quorum.built_at.filter(|_| !details.is_empty()).map_or_else(PeerDetails::default, |time| {
+                    let hash = hash_target(self.health.target(id));
+                    PeerDetails::new(details.iter().filter_map(|details| details.get(hash)), time)
+                });
+            let starting =
+                if result.is_none() { self.health.follow_starting_peers(id, &peers) } else { None };
+            let drains = votes().any(|(_, vote)| vote.is_draining());
+            let next_count = self.health.apply_quorum_result(id, result.or(starting), drains, now);
+            let grace_end = if starting.is_none() { self.health.record_first_success(id, now) } else { None };
+            self.update_record(id, &peers, now);
             next = [next, next_count, grace_end].into_iter().flatten().min();
         }
         next
+    }
+
+    fn update_record(&mut self, id: TargetId, peers: &PeerDetails, now: Instant) {
+        let (verdict, certificate) = self.health.update_record(id, peers, now);
+        self.changes.verdicts.extend(verdict);
+        if let Some((change, expiry)) = certificate.zip(self.health.record(id).certificate) {
+            self.changes.certificates.push(CertificateExpiryEvent {
+                spec: Arc::clone(&self.health.target(id).spec),
+                remaining: expiry.expires_at().saturating_duration_since(now),
+                renewed: change == CertificateChange::Renewed,
+            });
+        }
     }
 
     /// Rebuilds the cluster's pools for each vantage region that disagrees with the majority about which

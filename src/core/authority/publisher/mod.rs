@@ -490,7 +490,7 @@ impl Publisher {
     fn check_warmup(&mut self, now: Instant) {
         let Some(deadline) = self.warmup_deadline else { return };
         // Targets that cannot be probed from here never get a result, so they are not awaited.
-        let is_waiting = self.health.target_ids().any(|id| self.health.status(id).is_awaiting_first_result())
+        let is_waiting = self.health.target_ids().any(|id| self.health.is_awaiting_first_result(id))
             || self.plan.inventory.ids().any(|id| self.is_awaiting_first_list(id));
         if !is_waiting || now >= deadline {
             self.warmup_deadline = None;

@@ -47,20 +47,18 @@ impl PendingReload {
         active_plan: &Plan,
         active_health: &HealthTable,
     ) -> bool {
-        let unprobed =
-            clusters_matching(&self.health, |id| self.health.status(id).effective == Verdict::Unknown);
+        let unprobed = clusters_matching(&self.health, |id| self.health.up_or_down(id).is_none());
         if unprobed.is_empty() {
             return false;
         }
         let healthy =
-            clusters_matching(active_health, |id| active_health.status(id).up_or_down() == Some(Verdict::Up));
+            clusters_matching(active_health, |id| active_health.up_or_down(id) == Some(Verdict::Up));
         let replaces_healthy = |id: &ClusterId| {
             let new = self.plan.inventory.cluster(*id);
             let is_same_site = |old: &Cluster| old.key == new.key || old.location == new.location;
             healthy.iter().any(|old| is_same_site(active_plan.inventory.cluster(*old)))
         };
-        let probed =
-            clusters_matching(&self.health, |id| self.health.status(id).effective != Verdict::Unknown);
+        let probed = clusters_matching(&self.health, |id| self.health.up_or_down(id).is_some());
         unprobed.iter().filter(|id| !probed.contains(id)).any(replaces_healthy)
     }
 
@@ -73,7 +71,7 @@ impl PendingReload {
                 .health
                 .target_ids()
                 .filter(is_probed_here)
-                .any(|id| self.health.status(id).is_awaiting_first_result())
+                .any(|id| self.health.is_awaiting_first_result(id))
     }
 }
 

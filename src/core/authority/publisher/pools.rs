@@ -81,25 +81,20 @@ pub(super) fn build_cluster_pools(
     });
     let pools: Vec<PoolSnapshot> = pools.collect();
     let states = targets.map(|id| {
-        let (target, state) = (health_table.target(id), health_table.status(id));
-        let (flaps, held_until) = state.tracker.flap_state();
-        let member = health_table.target_verdict(id);
+        let (target, member) = (health_table.target(id), health_table.target_verdict(id));
         // A node in hold-down that is in rotation because its cluster needs it is not shown as down.
         let is_needed = member.verdict == Verdict::Down
             && member.without_hold_down != Verdict::Down
             && is_in_rotation(plan, cluster, &pools, target);
         TargetState {
             target: target.clone(),
-            local_verdict: state.tracker.dated_verdict(),
+            health: health_table.record(id).clone(),
+            local: health_table.local_result(id),
             effective_verdict: if is_needed { member.without_hold_down } else { member.verdict },
             is_needed,
             is_starting: health_table.is_starting(id),
             vote: health_table.local_vote(id),
             is_probed_by_peers: !input.probe_shares.should_probe(&target.spec.key),
-            flap_count: flaps,
-            hold_down_until: held_until.filter(|until| *until > now),
-            certificate: health_table.certificate(id),
-            self_report: health_table.self_report(id).clone(),
         }
     });
     let targets = states.collect();

@@ -4,9 +4,7 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use super::Publisher;
-use super::changes::CertificateExpiryEvent;
 use super::pending_reload::PendingReload;
-use crate::health::certificate::CertificateChange;
 use crate::health::probe_details::ProbeDetail;
 use crate::health::scheduler::{HealthReport, VerdictChange};
 use crate::health::state_table::ChangeEffect;
@@ -16,6 +14,12 @@ use crate::health::verdict::Verdict;
 impl Publisher {
     /// Skips targets that were removed or are now probed differently.
     pub(super) fn apply_health_report(&mut self, mut report: HealthReport) {
+        self.changes.results_changed |= !report.verdict_changes.is_empty();
+        let is_decided_locally = |spec: &ProbeSpec| {
+            self.health.find_target(spec).is_none_or(|id| !self.health.has_fleet_record(id))
+        };
+        report.verdict_changes.retain(|change| is_decided_locally(&change.spec));
+        report.deferred_failures.retain(|(spec, _)| is_decided_locally(spec));
         self.mark_starting_nodes(&mut report.verdict_changes);
         for (spec, state) in &report.statuses {
             for id in self.health.matching_targets(spec) {
@@ -77,7 +81,11 @@ impl Publisher {
             // active.
             let _ = health.record_detail(spec, detail, now);
         }
-        let Some((id, certificate_change)) = self.health.record_detail(spec, detail, now) else { return };
+        // A late probe of a target that has been handed off would leave a detail that nothing corrects.
+        if !self.fleet.probe_shares.should_probe(&spec.key) {
+            return;
+        }
+        let Some(id) = self.health.record_detail(spec, detail, now) else { return };
         let cluster = self.health.target(id).cluster;
         if let ProbeDetail::Load { .. } | ProbeDetail::Clients(_) | ProbeDetail::Warning(_) = detail {
             // Load reports and warnings do not change any pool, and thousands of nodes may send them every
@@ -87,13 +95,5 @@ impl Publisher {
         }
         self.dirty.insert(cluster);
         self.needs_publish = true;
-        let renewed = match certificate_change {
-            CertificateChange::Other => return,
-            CertificateChange::ExpiringSoon => false,
-            CertificateChange::Renewed => true,
-        };
-        let expiry = self.health.certificate(id).map_or(now, |certificate| certificate.expires_at());
-        let (spec, remaining) = (self.health.target(id).spec.clone(), expiry.saturating_duration_since(now));
-        self.changes.certificates.push(CertificateExpiryEvent { spec, remaining, renewed });
     }
 }

@@ -20,17 +20,18 @@ use crate::authority::dynamic::nodes::NodeSet;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::input::GitCommit;
 use crate::authority::plan::{ClientMapping, Plan, RouteRole, ServiceRoute};
+use crate::base::time::CurrentTime;
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::zone::acme_challenge::ChallengeStore;
 use crate::dns::zone::version::ZoneVersion;
-use crate::health::certificate::CertificateExpiry;
 use crate::health::failback::FailbackRecords;
 use crate::health::isolation_detector::ConnectivityLoss;
 use crate::health::overrides::{EffectiveOverride, RuntimeOverride};
-use crate::health::probe_details::SelfReport;
-use crate::health::quorum::{Quorum, TargetVote};
+use crate::health::quorum::{Quorum, TargetVote, hash_target};
+use crate::health::record::{HealthRecord, LocalResult};
+use crate::health::shared_details::SharedDetails;
 use crate::health::target::ProbeTarget;
-use crate::health::verdict::{DatedVerdict, Verdict};
+use crate::health::verdict::Verdict;
 use crate::steering::address_sets::{AddressSet, SlotAddressSets};
 use crate::steering::choose::{
     self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus,
@@ -139,11 +140,10 @@ impl PoolSnapshot {
 #[derive(Clone, Debug)]
 pub struct TargetState {
     pub target: ProbeTarget,
-    /// This nameserver's own verdict on the target, with its age and cause.
-    pub local_verdict: DatedVerdict,
-    /// The verdict that responses use. It differs from `local_verdict` if a fleet decides, while verdicts are
-    /// frozen, until probes confirm a verdict after a restart or a changed check, and if the cluster needs
-    /// the target (`is_needed`).
+    pub health: HealthRecord,
+    pub local: LocalResult,
+    /// The verdict that responses use. It differs from the status in `health` while verdicts are frozen, until probes
+    /// confirm a verdict after a restart or a changed check, and if the cluster needs the target (`is_needed`).
     pub effective_verdict: Verdict,
     /// Whether the target stays in rotation despite hold-down or partial failure, because too few other nodes
     /// of its cluster are up.
@@ -155,17 +155,15 @@ pub struct TargetState {
     pub vote: TargetVote,
     /// Whether other nameservers of the fleet probe the target instead of this one.
     pub is_probed_by_peers: bool,
-    /// How many times in a row the target went down soon after recovering.
-    pub flap_count: u32,
-    /// When the target's hold-down for flapping ends; `None` if it is not held down.
-    pub hold_down_until: Option<Instant>,
-    /// The last certificate that the target presented, if any.
-    pub certificate: Option<CertificateExpiry>,
-    /// What the node last reported about itself.
-    pub self_report: SelfReport,
 }
 
 impl TargetState {
+    /// Returns the hash of the target and this nameserver's details on it, if there are any.
+    pub fn shared_details(&self, time: CurrentTime) -> Option<(u64, SharedDetails)> {
+        let details = self.local.shared_details(self.is_starting, time);
+        (details != SharedDetails::default()).then(|| (hash_target(&self.target), details))
+    }
+
     /// Suspect counts as up. Ignores overrides.
     pub(crate) fn is_up(&self) -> bool {
         matches!(self.effective_verdict, Verdict::Up | Verdict::Suspect { .. })

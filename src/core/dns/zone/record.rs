@@ -1,5 +1,9 @@
 //! Resource records and their type numbers.
 
+use std::hash::Hasher;
+
+use siphasher::sip::SipHasher13;
+
 use crate::dns::wire::name::Name;
 
 /// A resource record of class IN, with its RDATA in uncompressed wire format.
@@ -11,6 +15,18 @@ pub struct Record {
     pub ttl_secs: u32,
     /// The uncompressed RDATA. Embedded names keep their original case.
     pub rdata: Box<[u8]>,
+}
+
+/// Hashes records in any order, with the same result on every machine and in every release.
+pub(crate) fn digest_records(records: &[Record]) -> u64 {
+    let digest = |Record { owner, rtype, ttl_secs, rdata }: &Record| {
+        let mut hasher = SipHasher13::new();
+        for part in [owner.as_wire(), &rtype.to_be_bytes(), &ttl_secs.to_be_bytes(), rdata] {
+            hasher.write(part);
+        }
+        hasher.finish()
+    };
+    records.iter().map(digest).fold(0, u64::wrapping_add)
 }
 
 /// The class IN, the only one in zone files.

@@ -1,7 +1,7 @@
 //! Compares what the servers of the fleet serve, for `/status`, metrics and alerts.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,13 +63,21 @@ pub(super) struct Divergence {
     records: HashMap<Arc<str>, (String, Instant)>,
 }
 
-/// An aspect in which members may differ: its name, what alerts call it, and the value to compare.
-type ComparedAspect = (&'static str, &'static str, fn(&MemberSummary) -> String);
+/// A value that members compare. It is empty if a member does not report it.
+type ComparedValue = fn(&MemberSummary) -> String;
 
-const ASPECTS: [ComparedAspect; 3] = [
-    ("files", "configuration", |summary| format!("{} {:?}", summary.files, summary.serials)),
-    ("databases", "GeoIP data", |summary| summary.geoip.clone()),
-    ("verdicts", "node health status", |summary| summary.verdicts.clone()),
+/// The aspects in which members may differ: the name, what alerts call it, and the values to compare.
+const ASPECTS: [(&str, &str, &[ComparedValue]); 3] = [
+    (
+        "files",
+        "configuration",
+        &[
+            |summary| format!("{} {:?}", summary.files, summary.serials),
+            |summary| summary.zone_records.clone(),
+        ],
+    ),
+    ("databases", "GeoIP data", &[|summary| summary.geoip.clone()]),
+    ("verdicts", "node health status", &[|summary| summary.verdicts.clone()]),
 ];
 
 /// Returns a digest of the compiled configuration, by which fleet servers detect that their configurations
@@ -104,7 +112,7 @@ pub fn config_digest(plan: &Plan) -> u64 {
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
-        // A booting node is down for the nameservers that probe it, and unknown for the others.
+        // In earlier releases, a booting node is unknown for the nameservers that do not probe it.
         Verdict::Down if !target.is_starting => b'd',
         Verdict::Down | Verdict::Unknown => b'n',
     };
@@ -125,11 +133,14 @@ impl LocalMember {
         let serials =
             plan.served_zones.iter().filter(|zone| !zone.has_generated_serials()).take(MAX_PUBLISHED_SERIALS);
         let overrides = snapshot.overrides.iter().chain(&snapshot.scheduled);
+        let zone_records =
+            plan.served_zones.iter().map(|zone| zone.records_digest).fold(0, u64::wrapping_add);
         self.summary = MemberSummary {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),
             edition: plan.settings.edition.number(),
             files: format!("{:016x}", inputs.config_digest),
+            zone_records: format!("{zone_records:016x}"),
             geoip: format!("{:016x}", stable_digest([format!("{:?}", inputs.geoip_checksums).as_bytes()])),
             databases: inputs.databases,
             serials: serials.map(|zone| (zone.origin.to_string(), zone.serial)).collect(),
@@ -222,10 +233,11 @@ impl LocalMember {
                 report(AlertKind::NameserverSilent, server(name), silence(peer), summary);
             }
         }
-        for (aspect, subject, extract) in ASPECTS {
+        for (aspect, subject, values) in ASPECTS {
             // With different configurations, the verdicts are for different nodes.
             let is_comparable = aspect != "verdicts" || !self.divergence.aspects.contains_key("files");
-            let outliers = self.find_outliers(extract, now);
+            let outliers: BTreeSet<_> =
+                values.iter().flat_map(|value| self.find_outliers(*value, now)).collect();
             if outliers.is_empty() || !is_comparable {
                 self.divergence.aspects.remove(aspect);
                 continue;
@@ -236,7 +248,7 @@ impl LocalMember {
                 _ => ROLLOUT_GRACE_PERIOD + 2 * self.settings.fetch_interval,
             };
             if age >= grace_period {
-                let names = format_list(&outliers, "and");
+                let names = format_list(&Vec::from_iter(outliers), "and");
                 let summary = format!("the {subject} on {names} differs from the rest of the fleet");
                 report(AlertKind::FleetDiffers, (AlertLabel::Difference, aspect.into()), age, summary);
             }
@@ -279,8 +291,8 @@ impl LocalMember {
         Some((stale.into_iter().map(|(name, _)| name).collect(), longest))
     }
 
-    /// Returns the reachable members whose value differs from the most common one, sorted by name.
-    fn find_outliers(&self, extract: fn(&MemberSummary) -> String, now: Instant) -> Vec<Arc<str>> {
+    /// Returns the reachable members whose value differs from the most common one.
+    fn find_outliers(&self, extract: ComparedValue, now: Instant) -> Vec<Arc<str>> {
         let alive =
             self.peers.iter().filter(|(_, peer)| peer.is_alive(now) && !peer.state.summary.files.is_empty());
         let summaries = alive.map(|(name, peer)| (name, &peer.state.summary));
@@ -288,11 +300,10 @@ impl LocalMember {
         for (name, summary) in summaries.chain([(&self.settings.name, &self.summary)]) {
             groups.entry(extract(summary)).or_default().push(Arc::clone(name));
         }
+        groups.remove("");
         let mut groups: Vec<Vec<Arc<str>>> = groups.into_values().collect();
         groups.sort_by_key(|names| Reverse(names.len()));
-        let mut outliers: Vec<Arc<str>> = groups.into_iter().skip(1).flatten().collect();
-        outliers.sort_unstable();
-        outliers
+        groups.into_iter().skip(1).flatten().collect()
     }
 }
 

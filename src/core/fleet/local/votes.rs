@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use super::{LocalMember, REGION_KEY};
 use crate::authority::plan::Plan;
@@ -10,12 +9,13 @@ use crate::authority::snapshot::Snapshot;
 use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{
-    FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
+    DETAILS_KEY_PREFIX, FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
 };
 use crate::fleet::members::FleetMember;
 use crate::health::failback::FailbackRecords;
 use crate::health::quality::{PathQuality, PathQualityByFamily};
 use crate::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets, hash_each_target};
+use crate::health::shared_details::ClusterDetails;
 use crate::topology::cluster::Cluster;
 
 /// The gossip key under which a server announces that it is isolated, so that its votes are ignored.
@@ -30,7 +30,7 @@ pub(super) struct PublishedVotes {
 }
 
 impl LocalMember {
-    /// Publishes what has changed since the last call: votes, failback states, and isolation.
+    /// Publishes what has changed since the last call: votes and their details, failback states, and isolation.
     pub fn publish_votes(&mut self, snapshot: &Arc<Snapshot>, time: CurrentTime) {
         let last = self.published_votes.snapshot.replace(Arc::clone(snapshot));
         if last.as_ref().is_some_and(|last| Arc::ptr_eq(last, snapshot)) {
@@ -50,6 +50,15 @@ impl LocalMember {
             if last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.pools[index], pools)) {
                 continue;
             }
+            // Gossip keeps the order of values, so a cause arrives no later than the vote that it explains.
+            let details =
+                ClusterDetails::encode(pools.targets.iter().filter_map(|state| state.shared_details(time)));
+            self.publish_if_changed(
+                &format!("{DETAILS_KEY_PREFIX}{key}"),
+                &details,
+                GossipPriority::Normal,
+                time,
+            );
             let targets = || pools.targets.iter().map(|state| &state.target);
             let fingerprint = self.published_votes.fingerprints.entry(Arc::clone(key));
             let votes = ClusterVotes {
@@ -67,7 +76,8 @@ impl LocalMember {
     }
 
     /// Rebuilds the quorum, and returns it if it has changed.
-    pub fn update_quorum(&mut self, now: Instant) -> Option<Arc<Quorum>> {
+    pub fn update_quorum(&mut self, time: CurrentTime) -> Option<Arc<Quorum>> {
+        let now = time.instant;
         // A peer that has been reachable since our startup was not partitioned, so its votes are current.
         let is_settled = |peer: &FleetMember| {
             peer.is_settled(now) || self.is_discovering(peer.alive_since().unwrap_or(now))
@@ -80,18 +90,20 @@ impl LocalMember {
                 continue;
             }
             let peer_region = peer.raw_value(REGION_KEY).cloned().unwrap_or_default();
-            let (mut cluster_votes, mut failbacks) = Default::default();
+            let mut voter =
+                QuorumPeer { name: Arc::clone(name), region: peer_region, ..QuorumPeer::default() };
             if is_settled(peer) {
-                cluster_votes = Arc::clone(&peer.state.ballots);
-                failbacks = Arc::clone(&peer.state.failbacks);
-                region_probers.extend((peer_region == region).then(|| Arc::clone(name)));
+                voter.cluster_votes = Arc::clone(&peer.state.ballots);
+                voter.cluster_details = Arc::clone(&peer.state.details);
+                voter.failbacks = Arc::clone(&peer.state.failbacks);
+                region_probers.extend((voter.region == region).then(|| Arc::clone(name)));
             }
-            peers.push(QuorumPeer { name: Arc::clone(name), region: peer_region, cluster_votes, failbacks });
+            peers.push(voter);
         }
         region_probers.sort_unstable();
-        let quorum = Quorum { name: own_name, region, peers, region_probers };
+        let quorum = Quorum { name: own_name, region, peers, region_probers, built_at: self.quorum.built_at };
         (*self.quorum != quorum).then(|| {
-            self.quorum = Arc::new(quorum);
+            self.quorum = Arc::new(Quorum { built_at: Some(time), ..quorum });
             Arc::clone(&self.quorum)
         })
     }
@@ -115,6 +127,7 @@ impl LocalMember {
         let exists = |cluster: &str| keys.contains(cluster);
         self.published_votes.fingerprints.clear();
         self.retract_stale(VOTES_KEY_PREFIX, exists, time);
+        self.retract_stale(DETAILS_KEY_PREFIX, exists, time);
         self.retract_stale(LATENCY_KEY_PREFIX, exists, time);
         // Persist soon, so that the next run knows what was published for new clusters.
         self.persisted = None;

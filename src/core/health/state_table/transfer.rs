@@ -53,9 +53,9 @@ pub struct LiveTargetHealth {
     pub never_up: bool,
     /// The probe regions that see the opposite of `without_hold_down`.
     pub dissenting_regions: Vec<Arc<str>>,
-    /// The age of this nameserver's own status.
+    /// The age of the status.
     pub age_s: u64,
-    /// Why this nameserver's probes fail, as `layer: message`.
+    /// Why the probes fail, as `layer: message`.
     pub cause: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl HealthTable {
         };
         let export = |entry: &HealthTableEntry| {
             let (spec, member) = (&entry.target.spec, entry.member_verdict());
-            let local = entry.status.tracker.dated_verdict();
+            let status = &entry.record.status;
             let dissenting = regions.iter().zip(0..u64::BITS);
             let dissenting = dissenting.filter(|(_, bit)| member.dissenting_regions >> bit & 1 == 1);
             LiveTargetHealth {
@@ -94,8 +94,8 @@ impl HealthTable {
                 mostly_failing: member.is_mostly_failing,
                 never_up: !entry.first_success.has_been_up(),
                 dissenting_regions: dissenting.map(|(region, _)| Arc::clone(region)).collect(),
-                age_s: now.saturating_duration_since(local.since).as_secs(),
-                cause: local.current_cause().map(ToString::to_string),
+                age_s: now.saturating_duration_since(status.since).as_secs(),
+                cause: status.current_cause().map(ToString::to_string),
             }
         };
         self.entries.iter().map(export).collect()
@@ -175,6 +175,7 @@ impl LiveTargetHealth {
             TargetVerdict::from_tracker(VerdictTracker::from_verdict(member.verdict, since, cause));
         entry.fleet_verdict = Some(FleetVerdict { member, split_since: None });
         entry.self_report.drain = self.draining;
+        entry.record = entry.local_record();
         entry.first_success = FirstSuccess::from_history(!self.never_up);
     }
 }

@@ -154,7 +154,7 @@ pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
         }
     }
     let cluster_states = |(id, (cluster, pools)): (usize, (&Cluster, &Arc<ClusterPools>))| {
-        let draining = pools.targets.iter().filter(|target_state| target_state.self_report.drain);
+        let draining = pools.targets.iter().filter(|target_state| target_state.health.self_report.drain);
         let draining: HashSet<usize> =
             draining.map(|target_state| usize::from(target_state.target.node)).collect();
         let state = |node_index: usize| {

@@ -346,7 +346,7 @@ fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluat
             if member.is_withdrawn() || pool.down_since(&member).is_none() {
                 continue;
             }
-            let cause = pool.failing_layers(&member).find_map(|state| state.local_verdict.current_cause());
+            let cause = pool.failing_layers(&member).find_map(|state| state.health.cause());
             if let Some(cause) = cause.filter(|cause| cause.layer != DRILL_LAYER) {
                 *counts.entry(cause.to_string()).or_default() += 1;
             }
@@ -463,11 +463,9 @@ fn node_condition(
 ) -> AlertCondition {
     let (cluster, check) = (&pool.cluster.key, pool.check_key());
     let format_layer = |state: &TargetState| {
-        let cause = state.local_verdict.current_cause().map(|cause| {
-            match state.local_verdict.is_partially_failing() {
-                true => format!(": {}", cause.message),
-                false => format!(": {cause}"),
-            }
+        let cause = state.health.cause().map(|cause| match state.health.status.is_partially_failing() {
+            true => format!(": {}", cause.message),
+            false => format!(": {cause}"),
         });
         let cause = cause.unwrap_or_default();
         match pool.is_layered() {
@@ -482,7 +480,7 @@ fn node_condition(
     let probe = probe.map(|state| format!(", {}", describe_probe(&state.target.spec))).unwrap_or_default();
     let status = match kind {
         AlertKind::NodePartlyFailing => "is failing intermittently",
-        _ if pool.failing_layers(member).all(|state| state.local_verdict.is_partially_failing()) => {
+        _ if pool.failing_layers(member).all(|state| state.health.status.is_partially_failing()) => {
             match member.is_forced_up() {
                 true => "is failing intermittently",
                 false => "is failing intermittently and was removed from rotation",
@@ -562,9 +560,6 @@ pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
 /// Returns "; this is a drill" if any address of `family` is down because of a drill, or else an empty
 /// string.
 fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
-    let in_drill = |state: &TargetState| {
-        state.target.family() == family
-            && state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
-    };
+    let in_drill = |state: &TargetState| state.target.family() == family && state.health.is_drilled();
     if targets.iter().any(in_drill) { "; this is a drill" } else { "" }
 }

@@ -32,7 +32,7 @@ pub fn certificate_expiry_conditions(
     let mut conditions = Vec::new();
     for (id, pools) in (0..).map(ClusterId).zip(&snapshot.pools) {
         let started = pools.targets.iter().filter(|state| !state.is_starting);
-        let certificates = started.filter_map(|state| Some((state, state.certificate?)));
+        let certificates = started.filter_map(|state| Some((state, state.health.certificate?)));
         for (state, certificate) in certificates.filter(|(_, certificate)| certificate.is_expiring_soon()) {
             let place = Some(all_clusters[usize::from(id.0)].clone());
             let target_conditions = certificate_conditions(state, certificate, now, unix_time);

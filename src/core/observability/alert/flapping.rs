@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
 use super::manager::StoredAlert;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
-use crate::health::verdict::DRILL_LAYER;
 use crate::topology::cluster::OverrideKind;
 
 /// A cluster is flapping once it has gone down [`FLAP_THRESHOLD`] times within this window, and until it has
@@ -139,10 +138,7 @@ fn find_cluster_pools<'s>(snapshot: &'s Snapshot, cluster: &str) -> Option<&'s C
 }
 
 fn is_in_drill(pools: &ClusterPools) -> bool {
-    pools
-        .targets
-        .iter()
-        .any(|state| state.local_verdict.current_cause().is_some_and(|cause| cause.layer == DRILL_LAYER))
+    pools.targets.iter().any(|state| state.health.is_drilled())
 }
 
 fn is_withdrawn_by_override(pools: &ClusterPools) -> bool {

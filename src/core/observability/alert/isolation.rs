@@ -35,12 +35,8 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
     if let Some(reason) = &snapshot.connectivity_loss {
         return format!("{reason}; {effect}");
     }
-    let (mut failing, mut total) = (0, 0);
-    for state in all_targets(snapshot) {
-        failing +=
-            usize::from(matches!(state.local_verdict.verdict, Verdict::Down | Verdict::Suspect { .. }));
-        total += usize::from(state.local_verdict.verdict != Verdict::Unknown);
-    }
+    let results = || all_targets(snapshot).filter_map(|state| state.local.is_failing());
+    let (failing, total) = (results().filter(|is_failing| *is_failing).count(), results().count());
     format!(
         "this nameserver may be isolated from the network: {failing} of {total} targets are failing, as are \
     most canaries; {effect}"
@@ -53,10 +49,10 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     if !snapshot.plan.isolation.canaries.is_empty() || !snapshot.quorum.peers.is_empty() {
         return None;
     }
-    let known = || all_targets(snapshot).filter(|state| state.local_verdict.verdict != Verdict::Unknown);
+    let known = || all_targets(snapshot).filter(|state| state.health.status.verdict != Verdict::Unknown);
     let is_reachable = |state: &TargetState| match state.vote.status {
         VoteStatus::Down => false,
-        VoteStatus::Up => state.local_verdict.verdict == Verdict::Up,
+        VoteStatus::Up => state.health.status.verdict == Verdict::Up,
         // The target passes its checks and is held down, or is in a drill.
         VoteStatus::HeldDown | VoteStatus::Abstain => true,
     };
@@ -64,10 +60,10 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
         return None;
     }
     let down = || known().filter(|state| state.vote.status == VoteStatus::Down);
-    let last = down().map(|state| state.local_verdict.since).max()?;
+    let last = down().map(|state| state.health.status.since).max()?;
     let failed_together = |state: &&TargetState| {
         let check = &state.target.spec.check;
-        last.saturating_duration_since(state.local_verdict.since)
+        last.saturating_duration_since(state.health.status.since)
             <= FAILURE_WINDOW + check.interval * check.fall
     };
     let failed: Vec<&TargetState> = down().filter(failed_together).collect();
@@ -77,7 +73,7 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     if clusters < 2 || 2 * clusters <= total || 2 * failed.len() <= known().count() {
         return None;
     }
-    let first = failed.iter().map(|state| state.local_verdict.since).min()?;
+    let first = failed.iter().map(|state| state.health.status.since).min()?;
     let within_secs = last.saturating_duration_since(first).as_secs() + 1;
     let summary = format!(
         "all nodes are failing ({clusters} clusters failed within {within_secs}s); without canaries, this \
@@ -92,7 +88,7 @@ fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let family = IpFamily::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
     let down = all_targets(snapshot)
         .filter(|state| state.target.family() == family && state.effective_verdict == Verdict::Down);
-    let since = down.map(|state| state.local_verdict.since).max()?;
+    let since = down.map(|state| state.health.status.since).max()?;
     let name = family.name();
     let has_canaries =
         snapshot.plan.isolation.canaries.iter().any(|canary| IpFamily::from_address(canary.ip()) == family);

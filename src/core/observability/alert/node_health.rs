@@ -257,7 +257,7 @@ impl<'s> PoolEvaluation<'s> {
     ) -> Option<Instant> {
         let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
             let state = self.target_states.get(&(check, member))?;
-            return predicate(state).then_some(state.local_verdict.since);
+            return predicate(state).then_some(state.health.status.since);
         };
         let layers =
             several.components.iter().filter_map(|layer| self.matching_since(*layer, member, predicate));
@@ -271,5 +271,5 @@ impl<'s> PoolEvaluation<'s> {
 /// Returns whether a probed address is down, or fails intermittently but stays in DNS responses because its
 /// cluster needs it.
 fn is_failing(state: &TargetState) -> bool {
-    state.effective_verdict == Verdict::Down || state.is_needed && state.local_verdict.is_partially_failing()
+    state.effective_verdict == Verdict::Down || state.is_needed && state.health.status.is_partially_failing()
 }

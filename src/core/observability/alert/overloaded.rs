@@ -53,6 +53,6 @@ pub(super) fn overload_conditions(
 
 /// 1.0 is full. Returns `None` if no node reports a load.
 fn mean_reported_load(pools: &ClusterPools) -> Option<f64> {
-    let loads: Vec<f64> = pools.targets.iter().filter_map(|state| state.self_report.load).collect();
+    let loads: Vec<f64> = pools.targets.iter().filter_map(|state| state.health.self_report.load).collect();
     (!loads.is_empty()).then(|| loads.iter().sum::<f64>() / loads.len() as f64)
 }

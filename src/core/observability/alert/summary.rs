@@ -371,7 +371,7 @@ impl SummaryContext<'_> {
             [drained, forced_down] => (drained + forced_down, " but drained or forced down"),
         };
         let causes: BTreeSet<String> =
-            targets.filter_map(|state| Some(state.local_verdict.current_cause()?.to_string())).collect();
+            targets.filter_map(|state| Some(state.health.cause()?.to_string())).collect();
         let others = if causes.len() > 1 { ", among other errors" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(" ({first}{others})"));
         let started = nodes.iter().filter(|state| **state != DisplayState::Starting).count();
@@ -386,7 +386,7 @@ impl SummaryContext<'_> {
             (&*key.cluster, &*key.node) == (cluster, node) && target_state.effective_verdict == Verdict::Down
         });
         if down.clone().next().is_some()
-            && down.all(|target_state| target_state.local_verdict.is_partially_failing())
+            && down.all(|target_state| target_state.health.status.is_partially_failing())
         {
             return format!("Node {cluster}/{node} is failing intermittently and was removed from rotation");
         }

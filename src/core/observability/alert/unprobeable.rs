@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::health::verdict::Verdict;
+use crate::health::verdict::{FailureCause, Verdict};
 
 /// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -29,20 +29,24 @@ pub(super) fn unprobeable_check_conditions(
             first: None,
         });
         counts.total += 1;
-        let age = now.saturating_duration_since(state.local_verdict.since);
-        let is_unknown = match state.is_probed_by_peers {
+        let Some((since, cause)) = state.local.missing_result() else { continue };
+        let (is_unknown, since, cause) = match state.is_probed_by_peers {
             // The nameservers that probe a booting node do not vote on it.
-            true => state.effective_verdict == Verdict::Unknown && !state.is_starting,
-            false => state.local_verdict.verdict == Verdict::Unknown,
+            true => {
+                let is_unknown = state.effective_verdict == Verdict::Unknown && !state.is_starting;
+                (is_unknown, since.max(state.health.status.since), state.health.cause())
+            }
+            false => (true, since, cause),
         };
+        let age = now.saturating_duration_since(since);
         if is_unknown && age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD {
             counts.unknown += 1;
             counts.since = counts.since.min(unix_time.saturating_sub(age));
-            counts.first = counts.first.or(Some(state));
+            counts.first = counts.first.or(Some((state, cause)));
         }
     }
     let condition = |(check, counts): (&Arc<str>, UnknownTargets<'_>)| {
-        let first = counts.first?;
+        let (first, cause) = counts.first?;
         let key = &first.target.spec.key;
         let (unknown, total) = (counts.unknown, counts.total);
         let summary = format!(
@@ -51,11 +55,7 @@ pub(super) fn unprobeable_check_conditions(
             key.cluster,
             key.node,
             first.target.spec.format_address(),
-            first
-                .local_verdict
-                .current_cause()
-                .map(|cause| format!(": {}", cause.message))
-                .unwrap_or_default()
+            cause.map(|cause| format!(": {}", cause.message)).unwrap_or_default()
         );
         Some(AlertCondition {
             identity: AlertKey {
@@ -75,5 +75,5 @@ struct UnknownTargets<'s> {
     unknown: usize,
     total: usize,
     since: Duration,
-    first: Option<&'s TargetState>,
+    first: Option<(&'s TargetState, Option<&'s FailureCause>)>,
 }

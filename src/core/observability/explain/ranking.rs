@@ -254,12 +254,12 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
     let targets = targets.into_iter();
     let nodes = targets.map(|(index, state)| {
         let node = &cluster.nodes[usize::from(state.target.node)];
-        let cause = state.local_verdict.current_cause();
+        let cause = state.health.cause();
         ExplainedNode {
             node: node.key.to_string(),
             address: state.target.spec.format_address(),
             verdict: state.effective_verdict.as_str(),
-            age_s: now.saturating_duration_since(state.local_verdict.since).as_secs(),
+            age_s: now.saturating_duration_since(state.health.status.since).as_secs(),
             cause: cause.map(|cause| cause.to_string()).unwrap_or_default(),
             check: if is_layered { state.target.spec.check.key.to_string() } else { String::new() },
             pinned: pools
@@ -267,10 +267,11 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
                 .get(usize::from(state.target.node))
                 .and_then(Option::as_ref)
                 .map_or_else(String::new, format_override),
-            drains: state.self_report.drain,
+            drains: state.health.self_report.drain,
             is_starting: state.is_starting,
             votes: snapshot.quorum.votes_by_nameserver(&cluster.key, index, pools.targets.len(), state.vote),
             held_down_s: state
+                .health
                 .hold_down_until
                 .and_then(|until| until.checked_duration_since(now))
                 .map(|left| left.as_secs()),

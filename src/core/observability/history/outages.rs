@@ -39,8 +39,8 @@ pub struct OutageTracker {
 struct TargetOutageTracker {
     /// Whether clients could get the target's address.
     was_in_rotation: bool,
-    /// When this server's own verdict last changed.
-    local_verdict_since: Option<Instant>,
+    /// When the target's status last changed.
+    status_since: Option<Instant>,
     /// When the target became suspect.
     suspect_since_ms: Option<u64>,
     outage: Option<TargetOutage>,
@@ -126,14 +126,14 @@ impl TargetOutageTracker {
             return None;
         }
         let is_same_verdict =
-            self.local_verdict_since.replace(state.local_verdict.since) == Some(state.local_verdict.since);
+            self.status_since.replace(state.health.status.since) == Some(state.health.status.since);
         if state.effective_verdict != Verdict::Down
-            && (state.local_verdict.verdict != Verdict::Down || state.is_needed)
+            && (state.health.status.verdict != Verdict::Down || state.is_needed)
         {
             self.was_in_rotation =
                 state.effective_verdict != Verdict::Unknown && !observation.is_withdrawn_by_override();
-            self.suspect_since_ms = match (state.local_verdict.verdict, state.effective_verdict) {
-                (Verdict::Suspect { .. }, _) => Some(time.unix_ms_at(state.local_verdict.since)),
+            self.suspect_since_ms = match (state.health.status.verdict, state.effective_verdict) {
+                (Verdict::Suspect { .. }, _) => Some(time.unix_ms_at(state.health.status.since)),
                 (_, Verdict::Suspect { .. }) => self.suspect_since_ms.or(Some(time.unix_ms)),
                 _ => None,
             };
@@ -152,7 +152,6 @@ impl TargetOutageTracker {
         let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
         let note = match observation.still_served_reason() {
             Some(reason) if !is_out_of_rotation => Some(format!("remained in rotation{reason}")),
-            // Otherwise, the fleet found the target up a moment before this server did.
             Some(reason) if state.effective_verdict == Verdict::Down => {
                 Some(format!("returned to rotation{reason}"))
             }
@@ -167,17 +166,17 @@ impl TargetOutageTracker {
         self.outage.clone().filter(|_| self.outage != before)
     }
 
-    /// `is_same_verdict` is true if this server's own verdict is unchanged since the last snapshot. If that
-    /// verdict is down, the outage starts only now because the address was kept in rotation until other nodes
+    /// `is_same_verdict` is true if the target's status is unchanged since the last snapshot. If that
+    /// status is down, the outage starts only now because the address was kept in rotation until other nodes
     /// in its cluster recovered.
     fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
         let TargetObservation { state, time, .. } = *observation;
-        let (spec, local) = (&state.target.spec, &state.local_verdict);
-        let cause = local.current_cause().map(|cause| sanitize_line(&cause.to_string()));
-        let is_down_locally = local.verdict == Verdict::Down;
+        let (spec, status) = (&state.target.spec, &state.health.status);
+        let cause = status.current_cause().map(|cause| sanitize_line(&cause.to_string()));
+        let is_down = status.verdict == Verdict::Down;
         // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
-        let is_released = is_down_locally && is_same_verdict;
-        let note = match (is_released, state.hold_down_until) {
+        let is_released = is_down && is_same_verdict;
+        let note = match (is_released, state.health.hold_down_until.filter(|until| *until > time.instant)) {
             (true, _) => Some("removed from rotation again after other nodes in the cluster recovered"),
             (false, Some(_)) => Some("in hold-down because of flapping"),
             (false, None) => None,
@@ -188,10 +187,13 @@ impl TargetOutageTracker {
             address: spec.format_address(),
             check: spec.key.check.to_string(),
             cause: cause.unwrap_or_else(|| "marked down by a quorum of nameservers".into()),
-            failed_ms: self.suspect_since_ms.take().filter(|_| !local.is_partially_failing() && !is_released),
+            failed_ms: self
+                .suspect_since_ms
+                .take()
+                .filter(|_| !status.is_partially_failing() && !is_released),
             // A verdict from before a restart keeps its age.
-            down_ms: if is_down_locally && !self.was_in_rotation && !is_released {
-                time.unix_ms_at(local.since)
+            down_ms: if is_down && !self.was_in_rotation && !is_released {
+                time.unix_ms_at(status.since)
             } else {
                 time.unix_ms
             },
@@ -259,10 +261,7 @@ impl TargetObservation<'_> {
             _ if self.state.effective_verdict == Verdict::Down => {
                 " because the node was still considered healthy based on its other health checks"
             }
-            _ if self.snapshot.isolated_since.is_some() => {
-                " while the nameserver was possibly isolated from the network"
-            }
-            _ => " while the nameservers disagreed about the node's health",
+            _ => " while the nameserver was possibly isolated from the network",
         })
     }
 }

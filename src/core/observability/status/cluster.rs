@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::StatusKeyword;
 use crate::health::quality::PathQuality;
+use crate::health::record::HealthSummary;
 use crate::observability::alert::display_state::DisplayState;
 use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
@@ -88,20 +89,14 @@ pub struct TargetStatus {
     pub check: Arc<str>,
     /// Where probes are sent: an address or a host name, and a port.
     pub probe: String,
-    /// This nameserver's own verdict, from its probes.
-    pub verdict: DisplayState,
+    /// Earlier releases omit this; use [`TargetStatus::health`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fleet: Option<HealthSummary<DisplayState>>,
+    /// The results of this nameserver's own probes.
+    #[serde(flatten)]
+    pub local: HealthSummary<DisplayState>,
     /// The verdict that answers are based on.
     pub counts_as: DisplayState,
-    /// The age of this nameserver's own verdict, in seconds.
-    pub age_s: u64,
-    /// The maximum number of seconds until a suspect address is declared up or down.
-    pub decided_within_s: Option<f64>,
-    /// The failure that keeps the address from being up.
-    pub cause: Option<String>,
-    /// How many times in a row the address failed soon after recovering.
-    pub relapses: u32,
-    /// The remaining hold-down, in seconds, of an address that responds but has been flapping.
-    pub held_down_for_s: Option<u64>,
     #[serde(rename = "override")]
     pub active_override: Option<NodeOverrideStatus>,
     /// The days until the certificate presented by the address expires.
@@ -122,9 +117,14 @@ pub struct TargetStatus {
 }
 
 impl TargetStatus {
-    /// Returns this nameserver's own verdict, or `starting` while a discovered node is booting.
+    /// Returns the health record, or the local results if the server is too old to report one.
+    pub fn health(&self) -> &HealthSummary<DisplayState> {
+        self.fleet.as_ref().unwrap_or(&self.local)
+    }
+
+    /// Returns the verdict in [`TargetStatus::health`], or `starting` while a discovered node is booting.
     pub fn display_state(&self) -> DisplayState {
-        if self.is_starting { DisplayState::Starting } else { self.verdict }
+        if self.is_starting { DisplayState::Starting } else { self.health().verdict }
     }
 }
 
@@ -163,7 +163,7 @@ impl ClusterStatus {
             // With an `up` override, `counts_as` may be up although the checks fail, so `verdict` is used
             // instead.
             let address_state = |target: &TargetStatus| {
-                if override_kind.is_some() { target.verdict } else { target.counts_as }
+                if override_kind.is_some() { target.health().verdict } else { target.counts_as }
             };
             let addresses: Vec<DisplayState> = targets.iter().map(address_state).collect();
             let state = DisplayState::from_address_states(

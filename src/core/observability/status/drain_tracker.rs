@@ -302,7 +302,7 @@ impl NodeSurvey {
         }
         let (mut node_clients, mut is_uncounted): (Option<u32>, bool) = (None, false);
         for states in by_check.values() {
-            let clients = states.iter().filter_map(|state| state.self_report.clients).max();
+            let clients = states.iter().filter_map(|state| state.health.self_report.clients).max();
             node_clients = node_clients.max(clients);
             if clients.is_some() {
                 let check = &states[0].target.spec.check;
@@ -312,7 +312,7 @@ impl NodeSurvey {
                 // A node that is down may never report a count again.
                 is_uncounted |= states.iter().any(|state| {
                     state.effective_verdict != Verdict::Down
-                        || now < state.local_verdict.since + DOWN_GRACE_PERIOD
+                        || now < state.health.status.since + DOWN_GRACE_PERIOD
                 });
             }
         }

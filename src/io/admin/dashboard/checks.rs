@@ -25,9 +25,12 @@ pub(super) fn distinct_values<'t>(
 /// for flapping.
 fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
     let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
-    let problem =
-        |target: &'t TargetStatus| (target.display_state(), &target.cause, target.held_down_for_s.is_some());
-    for target in targets.iter().filter(|target| target.verdict != DisplayState::Up || target.cause.is_some())
+    let problem = |target: &'t TargetStatus| {
+        (target.display_state(), &target.health().cause, target.health().held_down_for_s.is_some())
+    };
+    for target in targets
+        .iter()
+        .filter(|target| target.health().verdict != DisplayState::Up || target.health().cause.is_some())
     {
         match groups.iter_mut().find(|group| problem(group[0]) == problem(target)) {
             Some(group) => group.push(target),
@@ -40,15 +43,15 @@ fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatu
 /// Returns whether a node address stays in DNS answers although its health check is flapping or partially
 /// failing.
 fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
-    let fails_partly = target.cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
-    (target.held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
+    let fails_partly = target.health().cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
+    (target.health().held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
 }
 
 /// `targets` has one status for each combination of the node's addresses and health checks.
 pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
     let (problems, address_count) =
         (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());
-    let healthy_secs = targets.iter().map(|target| target.age_s).min().unwrap_or(0);
+    let healthy_secs = targets.iter().map(|target| target.health().age_s).min().unwrap_or(0);
     let expiring = targets.iter().filter(|target| target.certificate_ends_soon == Some(true));
     html! {
         ul.said {
@@ -58,9 +61,9 @@ pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
                     b { (distinct_values(group, |target| &target.check).join(" and ")) }
                     @let failing = distinct_values(group, |target| &target.address);
                     @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
-                    ": " (target.display_state().display_name()) " for " (format_duration(target.age_s))
-                    @if let Some(cause) = &target.cause { ", " q { (render_message(cause)) } }
-                    @if let Some(remaining_secs) = target.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
+                    ": " (target.display_state().display_name()) " for " (format_duration(target.health().age_s))
+                    @if let Some(cause) = &target.health().cause { ", " q { (render_message(cause)) } }
+                    @if let Some(remaining_secs) = target.health().held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
                     @if is_in_rotation_despite_failures(target) { "; kept in rotation because too few other nodes are up" }
                 }
             }

@@ -57,16 +57,18 @@ fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: 
     if server.edition != 0 && server.edition != local.edition {
         differences.push(format!("edition {}", server.edition));
     }
+    if !server.files.is_empty() && !server.has_same_config(local) {
+        differences.push(format!("different {}", FleetStatus::difference_label("files")));
+    }
     for (what, theirs, ours) in [
-        ("files", &server.files, &local.files),
         ("databases", &server.geoip, &local.geoip),
         ("verdicts", &server.verdicts, &local.verdicts),
         ("records", &server.records, &local.records),
     ] {
         // Health status and records differ briefly whenever they change, and always for an unreachable
         // nameserver.
-        let is_significant = matches!(what, "files" | "databases")
-            || server.heard && fleet.differ.iter().any(|differing| differing == what);
+        let is_significant =
+            what == "databases" || server.heard && fleet.differ.iter().any(|differing| differing == what);
         if is_significant && !theirs.is_empty() && theirs != ours {
             differences.push(format!("different {}", FleetStatus::difference_label(what)));
         }

@@ -63,7 +63,15 @@ pub(super) struct ConfigVersion {
     pub(super) hooks: Vec<Arc<EvictionHook>>,
 }
 
-pub(super) static CONFIGS: LazyLock<[ConfigVersion; 2]> = LazyLock::new(|| {
+impl ConfigVersion {
+    pub(super) fn load(files: &MemoryFiles) -> Arc<ConfigVersion> {
+        let loaded = files.load().unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
+        let digest = config_digest(&loaded.plan);
+        Arc::new(ConfigVersion { plan: Arc::new(loaded.plan), digest, hooks: loaded.eviction_hooks })
+    }
+}
+
+pub(super) static CONFIGS: LazyLock<[Arc<ConfigVersion>; 2]> = LazyLock::new(|| {
     [20, 30].map(|ttl_secs| {
         let mut files = MemoryFiles::default();
         files.insert("steerdns.toml", &format!("{SERVER_TOML}{}", keys_toml(&["ci"])));
@@ -84,9 +92,7 @@ pub(super) static CONFIGS: LazyLock<[ConfigVersion; 2]> = LazyLock::new(|| {
         files.insert("zones/live.example.com.toml", &service);
         files.insert("zones/k8s.example.com.zone", K8S_ZONE);
         files.insert("zones/k8s.example.com.toml", "[dynamic]\nkeys = [\"ci\"]\n");
-        let loaded = files.load().unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
-        let digest = config_digest(&loaded.plan);
-        ConfigVersion { plan: Arc::new(loaded.plan), digest, hooks: loaded.eviction_hooks }
+        ConfigVersion::load(&files)
     })
 });
 

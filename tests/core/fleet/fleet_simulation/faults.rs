@@ -7,7 +7,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::topology::cluster::OverrideKind;
 
-use super::config::{LASTING_NODE, NODES, OVERRIDE_TARGETS, SITE};
+use super::config::{CONFIGS, LASTING_NODE, NODES, OVERRIDE_TARGETS, SITE};
 use super::process::Disk;
 use super::simulation::{Request, Simulation};
 use super::site::ListFault;
@@ -190,7 +190,7 @@ impl Simulation {
         if std::mem::replace(&mut host.plan_version, version) != version
             && let Some(process) = &mut host.process
         {
-            process.reload(version, now);
+            process.reload(&CONFIGS[version], now);
         }
         version
     }

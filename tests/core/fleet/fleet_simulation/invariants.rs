@@ -47,7 +47,7 @@ struct OperatorChange {
 }
 
 /// What a member serves: the change in effect for each target, the records, and the configuration.
-type ServedState = (BTreeMap<String, usize>, RecordSet, usize);
+type ServedState = (BTreeMap<String, usize>, RecordSet, u64);
 
 /// What was last seen of one host.
 #[derive(Default)]
@@ -350,7 +350,7 @@ fn served_state(process: &Process) -> ServedState {
     let overrides = process.snapshot.overrides.iter().filter(|runtime| runtime.until.is_none());
     let overrides = overrides.map(|runtime| (runtime.target.to_string(), runtime.reason.parse().unwrap()));
     let records = process.journal.rrsets().fold(0, |set, write| set | record_bit(&write.key.owner));
-    (overrides.collect(), records, process.plan_version)
+    (overrides.collect(), records, process.config.digest)
 }
 
 fn record_bit(owner: &Name) -> RecordSet {

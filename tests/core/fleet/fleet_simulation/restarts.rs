@@ -1,11 +1,13 @@
 //! Single members that restart or join at a bad moment.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::fleet::commands::SignedCommand;
+use steerdns_core::fleet::lifecycle::Lifecycle;
 use steerdns_core::fleet::notifications::{AlertDeduplicator, NotifierQueues, PeerReports};
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::alert::condition::AlertKind;
@@ -15,7 +17,7 @@ use steerdns_core::observability::eviction::manager::EvictionStep;
 use steerdns_core::topology::cluster::OverrideKind;
 use steerdns_core::topology::node_list::InventoryEntry;
 
-use super::config::{NODES, SITE_TTL_SECS};
+use super::config::{CONFIGS, NODES, SITE_TTL_SECS};
 use super::process::{Disk, Process};
 use super::receivers::{SimulatedQueues, incident_key};
 
@@ -24,8 +26,8 @@ fn time_at(unix_secs: u64) -> CurrentTime {
 }
 
 fn start_member(disk: &Disk, time: CurrentTime) -> Process {
-    let mut process = Process::start(&"ns0".into(), disk, 0, 2, 1, time);
-    process.join(time);
+    let mut process = Process::start(&"ns0".into(), disk, &CONFIGS[0], 2, 1, time);
+    process.join("east", time);
     process
 }
 
@@ -50,6 +52,43 @@ fn incident_from_before_the_join_is_resolved_under_its_own_key() {
     let queues = SimulatedQueues::default();
     dedup.dispatch(vec![fired], Some(PeerReports::default()), &queues, time.instant);
     assert_eq!(pager_keys(&queues), [fleet_key]);
+}
+
+#[test]
+fn incident_of_a_standalone_server_keeps_its_key_across_restarts_into_a_fleet() {
+    for is_from_earlier_release in [false, true] {
+        let (start, mut disk, mut keys) = (time_at(1_800_000_000), Disk::default(), BTreeSet::new());
+        // The first run has no fleet, and the node recovers in the third.
+        for run in 0..3_u64 {
+            let at = |second: u64| {
+                let elapsed = Duration::from_secs(20 * run + second);
+                CurrentTime { instant: start.instant + elapsed, unix_time: start.unix_time + elapsed }
+            };
+            let mut process = Process::start(&"ns0".into(), &disk, &CONFIGS[0], 1, 1, at(0));
+            match run {
+                0 => process.lifecycle = Lifecycle::default(),
+                _ => process.join("east", at(0)),
+            }
+            for time in (1..20).map(at) {
+                process.probe(|address| (run == 2 || address != NODES[0].1).then_some(0), time);
+                process.run_member(false, time);
+                process.evaluate_alerts(time);
+                process.perform_actions();
+            }
+            keys.extend(
+                process.queues.undelivered()["pager"]
+                    .iter()
+                    .map(|sent| (incident_key("ns0", sent), sent.firing)),
+            );
+            disk = process.files;
+            if is_from_earlier_release && run == 0 {
+                Arc::make_mut(&mut disk.alerts).standalone.clear();
+            }
+        }
+        let key = keys.first().unwrap().0.clone();
+        assert!(key.starts_with("ns0/NodeDown"), "{key}");
+        assert_eq!(keys, [(key.clone(), 0), (key, 1)].into());
+    }
 }
 
 #[test]

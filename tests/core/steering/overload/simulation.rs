@@ -12,15 +12,19 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::time::CurrentTime;
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, VotesByCluster, fingerprint_targets};
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
+use steerdns_core::health::shared_details::{ClusterDetails, DetailsByCluster};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::topology::cluster::OverrideKind;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::MemoryFiles;
+
+type PeerGossip = (VotesByCluster, DetailsByCluster);
 
 const TICK: Duration = Duration::from_millis(50);
 const GOSSIP_DELAY: Duration = Duration::from_millis(300);
@@ -108,8 +112,8 @@ pub(super) struct OverloadSimulation {
     viewers: Vec<Viewer>,
     servers: Vec<Nameserver>,
     /// The votes of all nameservers, with the time at which they arrive.
-    gossip: VecDeque<(Instant, Vec<VotesByCluster>)>,
-    last_votes: Vec<VotesByCluster>,
+    gossip: VecDeque<(Instant, Vec<PeerGossip>)>,
+    last_votes: Vec<PeerGossip>,
     overloaded_at: Vec<Option<Instant>>,
     overloads: u32,
     worker: Worker,
@@ -349,7 +353,9 @@ impl OverloadSimulation {
         if self.servers.len() == 1 {
             return;
         }
-        let votes: Vec<VotesByCluster> = self.servers.iter().map(Nameserver::votes).collect();
+        let time = CurrentTime { instant: self.now, unix_time: Duration::ZERO };
+        let votes: Vec<PeerGossip> =
+            self.servers.iter().map(|server| (server.votes(), server.details(time))).collect();
         if votes != self.last_votes {
             self.gossip.push_back((self.now + GOSSIP_DELAY, votes.clone()));
             self.last_votes = votes;
@@ -361,14 +367,21 @@ impl OverloadSimulation {
         let names: Vec<Arc<str>> = self.servers.iter().map(|server| Arc::clone(&server.name)).collect();
         for server in &mut self.servers {
             let peers = names.iter().zip(&votes).filter(|(name, _)| **name != server.name);
-            let peers = peers.map(|(name, votes)| QuorumPeer {
+            let peers = peers.map(|(name, (votes, details))| QuorumPeer {
+                cluster_details: Arc::new(details.clone()),
                 name: Arc::clone(name),
                 region: "".into(),
                 cluster_votes: Arc::new(votes.clone()),
                 failbacks: Arc::default(),
             });
             let (name, peers) = (Arc::clone(&server.name), peers.collect());
-            let quorum = Quorum { name, region: "".into(), peers, region_probers: names.clone() };
+            let quorum = Quorum {
+                name,
+                region: "".into(),
+                peers,
+                region_probers: names.clone(),
+                built_at: Some(time),
+            };
             server.publisher.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)), self.now);
         }
     }
@@ -417,6 +430,16 @@ impl OverloadSimulation {
 }
 
 impl Nameserver {
+    fn details(&self, time: CurrentTime) -> DetailsByCluster {
+        let clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.snapshot.pools);
+        let details = clusters.map(|(cluster, pools)| {
+            let text =
+                ClusterDetails::encode(pools.targets.iter().filter_map(|state| state.shared_details(time)));
+            (Arc::clone(&cluster.key), Arc::new(ClusterDetails::parse(&text)))
+        });
+        details.collect()
+    }
+
     fn votes(&self) -> VotesByCluster {
         let clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.snapshot.pools);
         let votes = clusters.map(|(cluster, pools)| {

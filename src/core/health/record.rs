@@ -1,0 +1,121 @@
+//! The health record of a target, which every decision and every view uses.
+//!
+//! The record is the fleet's: the vote decides its status, and the members that probe the target supply the
+//! [details](super::shared_details). A single server is a fleet of one. This server's own results are in a
+//! [`LocalResult`], which offers them only for the purposes that need them.
+
+use std::time::Instant;
+
+use serde::{Deserialize, Serialize};
+
+use super::certificate::CertificateExpiry;
+use super::probe_details::SelfReport;
+use super::shared_details::SharedDetails;
+use super::verdict::{DRILL_LAYER, DatedVerdict, FailureCause, Verdict};
+use crate::base::time::CurrentTime;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct HealthRecord {
+    /// Each member dates a change by its own clock.
+    pub status: DatedVerdict,
+    /// See [`VerdictTracker::is_slow`](super::state_machine::VerdictTracker::is_slow).
+    pub(super) is_slow: bool,
+    /// How many times in a row the target went down soon after recovering.
+    pub flap_count: u32,
+    /// When the target's hold-down for flapping ends. The time may have passed.
+    pub hold_down_until: Option<Instant>,
+    /// The last certificate that the target presented.
+    pub certificate: Option<CertificateExpiry>,
+    pub self_report: SelfReport,
+}
+
+impl HealthRecord {
+    /// Creates a record without details.
+    pub(super) fn new(status: DatedVerdict) -> HealthRecord {
+        let (flap_count, hold_down_until, certificate, self_report) = Default::default();
+        HealthRecord { status, is_slow: false, flap_count, hold_down_until, certificate, self_report }
+    }
+
+    /// Returns `None` if the target is up, or no reachable member has reported why it is not.
+    pub fn cause(&self) -> Option<&FailureCause> {
+        self.status.current_cause()
+    }
+
+    pub(crate) fn is_drilled(&self) -> bool {
+        self.cause().is_some_and(|cause| cause.layer == DRILL_LAYER)
+    }
+
+    pub fn summarize<State: From<Verdict>>(&self, now: Instant) -> HealthSummary<State> {
+        let hold_down = self.hold_down_until.filter(|until| *until > now).map(|until| until - now);
+        HealthSummary {
+            verdict: self.status.verdict.into(),
+            age_s: now.saturating_duration_since(self.status.since).as_secs(),
+            decided_within_s: match self.status.verdict {
+                Verdict::Suspect { until } => Some(until.saturating_duration_since(now).as_secs_f64()),
+                _ => None,
+            },
+            cause: self.cause().map(ToString::to_string),
+            relapses: self.flap_count,
+            held_down_for_s: hold_down.map(|remaining| remaining.as_secs_f64().ceil() as u64),
+        }
+    }
+
+    /// Adds the details that this record lacks, except the cause.
+    pub(super) fn add_details(&mut self, other: &HealthRecord) {
+        self.is_slow |= other.is_slow;
+        self.flap_count = self.flap_count.max(other.flap_count);
+        self.hold_down_until = self.hold_down_until.max(other.hold_down_until);
+        self.certificate = self.certificate.or(other.certificate);
+        let report = &mut self.self_report;
+        report.load = report.load.or(other.self_report.load);
+        report.warning = report.warning.take().or_else(|| other.self_report.warning.clone());
+    }
+}
+
+/// What this server's own probes of a target have found. It is unknown if other members probe the target.
+#[derive(Clone, Debug)]
+pub struct LocalResult(pub(super) HealthRecord);
+
+/// A [`HealthRecord`] or a [`LocalResult`] in the JSON of `/status` and `/nodes`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthSummary<State> {
+    pub verdict: State,
+    /// The age of the verdict, in seconds.
+    pub age_s: u64,
+    /// The maximum number of seconds until a suspect address is declared up or down.
+    pub decided_within_s: Option<f64>,
+    /// The failure that keeps the address from being up.
+    pub cause: Option<String>,
+    /// How many times in a row the address failed soon after recovering.
+    pub relapses: u32,
+    /// The remaining hold-down, in seconds, of an address that responds but has been flapping.
+    pub held_down_for_s: Option<u64>,
+}
+
+impl LocalResult {
+    /// For the measurements of this server's own network paths.
+    pub fn verdict_for_path_stats(&self) -> Verdict {
+        self.0.status.verdict_for_path_stats()
+    }
+
+    /// For isolation detection. Returns `None` without a result.
+    pub(crate) fn is_failing(&self) -> Option<bool> {
+        (self.0.status.verdict != Verdict::Unknown).then_some(self.0.status.verdict != Verdict::Up)
+    }
+
+    /// Returns since when the prober has had no result, and the error that prevents one.
+    pub(crate) fn missing_result(&self) -> Option<(Instant, Option<&FailureCause>)> {
+        (self.0.status.verdict == Verdict::Unknown).then(|| (self.0.status.since, self.0.cause()))
+    }
+
+    /// For the other members.
+    pub(crate) fn shared_details(&self, is_starting: bool, time: CurrentTime) -> SharedDetails {
+        SharedDetails::from_record(&self.0, is_starting, time)
+    }
+
+    /// For the JSON fields that have always shown local results.
+    pub fn summarize<State: From<Verdict>>(&self, now: Instant) -> HealthSummary<State> {
+        self.0.summarize(now)
+    }
+}

@@ -1,0 +1,170 @@
+//! Keeps each target's [`HealthRecord`] up to date with local results, the vote, and the peers' details.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{FleetVerdict, HealthTable, HealthTableEntry};
+use crate::base::time::CurrentTime;
+use crate::health::certificate::CertificateChange;
+use crate::health::first_success::FirstSuccess;
+use crate::health::quorum::QuorumResult;
+use crate::health::record::{HealthRecord, LocalResult};
+use crate::health::scheduler::VerdictChange;
+use crate::health::shared_details::SharedDetails;
+use crate::health::target::TargetId;
+use crate::health::verdict::{DatedVerdict, FailureTimeline, Verdict};
+
+/// A local failure that the fleet confirms later than this was a fault of this server's path until then.
+const MAX_CONFIRMATION_DELAY: Duration = Duration::from_secs(10);
+
+/// What the peers that probe a target report about it, in the order of their names.
+#[derive(Default)]
+pub(crate) struct PeerDetails {
+    records: Vec<HealthRecord>,
+    is_starting: bool,
+}
+
+impl PeerDetails {
+    pub(crate) fn new<'d>(
+        details: impl Iterator<Item = &'d SharedDetails>,
+        time: CurrentTime,
+    ) -> PeerDetails {
+        let mut peers = PeerDetails::default();
+        for details in details {
+            peers.records.push(details.to_record(time));
+            peers.is_starting |= details.is_starting;
+        }
+        peers
+    }
+}
+
+impl HealthTable {
+    pub(crate) fn record(&self, id: TargetId) -> &HealthRecord {
+        &self.entry(id).record
+    }
+
+    pub(crate) fn local_result(&self, id: TargetId) -> LocalResult {
+        LocalResult(self.entry(id).local_record())
+    }
+
+    /// Returns whether [`HealthTable::update_record`] reports the target's changes, instead of the prober.
+    pub(crate) fn has_fleet_record(&self, id: TargetId) -> bool {
+        self.entry(id).has_fleet_record
+    }
+
+    /// Call this if nobody votes on the target. Returns what applies instead of a vote if the peers that probe the
+    /// target have it as starting. Whatever this server remembers about the target is then outdated.
+    pub(crate) fn follow_starting_peers(
+        &mut self,
+        id: TargetId,
+        peers: &PeerDetails,
+    ) -> Option<QuorumResult> {
+        let entry = &mut self.entries[id.0 as usize];
+        (peers.is_starting && entry.handoff_expiry.is_some()).then(|| {
+            entry.first_success = FirstSuccess::Pending;
+            QuorumResult { is_down: true, is_held: true, ..QuorumResult::default() }
+        })
+    }
+
+    /// Call this after counting the votes. Returns the changes to report.
+    pub(crate) fn update_record(
+        &mut self,
+        id: TargetId,
+        peers: &PeerDetails,
+        now: Instant,
+    ) -> (Option<VerdictChange>, Option<CertificateChange>) {
+        let entry = &mut self.entries[id.0 as usize];
+        let mut record = entry.local_record();
+        let follows_fleet = entry.has_fleet_record || entry.fleet_verdict.is_some();
+        if follows_fleet {
+            record.status = entry.fleet_status(&record, peers, now);
+        }
+        peers.records.iter().for_each(|peer| record.add_details(peer));
+        record.certificate = record.certificate.or(entry.record.certificate);
+        if let Some(fleet) = &mut entry.fleet_verdict {
+            (fleet.member.is_slow, record.self_report.drain) = (record.is_slow, fleet.member.is_draining);
+            record.hold_down_until.take_if(|_| !matches!(record.status.verdict, Verdict::Down));
+        }
+        let previous = std::mem::replace(&mut entry.record, record);
+        let (from, to) = (previous.status.verdict, entry.record.status.verdict);
+        // After the last peer has left, the record keeps its start time until the status changes.
+        entry.has_fleet_record = entry.fleet_verdict.is_some()
+            || entry.handoff_expiry.is_some()
+            || follows_fleet && from.has_same_status(to);
+        let is_starting = entry.is_starting();
+        let was_starting = std::mem::replace(&mut entry.was_starting, is_starting);
+        let change = (follows_fleet && !from.has_same_status(to)).then(|| VerdictChange {
+            spec: Arc::clone(&entry.target.spec),
+            from,
+            to,
+            cause: entry.record.status.cause.clone(),
+            failure: entry.recent_failure(now).filter(|_| to == Verdict::Down),
+            was_starting: was_starting || is_starting,
+        });
+        (change, CertificateChange::between(previous.certificate, entry.record.certificate))
+    }
+}
+
+impl HealthTableEntry {
+    pub(super) fn local_record(&self) -> HealthRecord {
+        let tracker = &self.status.tracker;
+        let (flap_count, hold_down_until) = tracker.flap_state();
+        HealthRecord {
+            status: tracker.dated_verdict(),
+            is_slow: tracker.is_slow(),
+            flap_count,
+            hold_down_until,
+            certificate: self.certificate,
+            self_report: self.self_report.clone(),
+        }
+    }
+
+    /// Makes the local result the record's status, as it is without a fleet.
+    pub(super) fn use_local_status(&mut self) {
+        (self.record.status, self.has_fleet_record) = (self.status.tracker.dated_verdict(), false);
+    }
+
+    fn fleet_status(&self, local: &HealthRecord, peers: &PeerDetails, now: Instant) -> DatedVerdict {
+        let (previous, own) = (&self.record, &local.status);
+        let is_suspect = |verdict| matches!(verdict, Verdict::Suspect { .. });
+        let verdict = match &self.fleet_verdict {
+            // The members do not see a recovery at the same instant. That shortens the TTL, but is not a problem.
+            Some(FleetVerdict { member, split_since: Some(since) })
+                if member.recovered_at == Some(*since)
+                    && is_suspect(member.verdict)
+                    && !is_suspect(own.verdict) =>
+            {
+                Verdict::Up
+            }
+            Some(fleet) => fleet.member.verdict,
+            // The last status applies while the probes move between members.
+            None if own.verdict == Verdict::Unknown => self.status.effective,
+            None => own.verdict,
+        };
+        let agrees = own.verdict.has_same_status(verdict);
+        let is_unchanged = previous.status.verdict.has_same_status(verdict);
+        let last_cause = || previous.status.cause.as_ref().filter(|_| !previous.is_drilled());
+        let peer_cause = || peers.records.iter().find_map(HealthRecord::cause);
+        let cause = match verdict {
+            Verdict::Up => last_cause(),
+            _ => (local.cause().filter(|_| agrees).or_else(peer_cause))
+                .or_else(|| local.cause().filter(|_| own.verdict != Verdict::Unknown))
+                .or_else(|| last_cause().filter(|_| is_unchanged)),
+        };
+        let mut status = DatedVerdict { verdict, since: previous.status.since, cause: cause.cloned() };
+        if agrees && is_suspect(verdict) {
+            status.since = own.since;
+        } else if !is_unchanged || previous.status.is_partially_failing() && !status.is_partially_failing() {
+            status.since = now;
+        }
+        status
+    }
+
+    fn recent_failure(&self, now: Instant) -> Option<FailureTimeline> {
+        let tracker = &self.status.tracker;
+        tracker
+            .went_down_at()
+            .filter(|at| now < *at + MAX_CONFIRMATION_DELAY)
+            .map(|_| tracker.failure_timeline())
+    }
+}

@@ -1,0 +1,373 @@
+//! Runs the same node faults against one server and against fleets, whose members divide the probes among them.
+//! Every member must behave like the single server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::base::time::CurrentTime;
+use steerdns_core::health::drill::NodeKeys;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult, Verdict};
+use steerdns_core::topology::node_list::InventoryEntry;
+use steerdns_server::stats::ServerStats;
+
+use super::config::{ConfigVersion, SITE};
+use super::process::{Disk, Process};
+use crate::support::dns_client::TestQuery;
+use crate::support::sim_server::MemoryFiles;
+
+const CITIES: [&str; 6] = ["sin", "fra", "iad", "gru", "syd", "nrt"];
+const DAY: Duration = Duration::from_secs(86_400);
+/// How far the members' dates may be from the single server's.
+const TOLERANCE_SECS: u64 = 3;
+
+#[derive(Clone, Copy)]
+enum NodeFault {
+    Refuses,
+    Returns503,
+    Slow,
+    CertificateExpires,
+    Drains,
+    Warns,
+    Overloaded,
+    Drilled,
+}
+
+/// What operators and clients see of a member. Each fact has its age in seconds, or 0.
+type MemberView = BTreeMap<String, u64>;
+
+struct TestFleet {
+    config: Arc<ConfigVersion>,
+    members: Vec<Process>,
+    start: Instant,
+    second: u64,
+    /// By the prefix of `cluster/node`.
+    faults: BTreeMap<&'static str, NodeFault>,
+    /// The last bytes of the addresses in the inventory.
+    listed: Vec<u8>,
+}
+
+fn load_config(static_records: &str) -> Arc<ConfigVersion> {
+    let mut files = MemoryFiles::default();
+    files.insert(
+        "steerdns.toml",
+        "edition = 2\nlisten = [\"127.0.0.1:5300\"]\ngeoip.databases = [\"countries.mmdb\"]\n",
+    );
+    let site = "inventory = { file = \"site.json\", networks = [\"192.0.2.128/25\"], max = 20 }";
+    files.insert(
+        "zones/clusters.toml",
+        &format!("check.web = {{ kind = \"https\" }}\n[cluster.{SITE}]\nplace = \"ams\"\n{site}\n"),
+    );
+    for (city, number) in CITIES.iter().zip(1..) {
+        let nodes = format!("{city}-1 = [\"192.0.2.{number}1\"], {city}-2 = [\"192.0.2.{number}2\"]");
+        files.append(
+            "zones/clusters.toml",
+            &format!("[cluster.{city}]\nplace = \"{city}\"\nnode = {{ {nodes} }}\n"),
+        );
+    }
+    files.insert("zones/x.test.toml", "[service.play]\ncheck = \"web\"\n");
+    for (cluster, number) in CITIES.iter().chain([&SITE]).zip(1..) {
+        let rule = format!("from.prefix = [\"18.{number}.0.0/16\"]\nprefer = [\"{cluster}\"]");
+        files.append("zones/x.test.toml", &format!("[[service.play.rule]]\n{rule}\n"));
+    }
+    let zone = "$TTL 300\n@ SOA ns1 hostmaster 1 2 3 4 5\n@ NS ns1\nns1 A 203.0.113.53\n";
+    files.insert("zones/x.test.zone", &format!("{zone}{static_records}"));
+    ConfigVersion::load(&files)
+}
+
+impl TestFleet {
+    fn start(size: usize) -> TestFleet {
+        let start = Instant::now() + DAY;
+        let (members, faults, listed) = (Vec::new(), BTreeMap::new(), vec![129, 130]);
+        let mut fleet = TestFleet { config: load_config(""), members, start, second: 0, faults, listed };
+        fleet.members = (0..size).map(|index| fleet.start_member(index, &Disk::default())).collect();
+        fleet.run_for(60);
+        fleet
+    }
+
+    fn start_member(&self, index: usize, disk: &Disk) -> Process {
+        let mut process = Process::start(&format!("ns{index}").into(), disk, &self.config, 1, 1, self.time());
+        process.join("", self.time());
+        process
+    }
+
+    fn time(&self) -> CurrentTime {
+        let elapsed = Duration::from_secs(self.second);
+        CurrentTime { instant: self.start + elapsed, unix_time: Duration::from_secs(1_800_000_000) + elapsed }
+    }
+
+    fn run_for(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.second += 1;
+            let (time, age) = (self.time(), Duration::from_secs(self.second));
+            let list = self.listed.iter().map(|host| InventoryEntry::new([192, 0, 2, *host].into(), None));
+            let list: Vec<_> = list.collect();
+            for (index, process) in self.members.iter_mut().enumerate() {
+                process.apply_list(Some(&list), time.instant);
+                process.probe_all(|spec| respond(&self.faults, spec, index, age), time.instant);
+            }
+            for index in (0..self.members.len()).chain(0..self.members.len()) {
+                self.exchange_gossip(index);
+            }
+            self.members.iter_mut().for_each(|process| _ = process.evaluate_alerts(time));
+        }
+    }
+
+    fn exchange_gossip(&mut self, index: usize) {
+        for peer in (0..self.members.len()).filter(|peer| *peer != index) {
+            let [own, other] = self.members.get_disjoint_mut([index, peer]).unwrap();
+            let engine = &mut own.membership.as_mut().unwrap().engine;
+            own.gossiped.extend(engine.pull_from(&other.membership.as_ref().unwrap().engine));
+        }
+        let time = self.time();
+        self.members[index].run_member(false, time);
+        self.members[index].perform_actions();
+    }
+
+    /// Returns the addresses that 32 networks near each cluster get.
+    fn answers(&self, index: usize) -> BTreeMap<String, BTreeSet<IpAddr>> {
+        let networks =
+            (1..=7).flat_map(|cluster| (0..32).map(move |host| format!("18.{cluster}.{host}.0/24")));
+        let resolve = |network: String| {
+            let query = TestQuery::new("play.x.test.", "A").with_subnet(&network);
+            let response =
+                query.resolve(&self.members[index].snapshot, &mut Worker::default(), self.time().instant);
+            (network, response.addresses().into_iter().collect())
+        };
+        networks.map(resolve).collect()
+    }
+
+    /// Takes the member's events since the last call.
+    fn take_view(&mut self, index: usize) -> MemberView {
+        let (time, answers, process) = (self.time(), self.answers(index), &mut self.members[index]);
+        let mut view = MemberView::new();
+        // A client limit depends on the second in which it was set.
+        if process.snapshot.pools.iter().all(|pools| pools.client_limit().is_none()) {
+            view.extend(answers.iter().map(|answer| (format!("answer {answer:?}"), 0)));
+        } else {
+            let is_limited = process
+                .snapshot
+                .pools
+                .iter()
+                .map(|pools| pools.client_limit().is_some_and(|share| share < 0.5));
+            view.insert(format!("limits {:?}", is_limited.collect::<Vec<_>>()), 0);
+        }
+        for alert in process.files.alerts.reported.iter().map(|alert| &alert.condition) {
+            let summary = alert.summary.replace(|c: char| c.is_ascii_digit(), "");
+            view.insert(
+                format!("alert {:?} {summary}", alert.identity),
+                (time.unix_time - alert.since).as_secs(),
+            );
+        }
+        for changes in process.changes.drain(..) {
+            // Only a member that probes a node can suspect it.
+            let is_decision = |from, to| {
+                !matches!((from, to), (_, Verdict::Suspect { .. }) | (Verdict::Suspect { .. }, Verdict::Up))
+            };
+            for change in changes.verdicts.iter().filter(|change| is_decision(change.from, change.to)) {
+                let cause = change.cause.as_ref().filter(|_| change.to == Verdict::Down);
+                *view
+                    .entry(format!("event {} {} {cause:?}", change.spec.key.node, change.display_names()[1]))
+                    .or_default() += 100;
+            }
+            for change in &changes.certificates {
+                *view
+                    .entry(format!("event {} certificate {}", change.spec.key.node, change.renewed))
+                    .or_default() += 100;
+            }
+        }
+        for cluster in ServerStats::new(self.start).build_status(&process.snapshot, time.instant).clusters {
+            view.insert(format!("cluster {} {:?}", cluster.cluster, cluster.nodes), 0);
+            for target in &cluster.targets {
+                let health = target.health();
+                let state = (
+                    target.display_state(),
+                    &health.cause,
+                    health.relapses,
+                    health.held_down_for_s.is_some(),
+                );
+                let details = (target.certificate_days_left, target.drain, &target.warning, target.load);
+                view.insert(format!("node {} {state:?} {details:?}", target.node), health.age_s);
+            }
+        }
+        view
+    }
+
+    fn delegated_nodes(&self, index: usize) -> Vec<String> {
+        let states = self.members[index].snapshot.pools.iter().flat_map(|pools| &pools.targets);
+        states
+            .filter(|state| state.is_probed_by_peers)
+            .map(|state| state.target.spec.key.node.to_string())
+            .collect()
+    }
+}
+
+/// `age` is the time since the start of the test.
+fn respond(
+    faults: &BTreeMap<&str, NodeFault>,
+    spec: &ProbeSpec,
+    member: usize,
+    age: Duration,
+) -> (ProbeResult, Vec<ProbeDetail>) {
+    let name = format!("{}/{}", spec.key.cluster, spec.key.node);
+    let fault = faults.iter().find(|(prefix, _)| name.starts_with(**prefix)).map(|(_, fault)| *fault);
+    let result = match fault {
+        Some(NodeFault::Refuses) => ProbeResult::Failed(FailureCause::refused("connect")),
+        Some(NodeFault::Returns503) => ProbeResult::Failed(FailureCause::new("status", "503")),
+        Some(NodeFault::Drilled) if member == 0 => {
+            ProbeResult::Failed(FailureCause::new(DRILL_LAYER, "test"))
+        }
+        Some(NodeFault::Slow) => ProbeResult::Succeeded(Duration::from_millis(800)),
+        _ => ProbeResult::Succeeded(Duration::from_millis(10)),
+    };
+    let days = if matches!(fault, Some(NodeFault::CertificateExpires)) { 5 } else { 60 };
+    let details = vec![
+        ProbeDetail::Certificate { remaining: DAY * days + DAY / 4 - age },
+        ProbeDetail::Drain(matches!(fault, Some(NodeFault::Drains))),
+        ProbeDetail::Warning(matches!(fault, Some(NodeFault::Warns)).then(|| "disk is full".into())),
+        ProbeDetail::Load { used: if matches!(fault, Some(NodeFault::Overloaded)) { 1.2 } else { 0.5 } },
+    ];
+    (result, details)
+}
+
+#[test]
+fn every_member_of_a_fleet_behaves_like_a_single_server() {
+    use NodeFault::{CertificateExpires, Drains, Overloaded, Refuses, Returns503, Slow, Warns};
+    // Each phase has its faults, its length in seconds, and text that the single server must then show.
+    let phases: [(&[(&str, NodeFault)], u64, &str); 11] = [
+        (&[], 1, "node sin-1 (Up"),
+        (&[("sin", Refuses), ("fra/fra-1", Returns503), ("iad", Returns503)], 30, "connect: refused"),
+        (&[], 8, ""),
+        (&[("sin", Slow)], 30, "limits [false, true"),
+        (&[], 900, "answer"),
+        (&[("gru", CertificateExpires), ("syd/syd-1", Drains), ("nrt", Warns)], 30, "CertificateExpiring"),
+        (&[("nrt", Overloaded), ("ams/192-0-2-131", Refuses), ("ams/192-0-2-132", Refuses)], 30, "Starting"),
+        (&[("syd", Refuses)], 120, "ClusterDown"),
+        (&[], 20, ""),
+        (&[("syd", Refuses)], 8, ""),
+        (&[], 18, ", 1, true)"),
+    ];
+    let mut fleets = [1, 3, 5].map(TestFleet::start);
+    assert!((0..3).all(|index| !fleets[1].delegated_nodes(index).is_empty()));
+    for (phase, (faults, seconds, expected_text)) in phases.into_iter().enumerate() {
+        for fleet in &mut fleets {
+            fleet.faults = faults.iter().copied().collect();
+            fleet.listed.extend((131..=132).filter(|_| expected_text == "Starting"));
+            fleet.run_for(seconds);
+        }
+        if expected_text.is_empty() {
+            continue;
+        }
+        let expected = fleets[0].take_view(0);
+        let facts = || expected.keys().filter(|fact| !fact.starts_with("answer")).collect::<Vec<_>>();
+        assert!(
+            expected.keys().any(|fact| fact.contains(expected_text)),
+            "{expected_text} in {:#?}",
+            facts()
+        );
+        for (fleet, size) in fleets[1..].iter_mut().zip([3, 5]) {
+            for index in 0..size {
+                let view = fleet.take_view(index);
+                let only_in = |one: &MemberView, other: &MemberView| -> MemberView {
+                    let is_same = |fact, age: u64| {
+                        other.get(fact).is_some_and(|own| own.abs_diff(age) <= TOLERANCE_SECS)
+                    };
+                    one.iter()
+                        .filter(|(fact, age)| !is_same(*fact, **age))
+                        .map(|(fact, age)| (fact.clone(), *age))
+                        .collect()
+                };
+                assert_eq!(
+                    only_in(&view, &expected),
+                    only_in(&expected, &view),
+                    "phase {phase}, ns{index} of {size}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn outage_keeps_its_start_time_when_members_restart_or_leave() {
+    let mut fleet = TestFleet::start(3);
+    fleet.faults = CITIES[1..].iter().map(|city| (*city, NodeFault::Refuses)).collect();
+    fleet.run_for(100);
+    fleet.members[0].suspend(fleet.start + Duration::from_secs(fleet.second));
+    fleet.members[0] = fleet.start_member(0, &fleet.members[0].files);
+    for size in [3, 1] {
+        fleet.members.truncate(size);
+        fleet.run_for(20);
+        let view = fleet.take_view(0);
+        let ages: Vec<_> =
+            view.iter().filter(|(fact, _)| fact.starts_with("node") && fact.contains("refused")).collect();
+        assert!(ages.len() == 10 && ages.iter().all(|(_, age)| **age > 110), "{ages:#?}");
+        assert_eq!(view.keys().find(|fact| fact.starts_with("event") && fact.contains("refused")), None);
+    }
+}
+
+#[test]
+fn restored_member_does_not_return_a_node_that_its_peers_have_as_starting() {
+    let mut fleet = TestFleet::start(3);
+    fleet.listed = (129..140).collect();
+    fleet.run_for(30);
+    assert!(fleet.delegated_nodes(0).iter().any(|node| node.starts_with("192")));
+    fleet.members[0].suspend(fleet.start + Duration::from_secs(fleet.second));
+    let backup = fleet.members.remove(0).files;
+    fleet.faults = [(SITE, NodeFault::Refuses)].into();
+    fleet.members = (0..3).map(|index| fleet.start_member(index, &Disk::default())).collect();
+    fleet.run_for(30);
+    fleet.members[0] = fleet.start_member(0, &backup);
+    fleet.run_for(8);
+    let states = fleet.members[0].snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    let mut site = states.filter(|state| *state.target.spec.key.cluster == *SITE);
+    assert!(site.all(|state| state.effective_verdict == Verdict::Down));
+    assert_eq!(fleet.answers(0), fleet.answers(1));
+}
+
+#[test]
+fn drill_fails_the_nodes_that_other_members_probe() {
+    let mut fleet = TestFleet::start(3);
+    let (delegated, before) = (fleet.delegated_nodes(0), fleet.answers(0));
+    let city = CITIES.into_iter().find(|city| delegated.iter().any(|node| node.starts_with(city))).unwrap();
+    let nodes: NodeKeys = [1, 2].map(|number| (city.into(), format!("{city}-{number}").into())).into();
+    for (nodes, is_running) in [(nodes, true), (NodeKeys::new(), false)] {
+        let now = fleet.time().instant;
+        fleet.members[0].publisher.set_drilled_nodes(&nodes, now);
+        fleet.faults = [(city, NodeFault::Drilled)].into_iter().filter(|_| is_running).collect();
+        fleet.run_for(120);
+        let view = fleet.take_view(0);
+        assert_eq!(
+            view.keys().any(|fact| fact.contains("ClusterDown") && fact.contains("drill")),
+            is_running
+        );
+        assert_eq!([0, 1].map(|index| fleet.answers(index) == before), [!is_running, true]);
+    }
+    assert_eq!(fleet.delegated_nodes(0), delegated);
+}
+
+#[test]
+fn changed_record_with_the_same_serial_is_a_configuration_difference() {
+    let mut fleet = TestFleet::start(2);
+    let first = "a A 192.0.2.1\nb A 192.0.2.2\n";
+    for (second, differs) in [
+        ("B A 192.0.2.2\na A 192.0.2.1 ; reordered\n", false),
+        ("a A 192.0.2.1\nb A 192.0.2.3\n", true),
+        ("a A 192.0.2.1\nb 60 A 192.0.2.2\n", true),
+        ("a A 192.0.2.1\n", true),
+    ] {
+        let now = fleet.time().instant;
+        fleet
+            .members
+            .iter_mut()
+            .zip([first, second])
+            .for_each(|(member, text)| member.reload(&load_config(text), now));
+        fleet.run_for(5);
+        let digests = fleet.members[0].record_digests();
+        let status = fleet.members[0].member().status_json(&digests, now);
+        assert_eq!(status["differ"] == serde_json::json!(["files"]), differs, "{second}");
+    }
+}
