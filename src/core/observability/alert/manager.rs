@@ -243,6 +243,13 @@ impl AlertManager {
         })
     }
 
+    /// Yields the reported alerts whose conditions have not cleared.
+    pub(crate) fn uncleared_alerts(&self) -> impl Iterator<Item = &AlertKey> {
+        let is_uncleared =
+            |alert: &TrackedAlert| matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. });
+        self.alerts.iter().filter(move |(_, alert)| is_uncleared(alert)).map(|(key, _)| key)
+    }
+
     pub fn alerts_to_store(&self) -> Vec<StoredAlert> {
         let reported = self.alerts.values().filter_map(|alert| match &alert.phase {
             AlertPhase::Reported { group, reported_at, .. } => Some(StoredAlert {
