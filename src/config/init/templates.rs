@@ -19,6 +19,9 @@ const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4A
 /// The `detect_within` of a service with a stream check: 6.9 s for the default timing, plus 2 s for a fleet.
 const STREAM_DETECT_WITHIN: Duration = Duration::from_secs(9);
 
+/// RFC 1035 §2.3.4.
+const MAX_LABEL_LEN: usize = 63;
+
 impl InitConfig {
     /// Returns each path, relative to the directory of steerdns.toml, with its contents.
     pub fn render_files(&self) -> Vec<(PathBuf, String)> {
@@ -168,6 +171,12 @@ impl InitConfig {
             let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
             let header = append_comment(format!("[service.{key}]"), &self.service_fqdn(service));
             text += &format!("\n{header}\ncheck = \"{}\"\n", service.check_key());
+            let backup =
+                if service.name == "@" { "backup".into() } else { format!("{}-backup", service.name) };
+            let is_taken = self.services.iter().any(|other| other.name.eq_ignore_ascii_case(&backup));
+            if self.clusters.len() > 1 && !is_taken && backup.len() <= MAX_LABEL_LEN {
+                text += &format!("{}\n", append_comment(format!("backup = \"{backup}\""), comments.backup));
+            }
             if service.has_stream_check() {
                 let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
                 text += &format!("{}\n", append_comment(detect_within, comments.detect_within));

@@ -324,6 +324,14 @@ static SERVICE: TableSchema = TableSchema {
             "Maximum acceptable time to detect a failure. Set this if health checks need longer than \
              `ttl` to detect a failed node.",
         ),
+        optional_key(
+            "backup",
+            Text("name in this zone", "play-backup"),
+            "",
+            "A second hostname for clients that take a backup URL. It skips the client's first-choice cluster, and \
+             returns the next one that is up, or a healthy fallback. If there is none, it returns the service's own \
+             answer. It has the service's settings, but no HTTPS, SVCB or SRV records.",
+        ),
         optional_key("answers", Integer(1, 64), "8", ANSWERS_DESCRIPTION),
         optional_key(
             "spread_answers",

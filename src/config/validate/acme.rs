@@ -78,7 +78,7 @@ fn resolve_zone_challenges(
 
 /// Returns all names that exist in a zone through its records and services, including empty non-terminals.
 fn collect_existing_names(zone: &RawZone) -> HashSet<&[u8]> {
-    let services = zone.steering.services.iter().map(|service| &service.owner.value);
+    let services = zone.steering.services.iter().flat_map(|service| service.names()).map(|name| &name.value);
     let owners = zone.records.iter().map(|record| &record.owner).chain(services);
     let names = owners
         .filter(|owner| owner.is_within(&zone.origin))

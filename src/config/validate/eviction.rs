@@ -25,7 +25,7 @@ pub(super) fn check_hook_filters(config: &ParsedConfig, diagnostics: &mut Vec<Di
     }
     let services = || {
         let all = config.zones.iter().flat_map(|zone| &zone.steering.services);
-        all.filter(|service| !service.is_exposed).map(|service| &service.owner.value)
+        all.filter(|service| !service.is_exposed).flat_map(|service| service.names()).map(|name| &name.value)
     };
     let format_name = |name: &Name| name.to_string().trim_end_matches('.').to_owned();
     for service in config.server.evict.iter().flat_map(|hook| &hook.services) {

@@ -247,6 +247,7 @@ fn build_cluster_service(
     RawService {
         owner: SpannedValue { value: owner, span: expose.span.clone() },
         policy: ServicePolicy::Inline(Box::new(policy)),
+        backup: None,
         clusters: None,
         check: check.cloned(),
         ttl_secs: expose.ttl_secs.clone(),

@@ -51,7 +51,17 @@ pub(super) fn check_external_targets(
             diagnostics.push(Diagnostic::error(owner.span.clone(), message).with_hint(hint));
             continue;
         }
-        aliases.insert(&owner.value, &owner.span);
+        if let Some(backup) = service.raw.backup.as_ref().filter(|backup| backup.value == *origin) {
+            let message = format!(
+                "the backup name cannot be the zone apex, because external target `{external_key}` makes it a CNAME \
+                 (RFC 1034 §3.6.2)"
+            );
+            diagnostics.push(
+                Diagnostic::error(backup.span.clone(), message).with_hint("choose another backup name"),
+            );
+            continue;
+        }
+        aliases.extend(service.raw.names().map(|name| (&name.value, &name.span)));
         check_bindings(service, external_key, diagnostics);
         require_ipv4_clusters(service, policy, inventory, external_key, diagnostics);
         for id in policy.clusters.iter().filter(|id| inventory.cluster(**id).target.is_none()) {
@@ -80,6 +90,12 @@ pub(super) fn check_external_targets(
                 break;
             }
         }
+    }
+    for name in
+        services.iter().flat_map(|service| &service.raw.backup).filter(|name| generated.contains(&name.value))
+    {
+        let message = format!("`{}` is reserved for an automatically generated cluster hostname", name.value);
+        diagnostics.push(Diagnostic::error(name.span.clone(), message).with_hint("choose another name"));
     }
     if !aliases.is_empty() {
         check_conflicting_records(config, &aliases, diagnostics);

@@ -44,6 +44,7 @@ impl ResolvedService<'_> {
     ) -> Option<Service> {
         Some(Service {
             owner: self.raw.owner.value.clone(),
+            backup: self.raw.backup.as_ref().map(|backup| backup.value.clone()),
             policy: *policy_ids.get(&self.policy_index?)?,
             check: self.check,
             ttl_secs: self.raw.ttl_secs.value,
@@ -164,6 +165,19 @@ pub(super) fn resolve_services<'w>(
                         key_index.resolve_cluster(key, diagnostics).map(AllDownAction::Fallback)
                     }
                 },
+            });
+        }
+        for backup in file.steering.services.iter().filter_map(|raw| raw.backup.as_ref()) {
+            let (name, span, hint) = (&backup.value, &backup.span, "choose another backup name");
+            let error = |message: String| Diagnostic::error(span.clone(), message).with_hint(hint);
+            diagnostics.extend(if let Some(other) = owners.insert(name, span) {
+                let message = format!("backup name `{name}` is already in use");
+                Some(error(message).with_related(other.clone(), "also defined here"))
+            } else if let Some(child) = find_child_zone(name, zone, &origins, config) {
+                Some(error(format!("backup name `{name}` belongs to the child zone `{child}`")))
+            } else {
+                let types = [rtype::A, rtype::AAAA, rtype::CNAME];
+                records.find_conflict(name, span, "a backup name", &types, &file.origin)
             });
         }
     }

@@ -283,6 +283,7 @@ fn parse_default_service(
     let (policy, clusters) = policy_for_clusters(named, clusters?, &owner, distance);
     Some(RawService {
         owner,
+        backup: None,
         policy,
         clusters,
         check,

@@ -70,6 +70,7 @@ const EXPORT_MODES: [(&str, ExportMode); 2] = [("plan", ExportMode::Plan), ("hea
 #[derive(Clone, Debug)]
 pub struct RawService {
     pub owner: SpannedValue<Name>,
+    pub backup: Option<SpannedValue<Name>>,
     pub policy: ServicePolicy,
     /// The subset of a named policy's clusters that the service uses; `None`: all.
     pub clusters: Option<SpannedValue<Vec<SpannedValue<Arc<str>>>>>,
@@ -97,6 +98,13 @@ pub struct RawService {
     pub bindings: Vec<RawServiceBinding>,
     /// Whether `expose` generated the service as a cluster's name.
     pub is_exposed: bool,
+}
+
+impl RawService {
+    /// Iterates over the service's name and its backup name.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &SpannedValue<Name>> {
+        std::iter::once(&self.owner).chain(&self.backup)
+    }
 }
 
 /// The policy of a service.
@@ -219,6 +227,8 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     let check = table.take("check").and_then(|value| value.parse_reference());
     let answers = take_answer_size(&mut table);
     let spread_answers = take_spread_answers(&mut table);
+    let backup =
+        table.take("backup").and_then(|value| parse_backup(&value, owner.as_ref()?, origin, spread_answers));
     let all_down = table.take("all_down").and_then(|value| parse_all_down(&value));
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
     let sticky = table.take_bool("sticky");
@@ -240,6 +250,7 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     table.finish();
     Some(RawService {
         owner: SpannedValue { value: owner?, span: value.key_span.clone() },
+        backup,
         policy,
         clusters,
         check,
@@ -255,6 +266,34 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
         bindings,
         is_exposed: false,
     })
+}
+
+fn parse_backup(
+    value: &ConfigValue<'_>,
+    owner: &Name,
+    origin: &Name,
+    spread_answers: u8,
+) -> Option<SpannedValue<Name>> {
+    let text = value.with_span(value.parse_string()?);
+    let hint = "use a name relative to the zone, such as `play-backup`";
+    let name = parse_name_in_zone(text.value, &text.span, origin, hint, value.diagnostics())?;
+    let (message, hint) = if name == *owner {
+        ("the backup name is the service's own name", hint)
+    } else if name.is_wildcard() != owner.is_wildcard() {
+        (
+            "a service and its backup name must both be wildcards, or neither",
+            "each name of the service needs one backup name, as with `*.play` and `*.play-backup`",
+        )
+    } else if spread_answers > 1 {
+        (
+            "`backup` cannot be combined with `spread_answers`, whose answers already contain the next cluster",
+            "remove one of the two keys",
+        )
+    } else {
+        return Some(value.with_span(name));
+    };
+    value.diagnostics().push(Diagnostic::error(text.span, message).with_hint(hint));
+    None
 }
 
 fn take_answer_size(table: &mut TableReader<'_>) -> AnswerSize {

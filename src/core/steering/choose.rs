@@ -102,11 +102,13 @@ pub enum ChoiceReason {
     ServeAll,
     /// The service's fallback, since all clusters of its policy are down.
     Fallback,
+    /// The query was for a service's backup name.
+    Backup,
 }
 
 impl ChoiceReason {
     /// All reasons, in the order used to index counters.
-    pub const ALL: [ChoiceReason; 8] = [
+    pub const ALL: [ChoiceReason; 9] = [
         ChoiceReason::First,
         ChoiceReason::Load,
         ChoiceReason::Next,
@@ -115,6 +117,7 @@ impl ChoiceReason {
         ChoiceReason::Unknown,
         ChoiceReason::ServeAll,
         ChoiceReason::Fallback,
+        ChoiceReason::Backup,
     ];
 
     /// Returns the keyword shown in `explain`, metrics and logs.
@@ -128,6 +131,7 @@ impl ChoiceReason {
             ChoiceReason::Unknown => "unknown",
             ChoiceReason::ServeAll => "serve-all",
             ChoiceReason::Fallback => "fallback",
+            ChoiceReason::Backup => "backup",
         }
     }
 }
@@ -219,6 +223,26 @@ fn divide_excess(
         sum > position
     })?;
     Some(ClusterChoice { cluster, reason: ChoiceReason::Closed })
+}
+
+/// Skips the cluster at `start_rank`, whatever its health, and takes the next one that accepts `slot`, or else the
+/// `fallback`.
+pub(crate) fn choose_backup(
+    list: &[ClusterId],
+    start_rank: u8,
+    fallback: Option<ClusterId>,
+    slot: u8,
+    availability: impl Fn(ClusterId) -> PoolAvailability,
+) -> Option<ClusterChoice> {
+    let (top, rest) = list.split_at_checked(usize::from(start_rank)).unwrap_or((list, &[]));
+    let mut candidates = rest.iter().chain(top).copied();
+    let first_choice = candidates.next();
+    let is_usable =
+        |cluster: &ClusterId| Some(*cluster) != first_choice && availability(*cluster).accepts_slot(slot);
+    candidates
+        .chain(fallback)
+        .find(is_usable)
+        .map(|cluster| ClusterChoice { cluster, reason: ChoiceReason::Backup })
 }
 
 /// Applies the `all_down` action after [`choose_cluster`] found every cluster in `list` down. `None` means

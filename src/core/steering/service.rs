@@ -16,6 +16,8 @@ pub struct ServiceId(pub u32);
 pub struct Service {
     /// The name; its first label is `*` for a wildcard service.
     pub owner: Name,
+    /// A second name, which gives each client the [next cluster](super::choose::choose_backup) of its ranking.
+    pub backup: Option<Name>,
     /// The policy that chooses the service's clusters.
     pub policy: PolicyId,
     /// The health check that decides which nodes are up; `None` uses each cluster's own.
@@ -42,6 +44,13 @@ pub struct Service {
     pub spread_answers: u8,
     /// Whether the owner is the name of a single cluster.
     pub is_exposed: bool,
+}
+
+impl Service {
+    /// Iterates over the service's name and its backup name.
+    pub fn names(&self) -> impl Iterator<Item = &Name> {
+        std::iter::once(&self.owner).chain(&self.backup)
+    }
 }
 
 /// Returns whether any of `clusters`, or the fallback in `all_down`, is an external target. Such a service

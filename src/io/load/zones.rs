@@ -93,8 +93,13 @@ impl SynthesizedNames {
     fn new(validated: &ValidatedConfig) -> SynthesizedNames {
         let challenges = validated.parts.zones.iter().flat_map(|zone| &zone.challenges);
         let generated = challenges.map(|challenge| &challenge.owner).chain(&validated.exposed_names);
-        let owners: HashSet<Name> =
-            validated.parts.services().map(|service| &service.owner).chain(generated).cloned().collect();
+        let owners: HashSet<Name> = validated
+            .parts
+            .services()
+            .flat_map(|service| service.names())
+            .chain(generated)
+            .cloned()
+            .collect();
         let wildcards = owners.iter().filter(|owner| owner.is_wildcard());
         let dynamic = validated
             .parts

@@ -143,7 +143,7 @@ fn find_route<'s>(
     let service_for = |route: &ServiceRoute| &plan.services[route.service.0 as usize];
     let is_match = |route: &&ServiceRoute| {
         let name_matches =
-            wanted_name.as_ref().map_or(route.is_steering(), |name| *name == service_for(route).owner);
+            wanted_name.as_ref().map_or(route.is_steering(), |name| name == plan.route_name(route));
         (route.family == family || route.role == RouteRole::Alias) && name_matches
     };
     let routes = plan.routes.iter().filter(is_match);

@@ -126,14 +126,13 @@ fn presign_addresses(
         .filter(|route| route.role == RouteRole::Addresses && plan.dynamic_config(route.zone).is_none())
     {
         let Some(signer) = snapshot.signing.signer(route.zone) else { continue };
-        let service = &plan.services[route.service.0 as usize];
         let (rtype, width) = if route.family == IpFamily::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
         let group = plan.groups.get(usize::from(route.group));
         let clusters = group.into_iter().flat_map(|group| &group.candidates);
         for cluster in clusters.filter(|id| changed[usize::from(id.0)][usize::from(route.kind)]) {
             for set in snapshot.pool(*cluster, route).sets.iter_sets().filter(|set| !set.is_empty()) {
                 let rdatas: Vec<&[u8]> = set.chunks_exact(width).collect();
-                presign_rrset(snapshot, signer, &service.owner, rtype, route.ttl_secs, &rdatas);
+                presign_rrset(snapshot, signer, plan.route_name(route), rtype, route.ttl_secs, &rdatas);
             }
             if is_outdated() {
                 return ControlFlow::Break(());

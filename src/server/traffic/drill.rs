@@ -184,7 +184,7 @@ impl DrillRunner {
                 unserved.join(", ")
             )));
         }
-        let affected_routes = plan.routes.iter().filter(|route| {
+        let affected_routes = plan.routes.iter().filter(|route| !route.is_backup).filter(|route| {
             let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
             let policy = plan.services[route.service.0 as usize].policy;
             let clusters = &plan.policies[usize::from(policy.0)].clusters;

@@ -1,5 +1,6 @@
 //! Tests of the choice of clusters and nodes.
 
+mod backup_names;
 mod balance;
 mod cdn_properties;
 mod content_steering;

@@ -61,7 +61,7 @@ pub(super) fn answer_service_cname(
         RecordHeader { owner: cursor.owner, rtype: rtype::CNAME, ttl_secs, rdata_len: rdata.len() as u16 };
     let (rdata_start, end) =
         (cursor.offset + RECORD_HEADER_LEN, cursor.offset + RECORD_HEADER_LEN + rdata.len());
-    let decision = SteeringDecision::new(plan, route, &mapping, choice);
+    let decision = SteeringDecision::for_any_route(plan, route, &mapping, choice);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let error = extended_error_for(choice.reason);
     let make_body = |end, header| ResponseBody {

@@ -73,8 +73,13 @@ impl QueryTotals {
         QueryTotals { by_transport: groups, thread_counters: thread_counters.to_vec() }
     }
 
-    /// Omits zero counts.
+    /// Omits zero counts, and the answers for backup names. Clients look those up in advance, so they are neither
+    /// demand nor rerouted traffic.
     pub fn steered_counts(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
+        self.all_steered_counts().filter(|(_, reason, _)| *reason != ChoiceReason::Backup)
+    }
+
+    fn all_steered_counts(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
         (0..STEERED_COUNTERS).flat_map(|index| {
             let counts = sum_counters(&self.thread_counters, |counters| &counters.steered[index]);
             let reasons = ChoiceReason::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0);
@@ -131,7 +136,7 @@ impl QueryTotals {
         self.write_scope_histogram(exposition);
         let help = "Total number of steered answers, by service, selected cluster and selection reason.";
         let mut family = exposition.family("steerdns_answers_total", MetricKind::Counter, help);
-        for (id, reason, count) in self.steered_counts() {
+        for (id, reason, count) in self.all_steered_counts() {
             if let Some(CounterLabels { service, cluster, region }) = registry.labels(id) {
                 let labels = [("service", service), ("cluster", cluster), ("region", region)];
                 let [service, cluster, region] = labels;

@@ -1,5 +1,5 @@
-//! Answers with addresses from several clusters (`spread_answers`), or with those of a name generated for one
-//! cluster.
+//! Answers with addresses from several clusters (`spread_answers`), with those of a name generated for one
+//! cluster, or with those of a backup name.
 
 use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
@@ -80,7 +80,7 @@ pub(super) fn answer_multi_cluster(
     };
     // The CNAME that led here has already been counted.
     let decision =
-        answer.home_cluster.is_none().then(|| SteeringDecision::new(plan, route, &mapping, choice));
+        answer.home_cluster.is_none().then(|| SteeringDecision::for_any_route(plan, route, &mapping, choice));
     let error = extended_error_for(choice.reason);
     ResponseBody {
         end,

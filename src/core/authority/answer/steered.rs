@@ -67,7 +67,7 @@ pub(super) fn answer_service_addresses(
     let rotation = *counter;
     *counter = rotation.wrapping_add(1);
     let pools = snapshot.pools_for_client(route, &mapping);
-    let choice = match service.choose_cluster_in_pools(pools, &mapping) {
+    let choice = match service.choose_primary_cluster(pools, &mapping) {
         Ok(choice) => choice,
         Err(cause) => {
             let out = RecordWriter { buf, offset: cursor.offset, limit };
@@ -134,6 +134,7 @@ pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static Extend
         | ChoiceReason::Next
         | ChoiceReason::Closed
         | ChoiceReason::Short
+        | ChoiceReason::Backup
         | ChoiceReason::Unknown => None,
         ChoiceReason::ServeAll => Some(&ede::FAILED_OPEN),
         ChoiceReason::Fallback => Some(&ede::FALLBACK),

@@ -248,6 +248,17 @@ pub struct SteeringDecision {
 }
 
 impl SteeringDecision {
+    /// Counts every answer for a backup name as such, even if it is the service's own answer.
+    pub(super) fn for_any_route(
+        plan: &Plan,
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+        choice: ClusterChoice,
+    ) -> SteeringDecision {
+        let reason = if route.is_backup { ChoiceReason::Backup } else { choice.reason };
+        SteeringDecision::new(plan, route, mapping, ClusterChoice { reason, ..choice })
+    }
+
     #[inline(always)]
     pub(super) fn new(
         plan: &Plan,

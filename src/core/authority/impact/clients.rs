@@ -42,7 +42,8 @@ pub fn select_monitored_queries<'s>(
     resolver: IpAddr,
 ) -> Vec<MonitoredQuery<'s>> {
     let is_exposed = |route: &&ServiceRoute| snapshot.plan.services[route.service.0 as usize].is_exposed;
-    let (exposed, services) = snapshot.plan.routes.iter().partition(is_exposed);
+    let (exposed, services) =
+        snapshot.plan.routes.iter().filter(|route| !route.is_backup).partition(is_exposed);
     let queries = select_queries_for_routes(snapshot, services, failed, resolver);
     if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }

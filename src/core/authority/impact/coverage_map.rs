@@ -272,7 +272,7 @@ impl CoverageMap {
             part(countries[0].filter(|_| is_one_country), Some(*cell), totals)
         });
         CoverageMap {
-            service: plan.services[route.service.0 as usize].owner.to_string(),
+            service: plan.route_name(route).to_string(),
             family: route.rtype_name(),
             queries,
             clusters: served.collect(),

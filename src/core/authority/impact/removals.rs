@@ -109,7 +109,7 @@ impl RemovalBaseline {
             {
                 continue;
             }
-            zones.entry(route.zone).or_default().insert(service.owner.to_string().into());
+            zones.entry(route.zone).or_default().extend(service.names().map(|name| name.to_string().into()));
             used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
             used.extend(service.all_down.fallback_cluster());
         }

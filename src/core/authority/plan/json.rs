@@ -64,6 +64,9 @@ impl Plan {
             "detect_within_s": service.detect_within.map(|within| within.as_secs_f64()),
             "exposed": service.is_exposed,
         });
+        if let Some(backup) = &service.backup {
+            json["backup"] = backup.to_string().into();
+        }
         if service.answers.follows_weights {
             json["answers_follow_weights"] = true.into();
         }

@@ -118,7 +118,7 @@ pub enum ComputedAnswer {
     ServiceBinding(BindingAnswer),
     /// The CNAME of a service that may have external targets.
     Alias(ServiceAlias),
-    /// The addresses of several clusters, or of a name generated for one cluster.
+    /// The addresses of several clusters, of a name generated for one cluster, or of a backup name.
     MultiCluster(MultiClusterAnswer),
     /// The TXT records of an ACME challenge name, and its zone as an index into [`Plan::served_zones`].
     Challenge(ChallengeName, u32),
@@ -158,6 +158,8 @@ pub struct ServiceRoute {
     pub family: IpFamily,
     /// What the route decides.
     pub role: RouteRole,
+    /// Whether the route answers the service's [backup name](Service::backup). It otherwise equals the service's own.
+    pub is_backup: bool,
     /// The route's map, as an index into [`Plan::maps`].
     pub map: u16,
     /// The route's kind of pool, as an index into [`Plan::pool_kinds`].
@@ -183,6 +185,7 @@ pub struct ChoiceKey {
     /// The same for the other address family.
     other_family: Option<(u16, u16)>,
     all_down: AllDownAction,
+    is_backup: bool,
 }
 
 /// What a route decides.
@@ -197,9 +200,10 @@ pub enum RouteRole {
 }
 
 impl ServiceRoute {
-    /// Returns whether the route chooses among clusters; see [`RouteRole::Passive`].
+    /// Returns whether the route decides where a service's traffic goes, so that it counts for alerts, demand and
+    /// predictions. The route of a backup name does not; see also [`RouteRole::Passive`].
     pub fn is_steering(&self) -> bool {
-        self.role != RouteRole::Passive
+        self.role != RouteRole::Passive && !self.is_backup
     }
 
     pub fn rtype_name(&self) -> &'static str {
@@ -286,7 +290,18 @@ impl Plan {
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
-        ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down }
+        ChoiceKey {
+            this_family: inputs(route),
+            other_family,
+            all_down: route.all_down,
+            is_backup: route.is_backup,
+        }
+    }
+
+    /// Returns the name that `route` answers: the service's own, or its backup name.
+    pub fn route_name(&self, route: &ServiceRoute) -> &Name {
+        let service = &self.services[route.service.0 as usize];
+        service.backup.as_ref().filter(|_| route.is_backup).unwrap_or(&service.owner)
     }
 
     pub(crate) fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
@@ -572,7 +587,7 @@ fn build_service_groups(
         group.services.push(route.service);
         group.demand += services[route.service.0 as usize].demand;
     }
-    for route in routes.iter_mut().filter(|route| route.is_steering()) {
+    for route in routes.iter_mut().filter(|route| route.role != RouteRole::Passive) {
         let index = groups.keys().position(|key| *key == (route.map, route.kind));
         route.group = index.and_then(|index| u16::try_from(index).ok()).unwrap_or(NO_GROUP);
     }

@@ -146,6 +146,7 @@ impl RouteBuilder<'_> {
             counter_offset: 0,
             family,
             role,
+            is_backup: false,
             kind: find_or_push(&mut self.pool_kinds, kind),
             group: super::NO_GROUP,
             ttl_secs: service.ttl_secs,

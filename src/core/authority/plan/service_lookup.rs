@@ -9,7 +9,7 @@ use crate::dns::zone::lookup::{AliasEnd, LookupResult};
 use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{RouteId, SteeredKind};
-use crate::steering::service::{Ipv6Mode, ServiceId};
+use crate::steering::service::{Ipv6Mode, Service, ServiceId};
 use crate::topology::cluster::IpFamily;
 
 impl Plan {
@@ -128,7 +128,7 @@ impl Plan {
     fn suggest_service_name(&self, name: &Name) -> Option<&Name> {
         let name_text = name.to_string();
         let edit_distance = |owner: &Name| strsim::damerau_levenshtein(&owner.to_string(), &name_text);
-        let owners = self.services.iter().map(|service| &service.owner);
+        let owners = self.services.iter().flat_map(Service::names);
         owners
             .map(|owner| (edit_distance(owner), owner))
             .filter(|(distance, _)| *distance <= 2)
@@ -139,9 +139,6 @@ impl Plan {
     /// Returns the first service name that starts with the labels of `name`, for operators who omit the zone.
     fn complete_service_name(&self, name: &Name) -> Option<&Name> {
         let prefix = name.to_string();
-        self.services
-            .iter()
-            .map(|service| &service.owner)
-            .find(|owner| owner.to_string().starts_with(&prefix))
+        self.services.iter().flat_map(Service::names).find(|owner| owner.to_string().starts_with(&prefix))
     }
 }

@@ -53,11 +53,12 @@ impl ServiceAlias {
     }
 }
 
-/// An answer with addresses from several clusters, or with those of a name generated for one cluster.
+/// An answer with addresses from several clusters, with those of a name generated for one cluster, or with those of
+/// a backup name.
 #[derive(Clone, Copy, Debug)]
 pub struct MultiClusterAnswer {
     pub route: RouteId,
-    /// The cluster that the owner name was generated for; `None` if the owner is the service's name.
+    /// The cluster that the owner name was generated for; `None` for the service's name or backup name.
     pub home_cluster: Option<ClusterId>,
 }
 
@@ -88,14 +89,43 @@ impl ServiceCompiler<'_> {
             (owner, rtype, BindingAnswer { binding, routes, zone, origin, home_cluster: None })
         };
         let bindings: Vec<_> = bindings.into_iter().map(make_binding).collect();
-        let names = match routes {
+        let mut names = match routes {
             [Some(a), aaaa] if self.routes[a.0 as usize].role == RouteRole::Alias => {
                 self.build_alias_names(&service, origin, [Some(a), aaaa], a, bindings)
             }
             _ => self.build_address_names(&service, routes, bindings),
         };
+        names.extend(
+            service.backup.as_ref().map(|backup| self.build_backup_name(backup, service.ttl_secs, routes)),
+        );
         self.services.push(service);
         names
+    }
+
+    /// Copies the service's `routes`. Call this directly after building the service's own names.
+    fn build_backup_name(
+        &mut self,
+        owner: &Name,
+        ttl_secs: u32,
+        routes: [Option<RouteId>; 2],
+    ) -> SteeredName {
+        let mut name = SteeredName { owner: owner.clone(), ttl_secs, types: Vec::new(), alias: None };
+        for (rtype, primary) in [rtype::A, rtype::AAAA].into_iter().zip(routes) {
+            let Some(primary) = primary.map(|id| self.routes[id.0 as usize]) else { continue };
+            let route = RouteId(self.routes.len() as u32);
+            self.routes.push(ServiceRoute { is_backup: true, ..primary });
+            // The backup name's CNAME has the same targets as the service's.
+            if let (RouteRole::Alias, Some(ComputedAnswer::Alias(alias))) =
+                (primary.role, self.computed_answers.last())
+            {
+                let alias = ServiceAlias { route, ..alias.clone() };
+                name.alias = Some(self.add_computed_answer(ComputedAnswer::Alias(alias)));
+                break;
+            }
+            let answer = ComputedAnswer::MultiCluster(MultiClusterAnswer { route, home_cluster: None });
+            name.types.push((rtype, self.add_computed_answer(answer)));
+        }
+        name
     }
 
     fn add_computed_answer(&mut self, answer: ComputedAnswer) -> SteeredKind {

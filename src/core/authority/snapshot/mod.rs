@@ -329,8 +329,27 @@ impl Snapshot {
     }
 
     /// Like [`Snapshot::choose_cluster`], with `pools` from [`Snapshot::pools_for_client`].
-    #[inline]
     pub(crate) fn choose_cluster_in_pools(
+        &self,
+        pools: &[Arc<ClusterPools>],
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        let primary = self.choose_primary_cluster(pools, route, mapping)?;
+        // After a total outage, the first cluster to recover must not get all clients through the backup name.
+        if !route.is_backup || self.recovering.get(usize::from(route.group)) == Some(&true) {
+            return Ok(primary);
+        }
+        let ((list, first), fallback) =
+            (self.current_ranking(route, mapping), route.all_down.fallback_cluster());
+        let backup =
+            choose::choose_backup(list, first, fallback, mapping.slot, |id| lookup_pool(pools, route, id));
+        Ok(backup.unwrap_or(primary))
+    }
+
+    /// Makes the choice for the service's own name.
+    #[inline]
+    fn choose_primary_cluster(
         &self,
         pools: &[Arc<ClusterPools>],
         route: &ServiceRoute,

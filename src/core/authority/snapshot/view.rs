@@ -158,15 +158,27 @@ impl<'s> ServiceView<'s> {
     }
 
     /// Like [`ServiceView::choose_cluster`], with the `pools` of the client's region from the caller.
-    #[inline(always)]
     pub(crate) fn choose_cluster_in_pools(
+        self,
+        pools: &[Arc<ClusterPools>],
+        mapping: &ClientMapping<'_>,
+    ) -> Result<ClusterChoice, NoClusterReason> {
+        match self.route.is_backup {
+            true => self.snapshot.choose_cluster_in_pools(pools, self.route, mapping),
+            false => self.choose_primary_cluster(pools, mapping),
+        }
+    }
+
+    /// The same for the fast path, which never gets the route of a backup name.
+    #[inline(always)]
+    pub(crate) fn choose_primary_cluster(
         self,
         pools: &[Arc<ClusterPools>],
         mapping: &ClientMapping<'_>,
     ) -> Result<ClusterChoice, NoClusterReason> {
         let ServiceView { snapshot, route, nodes } = self;
         if nodes.is_none() {
-            return snapshot.choose_cluster_in_pools(pools, route, mapping);
+            return snapshot.choose_primary_cluster(pools, route, mapping);
         }
         snapshot.choose_cluster_with_lookup(route, nodes, mapping, |route, id| {
             ServiceView { snapshot, route, nodes }.cluster_state(pools, id).pool

@@ -393,7 +393,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
 fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
     let plan = &snapshot.plan;
     let mut services: Vec<Vec<ServiceView<'_>>> = vec![Vec::new(); plan.groups.len()];
-    for route in plan.distinct_routes() {
+    for route in plan.distinct_routes().filter(|route| route.is_steering()) {
         if let Some(group_services) = services.get_mut(usize::from(route.group)) {
             group_services.push(snapshot.service_view(route));
         }

@@ -105,8 +105,7 @@ pub fn explain_route(
     now: Instant,
     context: &ExplainContext<'_>,
 ) -> AnswerExplanation {
-    let owner = &snapshot.plan.services[route.service.0 as usize].owner;
-    explain_name(snapshot.service_view(route), owner, subnet, peer, now, context)
+    explain_name(snapshot.service_view(route), snapshot.plan.route_name(route), subnet, peer, now, context)
 }
 
 pub fn explain_name(
@@ -164,7 +163,7 @@ pub fn explain_name(
         )
     });
     AnswerExplanation {
-        service: if nodes.is_some() { name } else { &service.owner }.to_string(),
+        service: if nodes.is_some() { name } else { plan.route_name(route) }.to_string(),
         family: view.rtype_name(),
         share: share.unwrap_or_default(),
         target: target.map(ToString::to_string),

@@ -117,8 +117,7 @@ pub struct ExplainedNode {
     pub address: String,
     /// The verdict that answers are based on: `up`, `suspect`, `down`, `unknown`.
     pub verdict: &'static str,
-    /// The age of this nameserver's own verdict, in seconds. In a fleet, answers may be based on a different
-    /// verdict.
+    /// The age of the verdict, in seconds.
     pub age_s: u64,
     /// The cause of the current failure; empty if there is none.
     pub cause: String,

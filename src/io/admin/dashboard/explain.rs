@@ -98,6 +98,7 @@ fn describe_reason(reason: &str) -> &'static str {
             "all clusters are down, so the nodes of the top-ranked cluster are returned (fail open)"
         }
         "fallback" => "all clusters are down, so the service’s fallback is used",
+        "backup" => "a backup name skips the client’s top-ranked cluster if another one is healthy",
         "nodata" => "all nodes are down for this address family, so clients must use the other family",
         _ => "all clusters are down",
     }

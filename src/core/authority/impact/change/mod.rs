@@ -81,6 +81,9 @@ pub struct ServiceMoves {
     /// clients are then upper bounds, because they depend on whether resolvers shuffle records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread_answers: Option<SpreadChange>,
+    /// Whether the names are backup names, whose changes move no traffic while the first choice works.
+    #[serde(rename = "backup", skip_serializing_if = "std::ops::Not::not")]
+    pub is_backup: bool,
     /// Clients that move to another cluster.
     pub moved: ShareBreakdown,
     /// Clients that lose their answer.
@@ -186,7 +189,12 @@ impl ChangeReport {
         let gone = objects::find_unanswered(before, after);
         let (records, stale_serials) = objects::diff_records(before, after);
         let mut broken: Vec<String> = gone.iter().map(|name| format!("{name} is no longer served")).collect();
-        broken.extend(moves.iter().filter(|group| group.unanswered.share > 0.0).map(text::format_unanswered));
+        broken.extend(
+            moves
+                .iter()
+                .filter(|group| group.unanswered.share > 0.0 && !group.is_backup)
+                .map(text::format_unanswered),
+        );
         broken.extend(stale_serials);
         let mut change = ChangeReport {
             moved: 0.0,
@@ -224,7 +232,7 @@ impl ChangeReport {
     /// `None` if no client moves.
     pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
         let weight = |group: &ServiceMoves| group.moved.queries.unwrap_or(group.moved.share);
-        let moved = self.moves.iter().filter(|group| group.moved.share > 0.0);
+        let moved = self.moves.iter().filter(|group| group.moved.share > 0.0 && !group.is_backup);
         moved.max_by(|a, b| weight(a).total_cmp(&weight(b)))
     }
 
@@ -255,7 +263,7 @@ fn add_query_shares(
         }
         _ => 0.0,
     };
-    for group in moves {
+    for group in moves.iter_mut().filter(|group| !group.is_backup) {
         let total: f64 =
             group.shares_before.iter().map(|(cluster, share)| query_count(cluster, *share)).sum();
         let [mut moved, mut lost] = [0.0; 2];

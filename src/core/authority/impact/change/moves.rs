@@ -10,6 +10,7 @@ use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
 use crate::authority::impact::client_weights::ClientShare;
 use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
 use crate::authority::plan::ChoiceKey;
+use crate::authority::plan::RouteRole;
 use crate::authority::plan::{Plan, RoutingMap, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::steering::address_weights::{count_clients, last_key_in_prefix, located_ranges};
@@ -37,13 +38,13 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
         let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
         let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
         let services = groups
-            .entry(MoveGroupKey { maps: [old.map, new.map], assignments, spread })
+            .entry(MoveGroupKey { maps: [old.map, new.map], assignments, spread, is_backup: new.is_backup })
             .or_insert((new, BTreeMap::new()));
         services.1.entry(name.to_string()).or_default().push(new.rtype_name());
     }
     let moves = groups.into_iter().flat_map(
         |(
-            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread },
+            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, .. },
             (route, services),
         )| {
             let [old, new] = [(before, maps[0]), (after, maps[1])]
@@ -138,6 +139,7 @@ impl DiffSide<'_> {
 /// each list, and `spread_answers`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MoveGroupKey {
+    is_backup: bool,
     maps: [u16; 2],
     assignments: [Rc<[ListAnswer]>; 2],
     spread: SpreadChange,
@@ -146,11 +148,11 @@ struct MoveGroupKey {
 /// A representative route of a group, and the record types of each service by name.
 type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>>);
 
-/// Returns the routes that choose a cluster, by service name and family.
+/// Returns the routes that choose a cluster, by service name or backup name, and family.
 pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
     let named = plan.routes.iter().filter_map(|route| {
-        let service = &plan.services[route.service.0 as usize];
-        route.is_steering().then(|| ((service.owner.clone(), route.family as u8), route))
+        (route.role != RouteRole::Passive)
+            .then(|| ((plan.route_name(route).clone(), route.family as u8), route))
     });
     named.collect()
 }
@@ -474,6 +476,7 @@ fn summarize_flows(
         shares_before: BTreeMap::new(),
         because: None,
         spread_answers: None,
+        is_backup: route.is_backup,
     }
 }
 
@@ -502,7 +505,7 @@ fn top_origins(
 pub(super) fn total_cluster_shares(side: &DiffSide<'_>) -> BTreeMap<String, f64> {
     let plan = &*side.snapshot.plan;
     let (mut assigner, mut totals) = (DiffAssigner::new([side, side]), BTreeMap::new());
-    for route in steered_routes(plan).values() {
+    for route in steered_routes(plan).values().filter(|route| route.is_steering()) {
         let assignments = assigner.assign_lists(0, route);
         for (key, share) in assigner.cluster_shares(&plan.maps[usize::from(route.map)], &assignments) {
             *totals.entry(key).or_default() += share;

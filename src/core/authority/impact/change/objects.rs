@@ -125,6 +125,7 @@ fn describe_services(plan: &Plan) -> BTreeMap<String, Vec<String>> {
         let is_weighted = service.answers.follows_weights && policy.clusters.iter().any(has_weights);
         details.extend(is_weighted.then(|| "answers 1 for unequal weights".into()));
         details.extend((policy.distance == DistanceModel::Backbone).then(|| "distance backbone".into()));
+        details.extend(service.backup.as_ref().map(|backup| format!("backup {backup}")));
         details.extend(service.sticky.then(|| "sticky".into()));
         details.extend((service.failback == FailbackMode::Manual).then(|| "failback manual".into()));
         details.extend(service.detect_within.map(|within| format!("detect_within {within:?}")));
