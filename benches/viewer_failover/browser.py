@@ -17,7 +17,7 @@ from sandbox.processes import SandboxError
 from sandbox.topology import ZONE
 
 from .clients import STREAM
-from .model import Client
+from .model import Client, Server
 from .playback import Playback
 
 Message = dict[str, Any]
@@ -98,7 +98,7 @@ class Browser:
         self._commands, self._messages = process.stdin, process.stdout
         threading.Thread(target=self._read_messages, daemon=True).start()
 
-    def open_player(self, stack: ExitStack, client: Client) -> Page:
+    def open_player(self, stack: ExitStack, client: Client, server: Server) -> Page:
         """Opens the player. The page has its own connections and its own DNS cache."""
         context = self._call("Target.createBrowserContext", {})
         stack.callback(self._call, "Target.disposeBrowserContext", context)
@@ -110,7 +110,8 @@ class Browser:
             self._call(f"{domain}.enable", {}, session)
         self._call("Runtime.addBinding", {"name": "reportProgress"}, session)
         self._call("Page.addScriptToEvaluateOnNewDocument", {"source": REPORT_PROGRESS}, session)
-        self._call("Page.navigate", {"url": f"http://play.{ZONE}/?stream={STREAM}&{PAGE_QUERIES[client]}"}, session)
+        backup = "on" if server.has_backup_hostnames else "off"
+        self._call("Page.navigate", {"url": f"http://play.{ZONE}/?stream={STREAM}&{PAGE_QUERIES[client]}&backup={backup}"}, session)
         return page
 
     def _call(self, method: str, parameters: Message, session: str | None = None) -> Message:

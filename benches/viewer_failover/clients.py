@@ -11,9 +11,9 @@ from contextlib import ExitStack
 
 from sandbox.deployment import Deployment
 from sandbox.processes import Daemon
-from sandbox.topology import ORIGIN, ZONE
+from sandbox.topology import INGEST_HOSTNAMES, NODES, ORIGIN, PLAY_HOSTNAMES, ZONE, Host
 
-from .model import Client
+from .model import Client, Server
 from .playback import Playback
 
 STREAM = "show"
@@ -61,10 +61,15 @@ def repeat(stack: ExitStack, interval_secs: float, action: Callable[[], None]) -
     threading.Thread(target=loop, daemon=True).start()
 
 
-def start_player(stack: ExitStack, deployment: Deployment, client: Client) -> Playback:
+def start_encoder(stack: ExitStack, deployment: Deployment, server: Server) -> None:
+    """Starts the encoder, with the backup hostname if `server` has one."""
+    stack.callback(deployment.start_encoder(STREAM, INGEST_HOSTNAMES if server.has_backup_hostnames else INGEST_HOSTNAMES[:1]).kill)
+
+
+def start_player(stack: ExitStack, deployment: Deployment, client: Client, server: Server) -> Playback:
     """Starts a player. Its picture moves while it reports frames that differ from the previous one."""
     if client == Client.FFMPEG_RTMP:
-        player = deployment.start_rtmp_viewer(STREAM, "framecrc")
+        player = deployment.start_rtmp_viewer(STREAM, "framecrc", PLAY_HOSTNAMES if server.has_backup_hostnames else PLAY_HOSTNAMES[:1])
     else:
         log = deployment.directory / f"{client.name.lower()}.log"
         player = Daemon(["sh", "-c", PLAYER_COMMANDS[client]], log, subprocess.PIPE)
@@ -95,11 +100,8 @@ def observe_encoder(stack: ExitStack, deployment: Deployment) -> Playback:
 
     def poll_origin() -> None:
         nonlocal previous_bytes
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as origin:
-            origin.connect(str(deployment.directory / ORIGIN.name / "stat.sock"))
-            origin.sendall(b"GET /stat HTTP/1.0\r\n\r\n")
-            with origin.makefile() as response:
-                match = re.search(rf"<name>{STREAM}</name>.*?<bytes_in>(\d+)", response.read(), re.DOTALL)
+        with contextlib.suppress(OSError):
+            match = re.search(r"<bytes_in>(\d+)", _read_stream_statistics(deployment))
             received_bytes = int(match[1]) if match else 0
             if received_bytes not in (0, previous_bytes):
                 playback.advance()
@@ -107,3 +109,18 @@ def observe_encoder(stack: ExitStack, deployment: Deployment) -> Playback:
 
     repeat(stack, 0.1, poll_origin)
     return playback
+
+
+def find_ingest_node(deployment: Deployment) -> Host | None:
+    """Returns the node that is pushing the encoder's stream to the origin."""
+    publishers = [client for client in _read_stream_statistics(deployment).split("<client>") if "<publishing/>" in client]
+    return next((node for node in NODES if publishers and f"<address>{node.address}<" in publishers[0]), None)
+
+
+def _read_stream_statistics(deployment: Deployment) -> str:
+    """Returns the origin's XML statistics for the encoder's stream, or an empty string if the origin has no such stream."""
+    with socket.socket(socket.AF_UNIX) as origin:
+        origin.connect(str(deployment.directory / ORIGIN.name / "stat.sock"))
+        origin.sendall(b"GET /stat HTTP/1.0\r\n\r\n")
+        with origin.makefile() as response:
+            return response.read().partition(f"<name>{STREAM}</name>")[2].partition("</stream>")[0]

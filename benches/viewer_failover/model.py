@@ -4,12 +4,15 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
+from sandbox.topology import Host
+
 
 class Scenario(Enum):
     """A fault. The values are the labels in the report."""
 
     KILL = "cluster killed"
     BLACKHOLE = "cluster blackholed"
+    KILL_NODE = "node killed"
     FREEZE = "stream frozen on a live node"
     DRAIN = "node drained"
     DRAIN_CLUSTER = "cluster drained"
@@ -18,7 +21,7 @@ class Scenario(Enum):
 
     @property
     def affects_cluster(self) -> bool:
-        return self not in (Scenario.FREEZE, Scenario.DRAIN)
+        return self not in (Scenario.KILL_NODE, Scenario.FREEZE, Scenario.DRAIN)
 
 
 class Server(Enum):
@@ -29,6 +32,10 @@ class Server(Enum):
     GDNSD = "gdnsd, default"
     GDNSD_TUNED = "gdnsd, tuned"
     GDNSD_AGGRESSIVE = "gdnsd, aggressive"
+
+    @property
+    def has_backup_hostnames(self) -> bool:
+        return self == Server.STEERDNS
 
 
 class Client(Enum):
@@ -91,4 +98,6 @@ class Result:
     frozen: dict[Client, Measurement] = field(default_factory=dict)
     # When the last freeze ended; 0 if there was none.
     resumed: dict[Client, Measurement] = field(default_factory=dict)
+    # The node through which the origin received the stream at the end of the run, if any.
+    ingest_node: Host | None = None
     false_removals: int = 0

@@ -1,6 +1,7 @@
 """Configures, starts and drains the nameservers under test."""
 
 import json
+import re
 import tomllib
 from contextlib import ExitStack
 from pathlib import Path
@@ -41,7 +42,8 @@ def start_nameserver(stack: ExitStack, network: Network, plan: Plan) -> Steerdns
         steerdns.copy_reference_config()
     if plan.server == Server.STEERDNS_SPREAD:
         services = directory / f"zones/{ZONE}.toml"
-        services.write_text(services.read_text().replace("[service.play]", "[service.play]\nspread_answers = 2"))
+        without_backups = re.sub(r"(?m)^backup\b.*\n", "", services.read_text())
+        services.write_text(without_backups.replace("[service.play]", "[service.play]\nspread_answers = 2"))
     stack.callback(steerdns.stop)
     steerdns.start()
     return steerdns

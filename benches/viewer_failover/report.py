@@ -5,12 +5,18 @@ import statistics
 from collections.abc import Iterable, Iterator
 
 from .model import Client, Measurement, Result, Scenario, Server
+from .observers import NEAREST_NODES
 
 # The valid runs of each scenario and nameserver.
 Groups = dict[tuple[Scenario, Server], list[Result]]
 
-# The project's goals for the median when a cluster is killed or blackholed, in seconds.
-GOALS = {Client.STEERED_SCRIPT: 6, Client.FFMPEG_RTMP: 12, Client.FFMPEG_HLS: 12}
+# The project's goals for the median, in seconds of frozen picture.
+GOALS: dict[Client, dict[Scenario, float]] = {
+    Client.STEERED_SCRIPT: {Scenario.KILL: 1, Scenario.BLACKHOLE: 3},
+    Client.UNSTEERED_SCRIPT: {Scenario.KILL: 1, Scenario.BLACKHOLE: 3},
+    Client.FFMPEG_RTMP: {Scenario.KILL: 4, Scenario.BLACKHOLE: 7.5},
+    Client.FFMPEG_HLS: {Scenario.KILL: 12, Scenario.BLACKHOLE: 12},
+}
 SCRIPT_AND_STOCK = {"steered": (Client.STEERED_SCRIPT, Client.STEERED_STOCK), "DNS only": (Client.UNSTEERED_SCRIPT, Client.UNSTEERED_STOCK)}
 
 
@@ -41,7 +47,8 @@ def describe_result(result: Result) -> str:
     if result.plan.scenario == Scenario.LOSS:
         return f"{label}: {result.false_removals} removals of healthy nodes in {result.plan.watch_secs / 60:g} minutes"
     frozen = "; ".join(f"{client.value} {format_secs(result.frozen[client])}" for client in Client if client in result.frozen)
-    return f"{label}: removed {format_secs(result.removed)}; expired {format_secs(result.expired)}; frozen: {frozen}"
+    ingest = result.ingest_node.name if result.ingest_node else "no node"
+    return f"{label}: removed {format_secs(result.removed)}; expired {format_secs(result.expired)}; encoder on {ingest}; frozen: {frozen}"
 
 
 def format_report(results: list[Result]) -> str:
@@ -93,12 +100,15 @@ def _paired_rows(groups: Groups) -> Iterator[list[str]]:
 
 
 def _missed_goals(groups: Groups) -> Iterator[str]:
-    for scenario in (Scenario.KILL, Scenario.BLACKHOLE):
-        if runs := groups.get((scenario, Server.STEERDNS)):
-            for client, goal_secs in GOALS.items():
+    for client, goals in GOALS.items():
+        for scenario, goal_secs in goals.items():
+            if runs := groups.get((scenario, Server.STEERDNS)):
                 frozen = median([run.frozen[client] for run in runs])
                 if frozen.is_lower_bound or round(frozen.secs, 1) > goal_secs:
                     yield f"{scenario.value}, {client.value}: {format_secs(frozen)} s instead of {goal_secs} s"
+    runs = groups.get((Scenario.KILL_NODE, Server.STEERDNS), [])
+    if moved := sum(run.ingest_node not in NEAREST_NODES for run in runs):
+        yield f"{Scenario.KILL_NODE.value}: the encoder left its cluster in {moved} of {len(runs)} runs"
 
 
 def _format_list(title: str, items: Iterable[str]) -> str:

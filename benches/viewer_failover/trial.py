@@ -90,6 +90,7 @@ class Trial:
             for client in list(self._playbacks):
                 self._finish_client(client, start, result)
         result.removed, result.expired = served.time_to_removal(self._victims, start), cached.time_to_removal(self._victims, start)
+        result.ingest_node = clients.find_ingest_node(self._deployment)
         result.max_lag_secs = lag.max_lag_secs
         if self._plan.is_timed and lag.max_lag_secs > MAX_LAG_SECS:
             result.discarded = f"the machine lagged by {lag.max_lag_secs:.1f} s"
@@ -107,7 +108,7 @@ class Trial:
         """Starts all clients on the nodes that will fail, and waits until they play."""
         deployment, wanted = self._deployment, self._plan.clients
         self._refuse_clients_elsewhere()
-        self._stack.callback(deployment.start_encoder(clients.STREAM).kill)
+        clients.start_encoder(self._stack, deployment, self._plan.server)
         deployment.wait_for_stream(clients.STREAM)
         self._accept_clients_everywhere()
         self._open_pages(UNSTEERED)
@@ -119,7 +120,7 @@ class Trial:
         self._playbacks[Client.ENCODER] = clients.observe_encoder(self._stack, deployment)
         for client in wanted:
             if client != Client.ENCODER and client not in PAGE_QUERIES:
-                self._playbacks[client] = clients.start_player(self._client_stacks[client], deployment, client)
+                self._playbacks[client] = clients.start_player(self._client_stacks[client], deployment, client, self._plan.server)
         if not wait_until(lambda: all(page.hostname != f"play.{ZONE}" for page in steered), START_TIMEOUT_SECS):
             raise SandboxError("Content Steering did not move the player to a node")
         if not wait_until(lambda: not self._list_frozen_since(time.monotonic() - STEADY_SECS), START_TIMEOUT_SECS):
@@ -134,7 +135,7 @@ class Trial:
         for _ in range(MAX_PAGE_ATTEMPTS):
             with ExitStack() as attempt:
                 stacks = {client: attempt.enter_context(ExitStack()) for client in pair if client in self._plan.clients}
-                pages = {client: self._browser.open_player(stack, client) for client, stack in stacks.items()}
+                pages = {client: self._browser.open_player(stack, client, self._plan.server) for client, stack in stacks.items()}
                 if all(map(self._starts_on_victim, pages.values())):
                     for client, page in pages.items():
                         self._client_stacks[client].push(stacks[client].pop_all())

@@ -1,10 +1,16 @@
-#!/bin/sh
-# Plays a stream over RTMP, and reconnects after a failure (docs/streaming.md).
-# Usage: play.sh STREAM FORMAT, such as `play.sh show mpegts | ffplay -`
-STREAM=$1 FORMAT=$2
+#!/bin/bash
+# Plays a stream over RTMP until it ends, and reconnects after a failure (docs/streaming.md).
+# Usage: play.sh STREAM FORMAT PRIMARY [BACKUP], such as `play.sh show mpegts play.live.example.com play-backup.live.example.com | ffplay -`
+STREAM=${1:?} FORMAT=${2:?} PRIMARY=${3:?} BACKUP=$4
 
-while sleep 0.25; do
-  nc -z -w 1 play.live.example.com 1935 &&
-    ffmpeg -nostdin -v error -rw_timeout 2500000 -analyzeduration 200000 -i "rtmp://play.live.example.com/watch/$STREAM" \
-      -c copy -flush_packets 1 -f "$FORMAT" -
+probe() { nc -z -w 1 "$1" 1935 && echo "$1"; }
+trap exit INT    # ffmpeg handles Ctrl-C itself, so bash would continue
+attempts=0
+while ((attempts < 30)); do
+  if read -r -t 1.2 host < <(probe "$PRIMARY") || read -r host < <(probe "${BACKUP:-$PRIMARY}"); then
+    ((++attempts))
+    ffmpeg -nostdin -v error -rw_timeout 1500000 -analyzeduration 200000 -i "rtmp://$host/watch/$STREAM" \
+      -c copy -flush_packets 1 -f "$FORMAT" - && attempts=0
+  fi
+  sleep 0.1
 done

@@ -13,6 +13,7 @@ from .deployment import Deployment
 from .nameserver import Steerdns
 from .network import isolate
 from .processes import SandboxError
+from .topology import INGEST_HOSTNAMES
 
 
 def serve(directory: Path, binary: Path, hls_js: Path) -> None:
@@ -23,7 +24,7 @@ def serve(directory: Path, binary: Path, hls_js: Path) -> None:
     steerdns = Steerdns(deployment.network, binary, directory / "ns1")
     steerdns.copy_reference_config()
     steerdns.start()
-    deployment.start_encoder(STREAM)
+    deployment.start_encoder(STREAM, INGEST_HOSTNAMES)
     deployment.wait_for_stream(STREAM)
     ignore_interrupts()
     Console(deployment, steerdns).cmdloop()

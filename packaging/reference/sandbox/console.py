@@ -10,7 +10,7 @@ from .deployment import Deployment
 from .nameserver import Steerdns
 from .processes import Daemon
 from .programs import REFERENCE
-from .topology import NAMESERVER, NODES, RESOLVER, ZONE, Host, select_nodes
+from .topology import NAMESERVER, NODES, PLAY_HOSTNAMES, RESOLVER, ZONE, Host, select_nodes
 
 STREAM = "show"
 GUIDE = f"""
@@ -51,8 +51,9 @@ class Console(cmd.Cmd):
         self._open_window("chromium", f"chromium {options} http://play.{ZONE}/")
 
     def do_ffplay(self, _: str) -> None:
+        play = shlex.join([str(REFERENCE / "clients/play.sh"), STREAM, "mpegts", *PLAY_HOSTNAMES])
         # `kill 0` also ends the reconnect loop when the window is closed.
-        self._open_window("ffplay", f"{shlex.quote(str(REFERENCE / 'clients/play.sh'))} {STREAM} mpegts | (ffplay -v error -; kill 0)")
+        self._open_window("ffplay", f"{play} | (ffplay -v error -; kill 0)")
 
     def do_clients(self, _: str) -> None:
         answers = [dns.query(server, "play") for server in (NAMESERVER, RESOLVER)]

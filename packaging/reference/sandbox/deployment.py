@@ -3,6 +3,7 @@
 import shutil
 import signal
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from .network import Network
@@ -76,13 +77,13 @@ class Deployment:
         """Empties the resolver's cache. Only a reload also removes the answers that are specific to a client subnet."""
         self._daemons[RESOLVER].process.send_signal(signal.SIGHUP)
 
-    def start_encoder(self, stream: str) -> Daemon:
+    def start_encoder(self, stream: str, hostnames: Sequence[str]) -> Daemon:
         """Publishes a test picture from the client host, for up to a day."""
-        return Daemon([REFERENCE / "clients/publish.sh", self._camera, stream], self.directory / "encoder.log")
+        return Daemon([REFERENCE / "clients/publish.sh", self._camera, stream, *hostnames], self.directory / "encoder.log")
 
-    def start_rtmp_viewer(self, stream: str, container: str) -> Daemon:
+    def start_rtmp_viewer(self, stream: str, container: str, hostnames: Sequence[str]) -> Daemon:
         """Plays a stream on the client host, and writes it to a pipe in the given ffmpeg format."""
-        return Daemon([REFERENCE / "clients/play.sh", stream, container], self.directory / "viewer.log", subprocess.PIPE)
+        return Daemon([REFERENCE / "clients/play.sh", stream, container, *hostnames], self.directory / "viewer.log", subprocess.PIPE)
 
     def _encode_clip(self, name: str, rate_options: str, audio_input: str = "") -> Path:
         source = f"-f lavfi -i testsrc=size=160x90:rate=10:duration={CLIP_SECS} {audio_input}"

@@ -13,6 +13,9 @@ class Host:
 
 
 ZONE = "live.example.com"
+# The primary and the backup hostname of each service.
+INGEST_HOSTNAMES = (f"ingest.{ZONE}", f"ingest-backup.{ZONE}")
+PLAY_HOSTNAMES = (f"play.{ZONE}", f"play-backup.{ZONE}")
 NODES = (
     Host("sin-1", "192.0.2.11", "sin"),
     Host("sin-2", "192.0.2.12", "sin"),

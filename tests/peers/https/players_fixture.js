@@ -88,7 +88,7 @@ function createStream(steering, startTime) {
   runFfmpeg(["-seg_duration", "2", "-use_template", "1", "-use_timeline", "0", "-init_seg_name", "dash.mp4", "-media_seg_name", "dash$Number$.m4s", "-f", "dash", "media.mpd"]);
   const localize = (text) => text.replaceAll(`https://dns.${ZONE}/steering/play.${ZONE}`, steering).replaceAll("https://", "http://");
   const withToken = (text, token, separator) => (token ? text.replace("?base=dns", `?base=dns${separator}token=${token}`) : text);
-  liveManifests["show/all.m3u8"] = (token) => withToken(localize(docsSnippet("#EXTM3U")), token, "&").replace(/CODECS="[^"]*"/, 'CODECS="avc1.42c00b"');
+  liveManifests["show/all.m3u8"] = (token) => withToken(localize(docsSnippet("#EXTM3U\n#EXT-X-CONTENT-STEERING")), token, "&").replace(/CODECS="[^"]*"/, 'CODECS="avc1.42c00b"');
   const segmentCount = (time) => Math.floor((time - startTime()) / 2000) + 10;
   isPublished = (name, time) => Number(name.match(/(\d+)\.m4s$/)?.[1] ?? 0) <= segmentCount(time);
   liveManifests["show/720p.m3u8"] = (token, time) => {
