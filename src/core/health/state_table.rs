@@ -546,6 +546,16 @@ impl HealthTable {
         (entry.certificate, entry.self_report) = Default::default();
     }
 
+    /// Starts from the fleet's verdict if the target is up, so that it takes the usual number of probes to go down.
+    pub(crate) fn take_over_target(&mut self, target: TargetId) {
+        let entry = &mut self.entries[target.0 as usize];
+        let DatedVerdict { verdict, since, .. } = entry.record.status;
+        if entry.handoff_expiry.is_some() && verdict == Verdict::Up {
+            entry.status = TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, since, None));
+            entry.handoff_expiry = None;
+        }
+    }
+
     /// Returns `None` if the target was removed, is now probed differently, or reported the same detail
     /// before. Loads are compared as whole percentages.
     pub(crate) fn record_detail(

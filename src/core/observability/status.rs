@@ -283,7 +283,7 @@ pub struct NameserverStatus {
     pub edition: u8,
     /// The digest of the nameserver's configuration.
     pub files: String,
-    /// The digest of the records in the nameserver's zone files, or an empty string if it is unknown.
+    /// The digest of the nameserver's zone records and the networks in its rules, or an empty string if it is unknown.
     pub zone_records: String,
     /// The digest of the nameserver's databases.
     pub geoip: String,

@@ -101,7 +101,7 @@ struct HeartbeatCache {
     renewal_checked_at: Option<Instant>,
     /// The modification time of each DNSSEC key when it was last published, by key name.
     key_versions: HashMap<String, u64>,
-    config_digest: Option<(Arc<Plan>, u64)>,
+    config_digest: Option<(Arc<Plan>, [u64; 2])>,
 }
 
 /// Joins the fleet, retrying until credentials are available, and participates until the server shuts down.

@@ -113,12 +113,22 @@ impl Publisher {
         self.reassign_probes(now);
     }
 
-    /// Makes this nameserver probe the nodes of a running drill, even if that is otherwise left to its peers.
+    /// Makes this nameserver probe the nodes of a drill until they have recovered, even if that is otherwise left to
+    /// its peers.
     pub fn set_drilled_nodes(&mut self, nodes: &NodeKeys, now: Instant) {
-        if self.fleet.drilled_nodes != *nodes {
-            self.fleet.drilled_nodes.clone_from(nodes);
-            self.reassign_probes(now);
+        if self.fleet.drilled_nodes == *nodes
+            || nodes.is_empty() && self.health.target_ids().any(|id| self.health.is_drilled(id))
+        {
+            return;
         }
+        for id in self.health.target_ids() {
+            let key = &self.health.target(id).spec.key;
+            if nodes.contains(&(Arc::clone(&key.cluster), Arc::clone(&key.node))) {
+                self.health.take_over_target(id);
+            }
+        }
+        self.fleet.drilled_nodes.clone_from(nodes);
+        self.reassign_probes(now);
     }
 
     fn reassign_probes(&mut self, now: Instant) {

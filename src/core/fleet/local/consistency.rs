@@ -37,6 +37,8 @@ const VERDICT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 pub struct SummaryInputs {
     /// See [`config_digest`].
     pub config_digest: u64,
+    /// See [`rule_networks_digest`].
+    pub rule_networks_digest: u64,
     /// The checksums of the GeoIP databases and geofeeds.
     pub geoip_checksums: Vec<u64>,
     /// The databases with their dates.
@@ -107,6 +109,14 @@ pub fn config_digest(plan: &Plan) -> u64 {
     stable_digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
 }
 
+/// Digests the networks in routing rules, which [`config_digest`] only counts.
+pub fn rule_networks_digest(plan: &Plan) -> u64 {
+    let rules = plan.policies.iter().flat_map(|policy| &policy.rules);
+    let networks: Vec<String> =
+        rules.flat_map(|rule| &rule.clients.prefixes).map(ToString::to_string).collect();
+    if networks.is_empty() { 0 } else { stable_digest([networks.join(" ").as_bytes()]) }
+}
+
 /// Digests the verdicts that answers are based on, for comparison with peers. A suspect node counts as up.
 /// Nodes that have left an inventory are omitted, because a server that started later never had them.
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
@@ -133,8 +143,11 @@ impl LocalMember {
         let serials =
             plan.served_zones.iter().filter(|zone| !zone.has_generated_serials()).take(MAX_PUBLISHED_SERIALS);
         let overrides = snapshot.overrides.iter().chain(&snapshot.scheduled);
-        let zone_records =
-            plan.served_zones.iter().map(|zone| zone.records_digest).fold(0, u64::wrapping_add);
+        let zone_records = plan
+            .served_zones
+            .iter()
+            .map(|zone| zone.records_digest)
+            .fold(inputs.rule_networks_digest, u64::wrapping_add);
         self.summary = MemberSummary {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),

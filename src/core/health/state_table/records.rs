@@ -80,7 +80,9 @@ impl HealthTable {
             record.status = entry.fleet_status(&record, peers, now);
         }
         peers.records.iter().for_each(|peer| record.add_details(peer));
-        record.certificate = record.certificate.or(entry.record.certificate);
+        if entry.handoff_expiry.is_none_or(|until| now < until) {
+            record.certificate = record.certificate.or(entry.record.certificate);
+        }
         if let Some(fleet) = &mut entry.fleet_verdict {
             (fleet.member.is_slow, record.self_report.drain) = (record.is_slow, fleet.member.is_draining);
             record.hold_down_until.take_if(|_| !matches!(record.status.verdict, Verdict::Down));

@@ -245,9 +245,7 @@ impl AlertManager {
 
     /// Yields the reported alerts whose conditions have not cleared.
     pub(crate) fn uncleared_alerts(&self) -> impl Iterator<Item = &AlertKey> {
-        let is_uncleared =
-            |alert: &TrackedAlert| matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. });
-        self.alerts.iter().filter(move |(_, alert)| is_uncleared(alert)).map(|(key, _)| key)
+        self.alerts.iter().filter(|(_, alert)| alert.is_repeatable()).map(|(key, _)| key)
     }
 
     pub fn alerts_to_store(&self) -> Vec<StoredAlert> {

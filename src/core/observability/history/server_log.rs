@@ -246,7 +246,9 @@ impl<'l> ServerTimeline<'l> {
                 self.record_gap(entry.ms, entry.ms.saturating_add(1), "a history entry is corrupt".into())
             }
             HistoryEvent::Outage(outage) => {
-                let key = ([&*outage.cluster, &outage.node, &outage.address, &outage.check], outage.down_ms);
+                // After a restart, the outage is logged again without its removal time. Keep both entries.
+                let start_ms = outage.down_ms.saturating_add(outage.was_out.into());
+                let key = ([&*outage.cluster, &outage.node, &outage.address, &outage.check], start_ms);
                 let (until_ms, has_ended) = (outage.up_ms.unwrap_or(entry.ms), outage.up_ms.is_some());
                 self.outages.insert(
                     key,
