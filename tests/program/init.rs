@@ -193,8 +193,8 @@ fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
 }
 
 #[test]
-fn the_port_selects_a_check_that_accepts_any_response_unless_a_path_is_given() {
-    let (any_status, any_certificate) = ("expect = { status = \"any\" }", "verify = false");
+fn the_port_selects_a_check_that_accepts_client_errors_unless_a_path_is_given() {
+    let (any_status, any_certificate) = ("expect = { status = \"200-499\" }", "verify = false");
     let cases: [(&str, &str, &[&str]); 9] = [
         ("", "http", &["port = 80", any_status]),
         ("@10.0.0.1:443", "https", &["port = 443", any_status, any_certificate]),

@@ -63,7 +63,7 @@ fn default_http() -> HttpCheck {
 }
 
 fn tls_config(sni: Option<&str>, verify: bool, roots: Option<Arc<[u8]>>) -> CheckTlsConfig {
-    CheckTlsConfig { sni: sni.map(Into::into), verify, roots, expires_within: Duration::ZERO }
+    CheckTlsConfig { sni: sni.map(Into::into), verify, roots, expires_within: Some(Duration::ZERO) }
 }
 
 fn unverified_tls() -> CheckTlsConfig {

@@ -3,6 +3,7 @@
 mod bodies;
 mod certificates;
 mod grpc;
+mod hls_viewer;
 mod identities;
 mod media;
 mod tls;

@@ -131,7 +131,7 @@ pub(crate) fn tls_settings(roots: Option<&Arc<[u8]>>) -> CheckTlsConfig {
         sni: None,
         verify: roots.is_some(),
         roots: roots.cloned(),
-        expires_within: Duration::ZERO,
+        expires_within: Some(Duration::ZERO),
     }
 }
 

@@ -91,15 +91,17 @@ pub(crate) fn format_server_line(status: &ServerStatus) -> String {
 fn describe_problems(target: &TargetStatus) -> String {
     let hold_down =
         |remaining_secs: u64| format!("flapping, in hold-down for another {}", format_age(remaining_secs));
-    let expires = |days: u64| format!("certificate expires in {}", format_count(days as usize, "day"));
-    let days_left = target.certificate_days_left.filter(|_| target.certificate_ends_soon == Some(true));
     let parts = [
         target.health().cause.clone(),
         target.health().held_down_for_s.map(hold_down),
         target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
         target.drain.then(|| "draining at the node's request".into()),
         target.warning.clone(),
-        days_left.map(expires),
+        target.certificate_notice().map(|notice| format!("certificate {notice}")),
+        target.follows_other_family.then(|| {
+            let family = if target.address.contains(':') { "IPv4" } else { "IPv6" };
+            format!("cannot be probed, so it follows the node's {family} result")
+        }),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join("; ")

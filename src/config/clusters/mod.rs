@@ -369,12 +369,11 @@ mod tests {
             matches!(&http.check.kind, CheckKind::Http(http) if http.path == "/" && http.status == [(200, 299)])
         );
         assert!(matches!(&https.check.kind, CheckKind::Https(_, tls) if tls.verify));
-        let two_weeks = Duration::from_secs(14 * 86_400);
         assert!(
             file.checks
                 .iter()
                 .filter_map(|check| check.check.kind.tls())
-                .all(|tls| tls.expires_within == two_weeks)
+                .all(|tls| tls.expires_within.is_none())
         );
         assert!(matches!(&rtmp.check.kind, CheckKind::Rtmp(rtmp) if rtmp.app == "live"));
         assert_eq!((http.check.fall, http.check.rise), (5, 5));
@@ -468,7 +467,7 @@ mod tests {
         let tls = flv.resource.tls.as_ref().unwrap();
         assert_eq!(
             (flv.min_tags, tls.verify, tls.expires_within),
-            (150, true, Duration::from_secs(3 * 86_400))
+            (150, true, Some(Duration::from_secs(3 * 86_400)))
         );
         assert_eq!(f.roots.as_ref().map(|roots| roots.value.clone()), Some("zones/own.pem".into()));
         let CheckKind::Whip(whip) = &w.check.kind else { panic!("expected a whip check") };

@@ -5,9 +5,6 @@ use url::{Position, Url};
 use steerdns_core::base::uri;
 use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
 
-/// The default of `expires_within`, so the key is omitted from the output.
-const DEFAULT_EXPIRES_WITHIN: std::time::Duration = std::time::Duration::from_secs(14 * 86_400);
-
 /// Also returns the port. Returns `None` if `url` is not HTTP or HTTPS.
 pub(super) fn check_from_url(url: &str, status: (u16, u16), body: Option<&str>) -> Option<(CheckKind, u16)> {
     let url = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
@@ -48,10 +45,7 @@ pub(super) fn build_http_check(
     if !use_tls {
         return CheckKind::Http(http);
     }
-    CheckKind::Https(
-        http,
-        CheckTlsConfig { sni: None, verify: false, roots: None, expires_within: DEFAULT_EXPIRES_WITHIN },
-    )
+    CheckKind::Https(http, CheckTlsConfig { sni: None, verify: false, roots: None, expires_within: None })
 }
 
 /// Returns the URL's host, or an empty string if it has none.

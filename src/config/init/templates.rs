@@ -97,12 +97,15 @@ impl InitConfig {
         match (&service.path, kind) {
             (Some(path), _) => lines.push(format!("path = {}", format_toml_string(path))),
             (None, "http" | "https") => {
-                lines.push(append_comment("expect = { status = \"any\" }", comments.any_status))
+                lines.push(append_comment("expect = { status = \"200-499\" }", comments.any_status))
             }
             (None, "rtmp" | "rtmps") => {
                 lines.push(append_comment("connect = false", comments.handshake_only))
             }
             (None, _) => {}
+        }
+        if kind == "hls" {
+            lines.push(append_comment("segments = true", comments.segments));
         }
         if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
             lines.push(append_comment("verify = false", comments.any_certificate));

@@ -164,7 +164,8 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "expires_within",
         Duration("0s", "365d"),
         "14d",
-        "Alert if the certificate expires within this time. `0s` disables the alert.",
+        "Alert if the certificate, or an intermediate certificate that it needs, expires within this time. The \
+         default is capped at a sixth of the certificate's lifetime. `0s` disables the alert.",
     )
     .for_kinds(TLS_KINDS),
     optional_key(
@@ -254,6 +255,14 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "",
         "Maximum time that the playlist can go without a new segment. Defaults to three times the \
          playlist's target duration.",
+    )
+    .for_kinds(&["hls"]),
+    optional_key(
+        "segments",
+        Boolean,
+        "false",
+        "Whether the node must also send the first bytes of each new segment. Segments on other hosts are not \
+         requested.",
     )
     .for_kinds(&["hls"]),
     optional_key(

@@ -68,10 +68,10 @@ fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
 }
 
 /// Returns a diagnostic if the health `check` may take longer to detect a failed node than the service's TTL
-/// or its `detect_within` limit. `gossip_delay` is the additional time that a health status takes to reach
+/// or, if that is set, `detect_within`. `gossip_delay` is the additional time that a health status takes to reach
 /// all other nameservers.
 ///
-/// Exceeding the TTL is only a note if `detect_within` allows it, or if it is due to `gossip_delay`: adding
+/// Exceeding the TTL is only a note if it is due to `gossip_delay`: adding
 /// peer nameservers must not invalidate a configuration that meets its TTL on one nameserver.
 fn check_detection_bound(
     service: &ResolvedService<'_>,
@@ -83,7 +83,7 @@ fn check_detection_bound(
     let detect_within = service.raw.detect_within.as_ref();
     let worst_case = DetectionBound::worst_case(check);
     let total = worst_case.total() + gossip_delay;
-    if total <= ttl && detect_within.is_none_or(|limit| total <= limit.value) {
+    if total <= detect_within.map_or(ttl, |limit| limit.value) {
         return None;
     }
     let summary = format!(
@@ -96,9 +96,6 @@ fn check_detection_bound(
     let exceeds_ttl = format!("{summary}, which exceeds the TTL of {}", format_duration(ttl));
     let enough = format_whole_seconds(total);
     Some(match detect_within {
-        Some(limit) if total <= limit.value => {
-            Diagnostic::note(limit.span.clone(), format!("{exceeds_ttl} but is allowed by `detect_within`"))
-        }
         Some(limit) => {
             let message = format!(
                 "{summary}, which exceeds the `detect_within` limit of {}",

@@ -66,6 +66,32 @@ pub fn client_config(
     })
 }
 
+/// Tests whether a chain of certificates leads to a trusted root, whatever the server's name.
+#[derive(Debug)]
+pub struct ChainVerifier(TrustedRoots);
+
+impl ChainVerifier {
+    /// Uses the built-in roots if `pem` is `None`.
+    pub fn new(pem: Option<&[u8]>) -> Result<ChainVerifier, String> {
+        pem.map_or_else(|| Ok(TrustedRoots::load_built_in()), TrustedRoots::parse).map(ChainVerifier)
+    }
+
+    pub fn accepts(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> bool {
+        let (TrustedRoots { anchors, listed }, provider) = (&self.0, ring::default_provider());
+        let algorithms = provider.signature_verification_algorithms.all;
+        listed.iter().any(|listed| **listed == **leaf)
+            || ParsedCertificate::try_from(leaf).is_ok_and(|leaf| {
+                verify_server_cert_signed_by_trust_anchor(&leaf, anchors, intermediates, now, algorithms)
+                    .is_ok()
+            })
+    }
+}
+
 /// A client certificate with its chain and its private key.
 #[derive(Clone)]
 pub struct ClientIdentity(Arc<CertifiedKey>);

@@ -1,16 +1,74 @@
 //! Tracks when a target's certificate expires, and detects changes that need a warning.
 
+use std::cmp::Reverse;
 use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::text::format_coarse_time_span;
 
 /// Expiry times closer than this are considered equal: each probe recomputes the expiry from a wall clock
 /// that may be adjusted.
 const EXPIRY_TOLERANCE: Duration = Duration::from_secs(60);
+
+const DEFAULT_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
+const CRITICAL_PERIOD: Duration = Duration::from_secs(2 * 86_400);
+
+/// What a probe found out about one certificate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CertificateValidity {
+    /// Zero if the certificate has expired.
+    pub remaining: Duration,
+    pub profile: CertificateProfile,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CertificateProfile {
+    /// The length of the validity period, if it is known.
+    pub lifetime_secs: Option<u64>,
+    pub is_intermediate: bool,
+}
+
+impl CertificateProfile {
+    /// Returns how long before the expiry the warning and the critical alert start. By default, that is well after a
+    /// short-lived certificate is due for renewal, which is when a third or half of its lifetime remains.
+    pub fn alert_periods(self, expires_within: Option<Duration>) -> (Duration, Duration) {
+        let lifetime = self.lifetime_secs.map_or(Duration::MAX, Duration::from_secs);
+        match expires_within {
+            Some(period) => (period, CRITICAL_PERIOD),
+            None => (DEFAULT_WARNING_PERIOD.min(lifetime / 6), CRITICAL_PERIOD.min(lifetime / 12)),
+        }
+    }
+}
+
+impl CertificateValidity {
+    /// The lifetime is unknown.
+    pub fn expiring_in(remaining: Duration) -> CertificateValidity {
+        CertificateValidity { remaining, ..CertificateValidity::default() }
+    }
+
+    /// Of the certificates in a chain, the one with the highest value is reported.
+    pub fn urgency(&self, expires_within: Option<Duration>) -> (bool, bool, Reverse<Duration>) {
+        let (warning, critical) = self.profile.alert_periods(expires_within);
+        (self.remaining < warning, self.remaining < critical, Reverse(self.remaining))
+    }
+}
+
+/// Returns "has expired", or a phrase such as "expires in 3 days".
+pub(crate) fn describe_expiry(remaining: Duration) -> String {
+    match remaining.is_zero() {
+        true => "has expired".into(),
+        false => format!("expires in {}", format_coarse_time_span(remaining)),
+    }
+}
 
 /// The expiry of the certificate that a target last presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateExpiry {
     expires_at: Instant,
     is_expiring_soon: bool,
+    pub profile: CertificateProfile,
 }
 
 /// A change to a target's certificate that operators are notified of, once.
@@ -36,8 +94,12 @@ impl CertificateChange {
 }
 
 impl CertificateExpiry {
-    pub(super) fn new(expires_at: Instant, is_expiring_soon: bool) -> CertificateExpiry {
-        CertificateExpiry { expires_at, is_expiring_soon }
+    pub(super) fn new(
+        expires_at: Instant,
+        is_expiring_soon: bool,
+        profile: CertificateProfile,
+    ) -> CertificateExpiry {
+        CertificateExpiry { expires_at, is_expiring_soon, profile }
     }
 
     /// Returns when the certificate expires, which is in the past if it already has.
@@ -49,12 +111,11 @@ impl CertificateExpiry {
         self.is_expiring_soon
     }
 
-    /// Compares a certificate that is valid for `remaining` with the `previous` one, and returns its expiry,
-    /// or `None` if nothing changed. A certificate is expiring soon if `remaining` is less than `warn_within`.
+    /// Compares a certificate with the `previous` one, and returns its expiry, or `None` if nothing changed.
     pub(crate) fn detect_change(
         previous: Option<CertificateExpiry>,
-        remaining: Duration,
-        warn_within: Duration,
+        CertificateValidity { remaining, profile }: CertificateValidity,
+        expires_within: Option<Duration>,
         now: Instant,
     ) -> Option<CertificateExpiry> {
         let expires_at = now.checked_add(remaining)?;
@@ -67,9 +128,13 @@ impl CertificateExpiry {
         };
         // Keep a known expiry time as first computed, so that a clock adjustment does not look like a new
         // certificate.
-        let expires_at = previous.filter(is_same).map_or(expires_at, |previous| previous.expires_at);
-        let is_expiring_soon = expires_at.saturating_duration_since(now) < warn_within;
-        Some(CertificateExpiry { expires_at, is_expiring_soon }).filter(|current| previous != Some(*current))
+        let (expires_at, profile) = previous
+            .filter(is_same)
+            .map_or((expires_at, profile), |previous| (previous.expires_at, previous.profile));
+        let is_expiring_soon =
+            expires_at.saturating_duration_since(now) < profile.alert_periods(expires_within).0;
+        Some(CertificateExpiry { expires_at, is_expiring_soon, profile })
+            .filter(|current| previous != Some(*current))
     }
 }
 
@@ -85,8 +150,12 @@ mod tests {
     fn daily_changes(days: &[u32]) -> Vec<Option<CertificateChange>> {
         let (start, mut previous) = (Instant::now(), None);
         let observe_day = |(day, remaining): (u32, &u32)| {
-            let observed =
-                CertificateExpiry::detect_change(previous, DAY * *remaining, WARN_WITHIN, start + DAY * day);
+            let observed = CertificateExpiry::detect_change(
+                previous,
+                CertificateValidity::expiring_in(DAY * *remaining),
+                None,
+                start + DAY * day,
+            );
             let change = CertificateChange::between(previous, observed);
             previous = observed.or(previous);
             change
@@ -119,14 +188,30 @@ mod tests {
     #[test]
     fn one_second_clock_adjustment_is_not_a_change() {
         let start = Instant::now();
-        let first = CertificateExpiry::detect_change(None, WARN_WITHIN + DAY, WARN_WITHIN, start).unwrap();
+        let first = CertificateExpiry::detect_change(
+            None,
+            CertificateValidity::expiring_in(WARN_WITHIN + DAY),
+            None,
+            start,
+        )
+        .unwrap();
         let second = Duration::from_secs(1);
         assert_eq!(
-            CertificateExpiry::detect_change(Some(first), WARN_WITHIN + DAY + second, WARN_WITHIN, start),
+            CertificateExpiry::detect_change(
+                Some(first),
+                CertificateValidity::expiring_in(WARN_WITHIN + DAY + second),
+                None,
+                start
+            ),
             None
         );
         assert_eq!(
-            CertificateExpiry::detect_change(Some(first), WARN_WITHIN + DAY - second, WARN_WITHIN, start),
+            CertificateExpiry::detect_change(
+                Some(first),
+                CertificateValidity::expiring_in(WARN_WITHIN + DAY - second),
+                None,
+                start
+            ),
             None
         );
     }

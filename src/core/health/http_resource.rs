@@ -26,6 +26,8 @@ pub struct HlsCheck {
     pub live: bool,
     /// How long the playlist may stay unchanged; 1 s ..= 1 h, default 3 target durations.
     pub max_age: Option<Duration>,
+    /// Whether the first bytes of the newest segments must arrive; default false.
+    pub segments: bool,
 }
 
 /// A check of an HTTP-FLV stream that must send media.

@@ -1,15 +1,15 @@
 //! Details that a probe collects in addition to its result.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use super::certificate::CertificateValidity;
 use super::segments::SegmentWindow;
 
 /// A detail that a probe collects in addition to its result. It never changes a verdict.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProbeDetail {
-    /// How long the target's certificate is still valid; zero if it has expired.
-    Certificate { remaining: Duration },
+    /// The most urgent of the certificates that clients need to verify the target.
+    Certificate(CertificateValidity),
     /// The load that the target reports.
     Load {
         /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded.

@@ -218,7 +218,25 @@ impl ProbeTimer {
         let Some(index) = self.in_flight.iter().position(|running| running.probe == probe) else { return };
         let completed = self.in_flight.remove(index);
         self.record_if_regular(&completed, &result, now);
-        match result {
+        if result.is_success() {
+            self.supersede_oldest(index, actions);
+        }
+        self.handle_result(result, completed.started, now, budget, actions);
+        self.tick(now, budget, actions);
+    }
+
+    /// Passes the result of a regular probe to the
+    /// [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker) and the adaptive timeout. A re-probe is
+    /// not typical, because it may get what the late probe has just brought into a cache.
+    fn record_if_regular(&mut self, completed: &InFlightProbe, result: &ProbeResult, now: Instant) {
+        if !completed.is_regular {
+            return;
+        }
+        let InFlightProbe { started, timeout, .. } = *completed;
+        let typical_duration = self.adaptive_timeout.typical_duration();
+        let probe = RegularProbe { started, ended: now, timeout, typical_duration, result };
+        self.tracker.record_regular_probe(probe, &self.check);
+        match *result {
             ProbeResult::Succeeded(latency) => self.adaptive_timeout.record_latency(latency),
             ProbeResult::SucceededUntimed => {
                 // The true duration lies between these bounds. Using the value closest to the estimate keeps
@@ -233,22 +251,6 @@ impl ProbeTimer {
                 );
             }
             _ => {}
-        }
-        if result.is_success() {
-            self.supersede_oldest(index, actions);
-        }
-        self.handle_result(result, completed.started, now, budget, actions);
-        self.tick(now, budget, actions);
-    }
-
-    /// Passes the result of a regular probe to the
-    /// [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker).
-    fn record_if_regular(&mut self, completed: &InFlightProbe, result: &ProbeResult, now: Instant) {
-        if completed.is_regular {
-            let InFlightProbe { started, timeout, .. } = *completed;
-            let typical_duration = self.adaptive_timeout.typical_duration();
-            let probe = RegularProbe { started, ended: now, timeout, typical_duration, result };
-            self.tracker.record_regular_probe(probe, &self.check);
         }
     }
 

@@ -27,13 +27,24 @@ pub struct HealthRecord {
     /// The last certificate that the target presented.
     pub certificate: Option<CertificateExpiry>,
     pub self_report: SelfReport,
+    /// Whether no nameserver can probe the target, so `status` is that of the node's address in the other family.
+    pub follows_other_family: bool,
 }
 
 impl HealthRecord {
     /// Creates a record without details.
     pub(super) fn new(status: DatedVerdict) -> HealthRecord {
-        let (flap_count, hold_down_until, certificate, self_report) = Default::default();
-        HealthRecord { status, is_slow: false, flap_count, hold_down_until, certificate, self_report }
+        let (is_slow, flap_count, hold_down_until, certificate, self_report, follows_other_family) =
+            Default::default();
+        HealthRecord {
+            status,
+            is_slow,
+            flap_count,
+            hold_down_until,
+            certificate,
+            self_report,
+            follows_other_family,
+        }
     }
 
     /// Returns `None` if the target is up, or no reachable member has reported why it is not.
@@ -74,7 +85,10 @@ impl HealthRecord {
 
 /// What this server's own probes of a target have found. It is unknown if other members probe the target.
 #[derive(Clone, Debug)]
-pub struct LocalResult(pub(super) HealthRecord);
+pub struct LocalResult {
+    pub(super) record: HealthRecord,
+    pub(super) is_unprobeable: bool,
+}
 
 /// A [`HealthRecord`] or a [`LocalResult`] in the JSON of `/status` and `/nodes`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -96,26 +110,29 @@ pub struct HealthSummary<State> {
 impl LocalResult {
     /// For the measurements of this server's own network paths.
     pub fn verdict_for_path_stats(&self) -> Verdict {
-        self.0.status.verdict_for_path_stats()
+        self.record.status.verdict_for_path_stats()
     }
 
     /// For isolation detection. Returns `None` without a result.
     pub(crate) fn is_failing(&self) -> Option<bool> {
-        (self.0.status.verdict != Verdict::Unknown).then_some(self.0.status.verdict != Verdict::Up)
+        (self.record.status.verdict != Verdict::Unknown).then_some(self.record.status.verdict != Verdict::Up)
     }
 
     /// Returns since when the prober has had no result, and the error that prevents one.
     pub(crate) fn missing_result(&self) -> Option<(Instant, Option<&FailureCause>)> {
-        (self.0.status.verdict == Verdict::Unknown).then(|| (self.0.status.since, self.0.cause()))
+        (self.record.status.verdict == Verdict::Unknown)
+            .then(|| (self.record.status.since, self.record.cause()))
     }
 
     /// For the other members.
     pub(crate) fn shared_details(&self, is_starting: bool, time: CurrentTime) -> SharedDetails {
-        SharedDetails::from_record(&self.0, is_starting, time)
+        let mut details = SharedDetails::from_record(&self.record, is_starting, time);
+        details.is_unprobeable = self.is_unprobeable;
+        details
     }
 
     /// For the JSON fields that have always shown local results.
     pub fn summarize<State: From<Verdict>>(&self, now: Instant) -> HealthSummary<State> {
-        self.0.summarize(now)
+        self.record.summarize(now)
     }
 }

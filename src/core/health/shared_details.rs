@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::certificate::CertificateExpiry;
+use super::certificate::{CertificateExpiry, CertificateProfile};
 use super::probe_details::SelfReport;
 use super::record::HealthRecord;
 use super::verdict::{DatedVerdict, FAILURE_LAYERS, FailureCause, Verdict};
@@ -33,6 +33,8 @@ pub struct SharedDetails {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_starting: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unprobeable: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_slow: bool,
     /// The number of flaps, and the end of the hold-down.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,6 +42,9 @@ pub struct SharedDetails {
     /// Whether the certificate expires soon, and when.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate: Option<(bool, u64)>,
+    /// Only for a certificate that expires soon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_profile: Option<CertificateProfile>,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,12 +70,17 @@ impl SharedDetails {
         SharedDetails {
             cause: cause.map(|cause| (cause.layer.to_owned(), shorten(&cause.message))),
             is_starting: is_starting && record.status.verdict == Verdict::Down,
+            is_unprobeable: false,
             is_slow: record.is_slow,
             flapping: (record.flap_count > 0)
                 .then(|| (record.flap_count, record.hold_down_until.map(unix_secs))),
             certificate: record
                 .certificate
                 .map(|expiry| (expiry.is_expiring_soon(), unix_secs(expiry.expires_at()))),
+            certificate_profile: record
+                .certificate
+                .filter(CertificateExpiry::is_expiring_soon)
+                .map(|expiry| expiry.profile),
             warning: warning.as_deref().map(shorten),
             load_percent: load
                 .map(|load| (100.0 * load).round() as u32 / LOAD_STEP_PERCENT * LOAD_STEP_PERCENT),
@@ -90,12 +100,15 @@ impl SharedDetails {
             is_slow: self.is_slow,
             flap_count,
             hold_down_until: hold_down_until.map(instant),
-            certificate: self.certificate.map(|(is_soon, at)| CertificateExpiry::new(instant(at), is_soon)),
+            certificate: self.certificate.map(|(is_soon, at)| {
+                CertificateExpiry::new(instant(at), is_soon, self.certificate_profile.unwrap_or_default())
+            }),
             self_report: SelfReport {
                 load: self.load_percent.map(|percent| f64::from(percent) / 100.0),
                 warning: self.warning.as_deref().map(Into::into),
                 ..SelfReport::default()
             },
+            follows_other_family: false,
         }
     }
 

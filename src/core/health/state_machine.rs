@@ -59,6 +59,8 @@ pub struct VerdictTracker {
     partial_failures: PartialFailureTracker,
     /// Whether the verdict was restored after a restart, and no probe has confirmed or refuted it since.
     is_unconfirmed: bool,
+    /// See [`VerdictTracker::is_unprobeable`].
+    is_unprobeable: bool,
     /// When the last successful or failed probe ended.
     last_result_at: Option<Instant>,
     /// The duration of the last successful probe.
@@ -116,6 +118,7 @@ impl VerdictTracker {
             hold: None,
             partial_failures: PartialFailureTracker::default(),
             is_unconfirmed: false,
+            is_unprobeable: false,
             last_result_at: None,
             last_latency: None,
             min_latency: None,
@@ -231,6 +234,11 @@ impl VerdictTracker {
         self.is_unconfirmed
     }
 
+    /// Returns whether the last probe could not leave this server, or local errors have prevented any result.
+    pub(crate) fn is_unprobeable(&self) -> bool {
+        self.is_unprobeable
+    }
+
     /// Returns the duration of the last successful probe, even if that was before a restart.
     pub(crate) fn last_latency(&self) -> Option<Duration> {
         self.last_latency
@@ -318,6 +326,15 @@ impl VerdictTracker {
     ) -> Option<VerdictTransition> {
         let from = self.verdict();
         self.record_times(timed);
+        self.is_unprobeable = match &timed.result {
+            ProbeResult::Unsent(_) => true,
+            ProbeResult::Local(_) => {
+                self.is_unprobeable || self.raw.verdict == Verdict::Unknown || self.is_unconfirmed
+            }
+            ProbeResult::Late | ProbeResult::Interrupted => self.is_unprobeable,
+            ProbeResult::Failed(cause) => self.is_unprobeable && cause.layer == DRILL_LAYER,
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => false,
+        };
         if let ProbeResult::Succeeded(latency) = timed.result
             && check.kind.measures_path()
         {

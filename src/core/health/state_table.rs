@@ -1,7 +1,8 @@
 //! The publisher's table of the health of all targets of a Plan, as reported by the probe scheduler
 //! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
 
-pub(crate) mod records;
+pub(crate) mod other_family;
+mod records;
 pub mod transfer;
 
 use std::collections::HashMap;
@@ -46,6 +47,10 @@ struct HealthTableEntry {
     self_report: SelfReport,
     /// The fleet's verdict, which responses use. If `None`, they use this nameserver's own.
     fleet_verdict: Option<FleetVerdict>,
+    /// Whether no nameserver can probe the target.
+    is_unprobeable: bool,
+    /// The status of the node's address in the [other family](other_family), if the target follows it.
+    followed_status: Option<DatedVerdict>,
     /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.
     /// `None` if this nameserver probes the target.
     handoff_expiry: Option<Instant>,
@@ -152,6 +157,8 @@ impl HealthTable {
                         certificate: None,
                         self_report,
                         fleet_verdict: None,
+                        is_unprobeable: false,
+                        followed_status: None,
                         handoff_expiry: None,
                         first_success: FirstSuccess::from_history(has_been_up),
                         is_held_out: false,
@@ -400,7 +407,14 @@ impl HealthTable {
             let tracker = &status.tracker;
             let raw = tracker.raw_verdict().verdict;
             let recovery = (tracker.recovered_at(), tracker.is_slow());
-            (status.effective, tracker.verdict(), raw, recovery, tracker.is_unconfirmed())
+            (
+                status.effective,
+                tracker.verdict(),
+                raw,
+                recovery,
+                tracker.is_unconfirmed(),
+                tracker.is_unprobeable(),
+            )
         };
         let display_state = |status: &TargetVerdict| {
             (status.tracker.dated_verdict().current_cause().cloned(), status.tracker.flap_state())
@@ -434,10 +448,10 @@ impl HealthTable {
         self.entries[target.0 as usize] = before;
     }
 
-    /// Abstains while a discovered node is still booting.
+    /// Abstains while a discovered node is still booting, or if the other family's result is more recent.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
-        if entry.is_starting() {
+        if entry.is_starting() || self.is_probed_only_in_other_family(target) {
             return TargetVote::default();
         }
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
@@ -568,10 +582,14 @@ impl HealthTable {
         let entry = &mut self.entries[id.0 as usize];
         let before = entry.self_report.clone();
         match detail {
-            ProbeDetail::Certificate { remaining } => {
-                let warn_within = spec.check.kind.tls()?.expires_within;
-                entry.certificate =
-                    Some(CertificateExpiry::detect_change(entry.certificate, *remaining, warn_within, now)?);
+            ProbeDetail::Certificate(validity) => {
+                let expires_within = spec.check.kind.tls()?.expires_within;
+                entry.certificate = Some(CertificateExpiry::detect_change(
+                    entry.certificate,
+                    *validity,
+                    expires_within,
+                    now,
+                )?);
                 return Some(id);
             }
             ProbeDetail::Load { used } => entry.self_report.load = Some((used * 100.0).round() / 100.0),

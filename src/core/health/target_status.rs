@@ -83,6 +83,7 @@ impl TargetVerdict {
             && old.flap_state() == tracker.flap_state()
             && old.is_slow() == tracker.is_slow()
             && old.is_unconfirmed() == tracker.is_unconfirmed()
+            && old.is_unprobeable() == tracker.is_unprobeable()
     }
 
     /// Returns `false` if this server cannot probe the address.

@@ -7,11 +7,13 @@ use hyper::header::{self, HeaderMap};
 
 use super::ProbeContext;
 use super::error::ProbeError;
+use super::hls_media::check_segments;
 use super::hls_playlist::{self, HlsPlaylist, MediaPlaylist};
 use super::hls_position::PositionTracker;
 use super::hls_segments::segment_window;
+use super::hls_session::{FetchOutcome, HlsResponse, HlsSession, MAX_SESSION_AGE};
 use super::http_body::BodyReader;
-use super::http_client::{HttpOrigin, ProbeRequest};
+use super::http_client::HttpOrigin;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::uri;
 use steerdns_core::health::check::HttpVersion;
@@ -24,8 +26,8 @@ const MAX_PLAYLIST_BYTES: usize = 1024 * 1024;
 /// How many target durations a playlist may stay unchanged, unless the check sets `max_age`. Players do not
 /// wait longer.
 const MAX_STALE_TARGET_DURATIONS: u32 = 3;
-/// Maximum redirects followed per playlist. MediaMTX sends one to test whether the player stores cookies.
-const MAX_REDIRECTS: usize = 5;
+/// While a stream is broken, a new session is tried only this often. A server keeps each one for minutes.
+const SESSION_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Probes an HLS stream: fetches its playlist, or the first variant of a master playlist, and checks that it
 /// has segments and, if live, keeps advancing. On success, adds its newest segments to `details`.
@@ -35,29 +37,86 @@ pub(super) async fn probe_hls(
     details: &mut Vec<ProbeDetail>,
 ) -> Result<(), ProbeError> {
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
-    let mut fetched = fetch_playlist(probe, check, &origin, check.resource.path.clone(), details).await?;
-    let media = match parse_or_fail(&fetched.text)? {
+    let stored = lock_ignore_poison(&probe.target_state.hls_session).clone();
+    let mut resumed = stored.filter(|session| session.started.elapsed() < MAX_SESSION_AGE);
+    loop {
+        let has_state = resumed.as_ref().is_some_and(HlsSession::has_state);
+        let mut session = resumed.take().unwrap_or_else(|| HlsSession::new(Instant::now()));
+        let result = play(probe, check, &origin, &mut session, details).await;
+        let failure = result.as_ref().err().map(|(kind, _)| *kind);
+        let is_over = match failure {
+            None => false,
+            Some(HlsFailure::Rejected) => true,
+            Some(HlsFailure::Stream | HlsFailure::Node) => {
+                session.started.elapsed() >= SESSION_RETRY_INTERVAL
+            }
+        };
+        *lock_ignore_poison(&probe.target_state.hls_session) = (!is_over).then_some(session);
+        // The end of a session is not a failure of the node if a new viewer can play.
+        if !(is_over && has_state)
+            || failure == Some(HlsFailure::Node)
+            || probe.deadline.remaining().is_zero()
+        {
+            return result.map_err(|(_, error)| error);
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum HlsFailure {
+    /// The server no longer accepts the session's playlist request.
+    Rejected,
+    /// The playlist is stale or has ended, or its segments cannot be played.
+    Stream,
+    /// A new session would fail in the same way.
+    Node,
+}
+
+async fn play(
+    probe: &ProbeContext<'_>,
+    check: &HlsCheck,
+    origin: &HttpOrigin,
+    session: &mut HlsSession,
+    details: &mut Vec<ProbeDetail>,
+) -> Result<(), (HlsFailure, ProbeError)> {
+    let rejected = |error: ProbeError| (HlsFailure::Rejected, error);
+    let path = session.playlist_path(&check.resource.path).to_owned();
+    let mut fetched = fetch_playlist(probe, check, origin, session, path, details).await?;
+    let media = match parse_or_fail(&fetched.text).map_err(rejected)? {
         HlsPlaylist::Media(media) => media,
         HlsPlaylist::Master(variant) => {
-            // The variant's URI may contain a session that the server started for this probe.
             let path = origin.resolve_uri(variant, &fetched.path).map_err(|reason| {
-                ProbeError::at_layer(
+                let variant = uri::encode_target(variant);
+                rejected(ProbeError::at_layer(
                     LAYER,
-                    format!("cannot fetch the first variant `{}`: {reason}", uri::encode_target(variant)),
-                )
+                    format!("cannot fetch the first variant `{variant}`: {reason}"),
+                ))
             })?;
-            fetched = fetch_playlist(probe, check, &origin, path, details).await?;
-            match parse_or_fail(&fetched.text)? {
+            fetched = fetch_playlist(probe, check, origin, session, path, details).await?;
+            match parse_or_fail(&fetched.text).map_err(rejected)? {
                 HlsPlaylist::Media(media) => media,
                 HlsPlaylist::Master(_) => {
-                    return Err(ProbeError::at_layer(LAYER, "the first variant is itself a master playlist"));
+                    return Err(rejected(ProbeError::at_layer(
+                        LAYER,
+                        "the first variant is itself a master playlist",
+                    )));
                 }
             }
         }
     };
-    let mut positions = lock_ignore_poison(&probe.target_state.playlist_positions);
-    positions.discount_stall(probe.deadline.stall_time());
-    validate_playlist(check, &media, fetched.age, &mut positions, Instant::now())?;
+    session.record_media_path(&fetched.path, &check.resource.path);
+    let unplayable = |error: ProbeError| (HlsFailure::Stream, error);
+    {
+        let mut positions = lock_ignore_poison(&probe.target_state.playlist_positions);
+        positions.discount_stall(probe.deadline.stall_time());
+        validate_playlist(check, &media, fetched.age, &mut positions, Instant::now()).map_err(unplayable)?;
+    }
+    if check.segments {
+        let playlist = (&fetched.text[..], &fetched.path[..], &media);
+        details.push(
+            Box::pin(check_segments(probe, check, origin, session, playlist)).await.map_err(unplayable)?,
+        );
+    }
     details.extend(segment_window(&fetched.text, &fetched.path, &media).map(ProbeDetail::Segments));
     Ok(())
 }
@@ -69,45 +128,29 @@ struct FetchedPlaylist {
     age: Duration,
 }
 
-/// Follows redirects on the same host, like a player. With TLS, adds the certificate's expiry to `details`.
+/// With TLS, adds the certificate's expiry to `details`.
 async fn fetch_playlist(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
     origin: &HttpOrigin,
-    mut path: String,
+    session: &mut HlsSession,
+    path: String,
     details: &mut Vec<ProbeDetail>,
-) -> Result<FetchedPlaylist, ProbeError> {
-    for _ in 0..=MAX_REDIRECTS {
-        let mut connection = origin.connect(&probe.deadline, details).await?;
-        let request = ProbeRequest { headers: &check.resource.headers, ..ProbeRequest::get(&path) };
-        let response = connection.send_request(request, &probe.deadline).await?;
-        let status = response.status();
-        let location = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
-        if let Some(location) = location {
-            path = origin.resolve_uri(location.as_bytes(), &path).map_err(|reason| {
-                let location = uri::encode_target(location);
-                ProbeError::at_layer(
-                    "status",
-                    format!(
-                        "cannot follow {} redirect from `{path}` to `{location}`: {reason}",
-                        status.as_u16()
-                    ),
-                )
-            })?;
-            continue;
-        }
-        if !status.is_success() {
-            return Err(ProbeError::at_layer("status", format!("{} for `{path}`", status.as_u16())));
-        }
-        let age = playlist_age(response.headers());
-        let mut body = BodyReader::new(response.into_body(), MAX_PLAYLIST_BYTES);
-        probe.deadline.run_step("body", body.read_to_end()).await?;
-        return Ok(FetchedPlaylist { text: body.into_bytes(), path, age });
-    }
-    Err(ProbeError::at_layer(
-        "status",
-        format!("more than {MAX_REDIRECTS} redirects (last target: `{path}`)"),
-    ))
+) -> Result<FetchedPlaylist, (HlsFailure, ProbeError)> {
+    let failed = |error: ProbeError| (HlsFailure::Node, error);
+    let received =
+        match session.fetch(probe, origin, path, &check.resource.headers, details).await.map_err(failed)? {
+            FetchOutcome::Received(received) => received,
+            FetchOutcome::Elsewhere(error) => return Err((HlsFailure::Rejected, error)),
+        };
+    let kind =
+        if received.response.status().is_server_error() { HlsFailure::Node } else { HlsFailure::Rejected };
+    received.require_success().map_err(|error| (kind, error))?;
+    let HlsResponse { response, path, connection: _connection } = received;
+    let age = playlist_age(response.headers());
+    let mut body = BodyReader::new(response.into_body(), MAX_PLAYLIST_BYTES);
+    probe.deadline.run_step("body", body.read_to_end()).await.map_err(failed)?;
+    Ok(FetchedPlaylist { text: body.into_bytes(), path, age })
 }
 
 /// Returns the time from `Last-Modified` to `Date`, both from the server's own clock (RFC 9110 §6.6.1,
@@ -191,7 +234,7 @@ mod tests {
 
     fn hls_check(max_age: Option<Duration>) -> HlsCheck {
         let at = HttpResource { path: "/live.m3u8".into(), host: None, headers: vec![], tls: None };
-        HlsCheck { resource: at, live: true, max_age }
+        HlsCheck { resource: at, live: true, max_age, segments: false }
     }
 
     fn media_playlist(sequence: u64, segments: u64, parts: u64) -> MediaPlaylist {

@@ -79,12 +79,24 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
 /// Yields the first URI line after each `#EXTINF` tag, oldest first. These are the segments that
 /// [`parse_playlist`] counts.
 pub(super) fn segment_uris(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    segments(text).map(|(uri, _)| uri)
+}
+
+/// Yields the index and URI of each segment that is not marked as missing (RFC 8216bis §4.4.4.7).
+pub(super) fn playable_segments(text: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    (0..).zip(segments(text)).filter_map(|(index, (uri, is_gap))| (!is_gap).then_some((index, uri)))
+}
+
+/// Yields the URI of each segment, and whether it is a gap.
+fn segments(text: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
-    let mut expects_segment = false;
-    lines.filter(move |line| {
+    let (mut expects_segment, mut is_gap) = (false, false);
+    lines.filter_map(move |line| {
         expects_segment |=
             line.starts_with(b"#EXTINF") && matches!(line.get(b"#EXTINF".len()), None | Some(b':'));
-        !line.is_empty() && !line.starts_with(b"#") && std::mem::take(&mut expects_segment)
+        is_gap |= line == b"#EXT-X-GAP";
+        let is_segment = !line.is_empty() && !line.starts_with(b"#") && std::mem::take(&mut expects_segment);
+        is_segment.then(|| (line, std::mem::take(&mut is_gap)))
     })
 }
 

@@ -53,6 +53,12 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
         }
     }
 
+    /// Returns the first bytes that arrive, which are empty only if the body is.
+    pub(super) async fn read_start(&mut self) -> Result<&[u8], ProbeError> {
+        self.read_frame().await?;
+        Ok(&self.buffer)
+    }
+
     /// Reads the entire body. Fails if it exceeds the size limit.
     pub(super) async fn read_to_end(&mut self) -> Result<&[u8], ProbeError> {
         loop {

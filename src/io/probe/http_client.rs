@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
+use super::tls_eof::LenientEof;
 use super::{ProbeContext, tcp, tls, uri_reference};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{HttpVersion, ProxyProtocol};
@@ -150,7 +151,7 @@ impl HttpOrigin {
         if self.version == HttpVersion::Http2 && !is_http2 {
             return Err(ProbeError::at_layer("tls", "server did not negotiate HTTP/2"));
         }
-        self.start_http(stream, is_http2, deadline).await
+        self.start_http(LenientEof(stream), is_http2, deadline).await
     }
 
     /// Performs the HTTP/1.1 or HTTP/2 handshake on a connected stream.

@@ -5,11 +5,11 @@
 //! runner        executes the scheduler's actions: starts and cancels probes, reports to the publisher
 //!   run_probe   runs one probe
 //!     tcp       connects; graceful_close ends the connection without causing an error at the target
-//!     tls       performs the handshake and records when the server's certificate expires
+//!     tls       performs the handshake; tls_expiry finds the certificate that expires first; tls_eof ends a response
 //!     http      one request through http_client (HTTP/1.1 or HTTP/2); http_body and http_load read the response
 //!     rtmp      handshake, then `connect` -> `_result` (amf, rtmp_chunk); rtmp_play waits for media; rtmp_publish sends test_frame
 //!     hls       fetches a playlist or its first variant (hls_playlist, uri_reference), and checks that it advances (hls_position);
-//!               hls_segments identifies its newest segments
+//!               hls_segments identifies its newest segments, and hls_media requests them; hls_session keeps a viewer's state
 //!     flv       plays a stream until media tags arrive (flv_tags)
 //!     whip      sends OPTIONS, or starts a session: an offer (sdp) and one connectivity check (ice)
 //!     grpc      calls the health service
@@ -36,9 +36,11 @@ mod flv_tags;
 mod graceful_close;
 mod grpc;
 mod hls;
+mod hls_media;
 mod hls_playlist;
 mod hls_position;
 mod hls_segments;
+mod hls_session;
 mod http;
 mod http_body;
 mod http_client;
@@ -64,6 +66,8 @@ mod target_state;
 mod tcp;
 mod test_frame;
 mod tls;
+mod tls_eof;
+mod tls_expiry;
 mod udp;
 mod uri_reference;
 mod whip;

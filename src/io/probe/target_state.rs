@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use super::error::ProbeError;
 use super::hls_position::PositionTracker;
+use super::hls_session::HlsSession;
 use super::http_load::CounterSample;
 use super::resolve::CachedLookup;
 use super::stall_clock::StallClock;
@@ -25,6 +26,10 @@ pub struct TargetProbeState {
     pub(super) last_load_sample: Mutex<Option<CounterSample>>,
     /// The positions of the target's playlist at earlier probes.
     pub(super) playlist_positions: Mutex<PositionTracker>,
+    /// `None` if the next HLS probe starts as a new viewer.
+    pub(super) hls_session: Mutex<Option<HlsSession>>,
+    /// The media sequence number after the newest segment that the target has delivered.
+    pub(super) next_unchecked_segment: Mutex<Option<u64>>,
     /// The last reported skew of the target's clock (seconds ahead of ours), and when it was reported.
     pub(super) last_clock_skew: Mutex<Option<(i64, Instant)>>,
     /// How many times in a row the target's command timed out.

@@ -17,9 +17,10 @@ use tokio_rustls::client::TlsStream;
 use super::ProbeContext;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use steerdns_core::base::cert_expiry;
+use super::tls_expiry::most_urgent_certificate;
 use steerdns_core::base::io_error;
-use steerdns_core::base::tls_client::{ClientIdentity, ServerTrust, client_config};
+use steerdns_core::base::tls_client::{ChainVerifier, ClientIdentity, ServerTrust, client_config};
+use steerdns_core::health::certificate::CertificateValidity;
 use steerdns_core::health::check::CheckTlsConfig;
 use steerdns_core::health::probe_details::ProbeDetail;
 
@@ -28,7 +29,15 @@ const MIN_REJECTION_WAIT: Duration = Duration::from_millis(200);
 
 /// The TLS configuration shared by all probes of a check, or an error message for the operator.
 pub(super) type TlsConfigResult = Result<SharedTlsConfig, Arc<str>>;
-pub(super) type SharedTlsConfig = Arc<ClientConfig>;
+pub(super) type SharedTlsConfig = Arc<ProbeTlsConfig>;
+
+#[derive(Debug)]
+pub(super) struct ProbeTlsConfig {
+    client: Arc<ClientConfig>,
+    /// Also used with `verify = false`, because viewers verify the certificate.
+    chains: ChainVerifier,
+    expires_within: Option<Duration>,
+}
 
 /// Offers `protocols` through ALPN (RFC 7301). `identity` is the client certificate to present, if any.
 pub(super) fn build_config(
@@ -42,7 +51,12 @@ pub(super) fn build_config(
     config.alpn_protocols = protocols;
     // Disable resumption, because a resumed session presents no certificate.
     config.resumption = Resumption::disabled();
-    Ok(Arc::new(config))
+    let chains = ChainVerifier::new(tls_check.roots.as_deref().filter(|_| tls_check.verify))?;
+    Ok(Arc::new(ProbeTlsConfig {
+        client: Arc::new(config),
+        chains,
+        expires_within: tls_check.expires_within,
+    }))
 }
 
 /// Returns the name to send and verify: the check's `sni`, or else `host` (its Host header), or else the
@@ -127,19 +141,18 @@ pub(super) async fn handshake(
     details: &mut Vec<ProbeDetail>,
 ) -> Result<TlsStream<TcpStream>, ProbeError> {
     let handshake = async {
-        let connected = TlsConnector::from(config.clone()).connect(name, stream).await;
+        let connected = TlsConnector::from(Arc::clone(&config.client)).connect(name, stream).await;
         connected.map_err(|error| {
             if is_certificate_expired(&error) {
-                details.push(ProbeDetail::Certificate { remaining: Duration::ZERO });
+                details.push(ProbeDetail::Certificate(CertificateValidity::expiring_in(Duration::ZERO)));
             }
             ProbeError::at_layer("tls", describe_handshake_error(&error))
         })
     };
     let stream = deadline.run_step("tls", handshake).await?;
-    let leaf_cert = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    if let Some(left) = leaf_cert.and_then(|leaf| cert_expiry::remaining_validity(leaf, SystemTime::now())) {
-        details.push(ProbeDetail::Certificate { remaining: left });
-    }
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let validity = most_urgent_certificate(chain, &config.chains, config.expires_within, SystemTime::now());
+    details.extend(validity.map(ProbeDetail::Certificate));
     Ok(stream)
 }
 
@@ -148,6 +161,9 @@ fn describe_handshake_error(error: &io::Error) -> String {
     let hint = match downcast_rustls_error(error) {
         Some(Error::InvalidCertificate(CertificateError::Other(_))) => {
             "; add the node's certificate to `roots`, or set `verify = false`"
+        }
+        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            "; the node may not send its intermediate certificate; for a private CA, set `roots`"
         }
         _ => "",
     };

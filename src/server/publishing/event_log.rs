@@ -21,10 +21,11 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
     let emit = |payload| stats.events().publish(unix_now(), &payload);
     for certificate in &changes.certificates {
         let Some(tls) = certificate.spec.check.kind.tls() else { continue };
+        let period = Duration::from_secs(certificate.profile.alert_periods(tls.expires_within).0.as_secs());
         emit(EventPayload::Certificate {
             target: (&*certificate.spec).into(),
             days_left: certificate.remaining.as_secs() / 86_400,
-            expires_within: (!certificate.renewed).then(|| duration::format_duration(tls.expires_within)),
+            expires_within: (!certificate.renewed).then(|| duration::format_duration(period)),
         });
     }
     for outage in &changes.all_down {

@@ -248,6 +248,9 @@ fn target_status(
             .certificate
             .map(|certificate| days_until_expiry(&certificate, now)),
         certificate_ends_soon: state.health.certificate.map(|certificate| certificate.is_expiring_soon()),
+        certificate_expires_in_s: (state.health.certificate.filter(CertificateExpiry::is_expiring_soon))
+            .map(|certificate| certificate.expires_at().saturating_duration_since(now).as_secs()),
+        follows_other_family: state.health.follows_other_family,
         load: state.health.self_report.load,
         clients: state.health.self_report.clients,
         drain: state.health.self_report.drain,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::certificate::{CertificateProfile, CertificateValidity};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::evaluate::{
@@ -420,8 +421,43 @@ fn start_sim_with_certificate(remaining: Duration) -> SimServer {
     let https = CLUSTERS.replace("kind = \"tcp\"\nport = 80", "kind = \"https\"");
     let mut sim = start_sim(&https, &[]);
     let target = sim.select_targets("sin/sin-1/192.0.2.11", None).remove(0);
-    sim.record_detail(&target, ProbeDetail::Certificate { remaining });
+    sim.record_detail(&target, ProbeDetail::Certificate(CertificateValidity::expiring_in(remaining)));
     sim
+}
+
+#[test]
+fn certificate_thresholds_are_capped_by_the_lifetime() {
+    let (warning, critical) = (AlertKind::CertificateExpiring, AlertKind::CertificateLastDays);
+    let cases = [
+        (160, 159 * 60, None),
+        (160, 27 * 60, None),
+        (160, 26 * 60, Some(warning)),
+        (160, 13 * 60, Some(critical)),
+        (12, 4 * 60, None),
+        (12, 90, Some(warning)),
+        (12, 50, Some(critical)),
+        (2160, 13 * 24 * 60, Some(warning)),
+        (2160, 47 * 60, Some(critical)),
+    ];
+    for (lifetime_hours, remaining_minutes, expected) in cases {
+        let mut sim = start_sim_with_certificate(DAY * 365);
+        let target = sim.select_targets("sin/sin-1/192.0.2.11", None).remove(0);
+        let profile =
+            CertificateProfile { lifetime_secs: Some(lifetime_hours * 3600), is_intermediate: true };
+        let remaining = Duration::from_secs(remaining_minutes * 60);
+        sim.record_detail(&target, ProbeDetail::Certificate(CertificateValidity { remaining, profile }));
+        let conditions = current_expiry_conditions(&sim);
+        assert_eq!(
+            conditions.first().map(|first| first.identity.kind),
+            expected,
+            "{profile:?} {remaining:?}"
+        );
+        assert!(
+            conditions
+                .iter()
+                .all(|condition| condition.summary.starts_with("an intermediate TLS certificate"))
+        );
+    }
 }
 
 #[test]
@@ -457,7 +493,7 @@ fn expiring_certificate_warns_and_escalates_in_its_last_days() {
         current_expiry_conditions(&sim)
     );
     let target = sim.select_targets("sin/sin-1/192.0.2.11", None).remove(0);
-    sim.record_detail(&target, ProbeDetail::Certificate { remaining: DAY * 90 });
+    sim.record_detail(&target, ProbeDetail::Certificate(CertificateValidity::expiring_in(DAY * 90)));
     assert_eq!(current_expiry_conditions(&sim), []);
 }
 

@@ -8,6 +8,7 @@ use crate::support::sim_server::{MemoryFiles, SimServer};
 use serde_json::{Value, json};
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::publisher::changes::CertificateExpiryEvent;
+use steerdns_core::health::certificate::CertificateValidity;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_server::stats::ServerStats;
 
@@ -44,7 +45,10 @@ fn start_sim() -> SimServer {
 fn observe_certificate(sim: &mut SimServer, remaining: Duration) -> Vec<CertificateExpiryEvent> {
     sim.changes.clear();
     let spec = sim.select_targets("fra", None)[0].spec.clone();
-    sim.handle_event(PublisherEvent::ProbeDetail(spec, ProbeDetail::Certificate { remaining }));
+    sim.handle_event(PublisherEvent::ProbeDetail(
+        spec,
+        ProbeDetail::Certificate(CertificateValidity::expiring_in(remaining)),
+    ));
     sim.changes.iter().flat_map(|changes| changes.certificates.clone()).collect()
 }
 
@@ -76,8 +80,12 @@ fn upcoming_expiry_and_renewal_are_each_reported_once() {
 
     sim.advance(DAY + DAY / 2);
     let spec = sim.select_targets("fra", None)[0].spec.clone();
-    let expiring =
-        CertificateExpiryEvent { spec: Arc::clone(&spec), remaining: DAY * 9 + DAY / 2, renewed: false };
+    let expiring = CertificateExpiryEvent {
+        spec: Arc::clone(&spec),
+        remaining: DAY * 9 + DAY / 2,
+        profile: Default::default(),
+        renewed: false,
+    };
     assert_eq!(observe_certificate(&mut sim, DAY * 9 + DAY / 2), [expiring]);
     assert_eq!(certificate_status(&sim), (json!(9), json!(true), expected_metric(9 * 86_400 + 43_200)));
     assert_eq!(observe_certificate(&mut sim, DAY * 9 + DAY / 2), [], "reported only once");
@@ -86,7 +94,8 @@ fn upcoming_expiry_and_renewal_are_each_reported_once() {
     assert_eq!(observe_certificate(&mut sim, DAY * 8 + DAY / 2), [], "reported only once");
     assert_eq!(certificate_status(&sim).0, json!(8), "the remaining days keep decreasing");
 
-    let renewed = CertificateExpiryEvent { spec, remaining: DAY * 90, renewed: true };
+    let renewed =
+        CertificateExpiryEvent { spec, remaining: DAY * 90, profile: Default::default(), renewed: true };
     assert_eq!(observe_certificate(&mut sim, DAY * 90), [renewed]);
     assert_eq!(certificate_status(&sim), (json!(90), json!(false), expected_metric(90 * 86_400)));
 }
@@ -110,4 +119,14 @@ fn certificate_expiry_does_not_change_the_verdict() {
     observe_certificate(&mut sim, Duration::ZERO);
     assert!(sim.changes.iter().all(|changes| changes.verdicts.is_empty()));
     assert_eq!(certificate_status(&sim).1, json!(true));
+}
+
+#[test]
+fn status_distinguishes_the_last_hours_from_an_expired_certificate() {
+    let mut sim = start_sim();
+    for (remaining, expected) in [(DAY / 4, "expires in 6 h"), (Duration::ZERO, "has expired")] {
+        observe_certificate(&mut sim, remaining);
+        let status = ServerStats::new(sim.now).build_status(&sim.snapshot, sim.now);
+        assert_eq!(status.clusters[0].targets[0].certificate_notice().as_deref(), Some(expected));
+    }
 }

@@ -164,3 +164,53 @@ fn srv_answers_leave_out_the_addresses_of_a_family_that_is_down() {
     fail_targets(&mut sim, &targets, &FailureCause::refused("connect"));
     assert_eq!(has_types(&sim), [true, false]);
 }
+
+#[test]
+fn address_that_cannot_be_probed_follows_the_other_family() {
+    for mut sim in [server_with_ipv4_up(""), healthy_server("")] {
+        let aaaa = |sim: &SimServer| response_lines(sim, &TestQuery::new(PLAY, "AAAA"), 0).join("\n");
+        let unsent = |sim: &mut SimServer| {
+            sim.record_result_for_all(
+                &node_targets(sim, IpFamily::V6),
+                &ProbeResult::Unsent("no route".into()),
+            );
+        };
+        unsent(&mut sim);
+        let (ipv4, ipv6) = match aaaa(&sim).contains("2001:db8:1::11") {
+            true => ("sin/sin-1/192.0.2.11", "2001:db8:1::11"),
+            false => ("fra/fra-1/203.0.113.11", "2001:db8:2::11"),
+        };
+        let target = sim.select_targets(ipv4, None).remove(0);
+        sim.bring_down(&target);
+        assert!(aaaa(&sim).contains(" AAAA ") && !aaaa(&sim).contains(ipv6), "{}", aaaa(&sim));
+        sim.bring_up(&target);
+        sim.advance(Duration::from_secs(120));
+        assert!(aaaa(&sim).contains(ipv6), "{}", aaaa(&sim));
+
+        let followers = |sim: &SimServer| {
+            sim.snapshot
+                .pools
+                .iter()
+                .flat_map(|pools| &pools.targets)
+                .filter(|state| state.health.follows_other_family)
+                .count()
+        };
+        assert_eq!(followers(&sim), 2);
+        node_targets(&sim, IpFamily::V6).iter().for_each(|target| sim.bring_up(target));
+        assert_eq!(followers(&sim), 0);
+    }
+}
+
+#[test]
+fn alert_says_that_an_address_follows_the_other_family() {
+    let mut sim = server_with_ipv4_up("");
+    sim.record_result_for_all(&node_targets(&sim, IpFamily::V6), &ProbeResult::Unsent("no route".into()));
+    sim.advance(Duration::from_secs(90));
+    let conditions = health_conditions(&sim.snapshot, sim.now, Duration::from_secs(1000)).unwrap();
+    let alert = conditions.iter().find(|condition| condition.identity.kind == AlertKind::CheckBlind).unwrap();
+    assert!(
+        alert.summary.ends_with("no route; this address follows the node's IPv4 result"),
+        "{}",
+        alert.summary
+    );
+}

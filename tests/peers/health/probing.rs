@@ -90,7 +90,7 @@ async fn probes_classify_all_nginx_responses() {
     let Some(nginx) = nginx::start_nginx().await else { return };
     let tls = |verify| {
         let roots = Some(nginx.root_pem.clone());
-        CheckTlsConfig { sni: None, verify, roots, expires_within: Duration::ZERO }
+        CheckTlsConfig { sni: None, verify, roots, expires_within: Some(Duration::ZERO) }
     };
     let get =
         |path: &str, status| HttpCheck { path: path.into(), status: vec![status], ..default_http_check() };
@@ -177,7 +177,7 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
         sni: None,
         verify: true,
         roots: Some(roots),
-        expires_within: std::time::Duration::ZERO,
+        expires_within: Some(std::time::Duration::ZERO),
     };
     let url = format!("rtmp://{}/live/show", nginx.rtmp);
     let (video, audio) = ("testsrc2=size=128x72:rate=10", "sine");

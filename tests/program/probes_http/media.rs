@@ -25,7 +25,7 @@ fn resource_at(path: &str) -> HttpResource {
 }
 
 fn live_hls(path: &str) -> HlsCheck {
-    HlsCheck { resource: resource_at(path), live: true, max_age: None }
+    HlsCheck { resource: resource_at(path), live: true, max_age: None, segments: false }
 }
 
 /// Returns a media playlist of three one-second segments, starting at `sequence`.

@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// Returns the remaining validity of the certificate. Panics unless that is the only entry of `details`.
 fn remaining_validity(details: &[ProbeDetail]) -> Duration {
     match details {
-        [ProbeDetail::Certificate { remaining: left }] => *left,
+        [ProbeDetail::Certificate(validity)] => validity.remaining,
         other => panic!("{other:?}"),
     }
 }
@@ -77,4 +77,31 @@ async fn expired_certificate_fails_only_if_verified_and_is_always_reported() {
     assert_eq!(remaining_validity(&details), Duration::ZERO);
     let (result, details) = TestProber::new(CheckKind::Tls(tls_settings(None), vec![]), addr).probe().await;
     assert_eq!((result.as_str(), remaining_validity(&details)), ("succeeded", Duration::ZERO));
+}
+
+#[tokio::test]
+async fn response_may_end_without_close_notify_unless_it_is_truncated() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let cert = generate_certificate(30);
+    for (head, is_complete) in [("", true), ("Content-Length: 99\r\n", false)] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (addr, acceptor) = (listener.local_addr().unwrap(), tls_acceptor(&cert, &[]));
+        tokio::spawn(async move {
+            let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+            assert!(stream.read(&mut [0; 4096]).await.unwrap() > 0);
+            stream
+                .write_all(format!("HTTP/1.1 200 OK\r\n{head}\r\n{{\"ok\": true}}").as_bytes())
+                .await
+                .unwrap();
+            stream.flush().await.unwrap();
+        });
+        let json = vec![("/ok".into(), steerdns_core::health::check::ExpectedJsonValue::Boolean(true))];
+        let kind = CheckKind::Https(
+            HttpCheck { json, ..default_http_check() },
+            tls_settings(Some(&root_pem(&cert))),
+        );
+        let result = probe_once(kind, addr).await;
+        assert_eq!(result == "succeeded", is_complete, "{result}");
+    }
 }

@@ -43,7 +43,8 @@ pub(super) fn parse_tls_settings(
         let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` has no effect with `verify = false`");
         table.report(diagnostic.with_hint("remove `roots`, or set `verify = true`"));
     }
-    CheckTlsConfig { sni, verify, roots: None, expires_within: table.take_duration("expires_within") }
+    let expires_within = table.take("expires_within").and_then(|value| value.parse_duration());
+    CheckTlsConfig { sni, verify, roots: None, expires_within }
 }
 
 /// Parses the ALPN protocols that a `tls` check offers (RFC 7301 §3.1: 1 to 255 bytes each).

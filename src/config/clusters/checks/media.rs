@@ -26,7 +26,7 @@ pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath
         let diagnostic = Diagnostic::error(value.key_span, "`max_age` has no effect with `live = false`");
         table.report(diagnostic.with_hint("remove `max_age`, or set `live = true`"));
     }
-    HlsCheck { resource, live, max_age }
+    HlsCheck { resource, live, max_age, segments: table.take_bool("segments") }
 }
 
 pub(super) fn parse_flv_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> FlvCheck {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dns::wire::name::Name;
 use crate::dns::zone::version::ZoneVersion;
+use crate::health::certificate::CertificateProfile;
 use crate::health::overrides::OverrideEvent;
 use crate::health::scheduler::{IsolationEvent, VerdictChange};
 use crate::health::target::ProbeSpec;
@@ -87,6 +88,7 @@ pub struct CertificateExpiryEvent {
     pub spec: Arc<ProbeSpec>,
     /// The time until the certificate expires. Zero if it has expired.
     pub remaining: Duration,
+    pub profile: CertificateProfile,
     /// Whether the certificate was renewed. If not, it expires soon.
     pub renewed: bool,
 }

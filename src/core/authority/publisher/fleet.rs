@@ -171,7 +171,7 @@ impl Publisher {
                 ballots.extend(votes.map(|votes| (*region, votes)));
             }
         }
-        let mut next = None;
+        let (mut next, mut unprobeable) = (None, Vec::new());
         for (id, position) in targets.map(TargetId).zip(0_usize..) {
             self.health.expire_startup_grace(id, now);
             let own = self.health.local_vote(id);
@@ -191,15 +191,37 @@ impl Publisher {
                     let hash = hash_target(self.health.target(id));
                     PeerDetails::new(details.iter().filter_map(|details| details.get(hash)), time)
                 });
-            let starting =
-                if result.is_none() { self.health.follow_starting_peers(id, &peers) } else { None };
             let drains = votes().any(|(_, vote)| vote.is_draining());
-            let next_count = self.health.apply_quorum_result(id, result.or(starting), drains, now);
-            let grace_end = if starting.is_none() { self.health.record_first_success(id, now) } else { None };
-            self.update_record(id, &peers, now);
-            next = [next, next_count, grace_end].into_iter().flatten().min();
+            if self.health.update_unprobeable(id, result.is_some(), &peers) {
+                unprobeable.push((id, drains, peers));
+            } else {
+                next = next.into_iter().chain(self.apply_vote(id, result, drains, &peers, now)).min();
+            }
+        }
+        for (id, drains, peers) in unprobeable {
+            if self.health.follow_other_family(id) {
+                self.update_record(id, &peers, now);
+            } else {
+                next = next.into_iter().chain(self.apply_vote(id, None, drains, &peers, now)).min();
+            }
         }
         next
+    }
+
+    /// Returns when to count again.
+    fn apply_vote(
+        &mut self,
+        id: TargetId,
+        result: Option<QuorumResult>,
+        is_draining: bool,
+        peers: &PeerDetails,
+        now: Instant,
+    ) -> Option<Instant> {
+        let starting = if result.is_none() { self.health.follow_starting_peers(id, peers) } else { None };
+        let next_count = self.health.apply_quorum_result(id, result.or(starting), is_draining, now);
+        let grace_end = if starting.is_none() { self.health.record_first_success(id, now) } else { None };
+        self.update_record(id, peers, now);
+        next_count.into_iter().chain(grace_end).min()
     }
 
     fn update_record(&mut self, id: TargetId, peers: &PeerDetails, now: Instant) {
@@ -209,6 +231,7 @@ impl Publisher {
             self.changes.certificates.push(CertificateExpiryEvent {
                 spec: Arc::clone(&self.health.target(id).spec),
                 remaining: expiry.expires_at().saturating_duration_since(now),
+                profile: expiry.profile,
                 renewed: change == CertificateChange::Renewed,
             });
         }

@@ -164,6 +164,14 @@ impl TargetState {
         (details != SharedDetails::default()).then(|| (hash_target(&self.target), details))
     }
 
+    /// Returns a phrase for operators if no nameserver can probe the address.
+    pub fn other_family_notice(&self) -> Option<&'static str> {
+        self.health.follows_other_family.then(|| match self.target.spec.key.address.is_ipv6() {
+            true => "follows the node's IPv4 result",
+            false => "follows the node's IPv6 result",
+        })
+    }
+
     /// Suspect counts as up. Ignores overrides.
     pub(crate) fn is_up(&self) -> bool {
         matches!(self.effective_verdict, Verdict::Up | Verdict::Suspect { .. })

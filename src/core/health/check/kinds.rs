@@ -90,8 +90,8 @@ pub struct CheckTlsConfig {
     /// Trusted root or server certificates in PEM, instead of the built-in ones.
     pub roots: Option<Arc<[u8]>>,
     /// A certificate that expires within this time causes a warning, but never affects the verdict. 0 s
-    /// (never) ..= 365 d, default 14 d.
-    pub expires_within: Duration,
+    /// (never) ..= 365 d. The default [depends on the certificate](crate::health::certificate::CertificateProfile).
+    pub expires_within: Option<Duration>,
 }
 
 /// A version of HAProxy's PROXY protocol.

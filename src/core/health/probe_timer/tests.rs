@@ -396,3 +396,20 @@ fn next_scheduled_start_is_after_now_and_on_the_schedule() {
     }
     assert_eq!(next_scheduled_start(origin + interval, interval, origin), origin + interval);
 }
+
+#[test]
+fn fast_reprobes_do_not_keep_slower_regular_probes_late() {
+    let mut fixture = TimerFixture::with_healthy_target(make_check(1000, 2500, 5));
+    let was_late = (0..30).map(|second| {
+        let start = second * 1000;
+        let regular = fixture.tick_at(start)[0];
+        let reprobe = fixture.tick_at(start + 200).first().copied();
+        if let Some(reprobe) = reprobe {
+            fixture.complete_at(reprobe, success_in_ms(2), start + 202);
+        }
+        fixture.complete_at(regular, success_in_ms(350), start + 350);
+        reprobe.is_some()
+    });
+    let was_late: Vec<bool> = was_late.collect();
+    assert!(was_late[0] && !was_late[9..].contains(&true), "{was_late:?}");
+}

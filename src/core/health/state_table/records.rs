@@ -22,6 +22,7 @@ const MAX_CONFIRMATION_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct PeerDetails {
     records: Vec<HealthRecord>,
     is_starting: bool,
+    pub(super) is_unprobeable: bool,
 }
 
 impl PeerDetails {
@@ -33,6 +34,7 @@ impl PeerDetails {
         for details in details {
             peers.records.push(details.to_record(time));
             peers.is_starting |= details.is_starting;
+            peers.is_unprobeable |= details.is_unprobeable;
         }
         peers
     }
@@ -44,7 +46,8 @@ impl HealthTable {
     }
 
     pub(crate) fn local_result(&self, id: TargetId) -> LocalResult {
-        LocalResult(self.entry(id).local_record())
+        let entry = self.entry(id);
+        LocalResult { record: entry.local_record(), is_unprobeable: entry.status.tracker.is_unprobeable() }
     }
 
     /// Returns whether [`HealthTable::update_record`] reports the target's changes, instead of the prober.
@@ -76,7 +79,9 @@ impl HealthTable {
         let entry = &mut self.entries[id.0 as usize];
         let mut record = entry.local_record();
         let follows_fleet = entry.has_fleet_record || entry.fleet_verdict.is_some();
-        if follows_fleet {
+        if let Some(status) = &entry.followed_status {
+            (record.status, record.follows_other_family) = (status.clone(), true);
+        } else if follows_fleet {
             record.status = entry.fleet_status(&record, peers, now);
         }
         peers.records.iter().for_each(|peer| record.add_details(peer));
@@ -118,6 +123,7 @@ impl HealthTableEntry {
             hold_down_until,
             certificate: self.certificate,
             self_report: self.self_report.clone(),
+            follows_other_family: false,
         }
     }
 

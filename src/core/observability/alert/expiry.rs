@@ -8,12 +8,9 @@ use super::evaluate::describe_clusters;
 use super::node_health::retain_used_clusters;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::text::format_coarse_time_span;
-use crate::health::certificate::CertificateExpiry;
+use crate::health::certificate::{CertificateExpiry, describe_expiry};
 use crate::health::overrides::{EXPIRED_RETENTION, EXPIRY_NOTICE, RuntimeOverride};
 use crate::topology::cluster::ClusterId;
-
-/// A certificate that expires within this time is worth paging someone.
-const CRITICAL_EXPIRY_WINDOW: Duration = Duration::from_secs(2 * 86_400);
 
 /// `now` and `unix_time` must be the same moment.
 pub fn expiry_conditions(snapshot: &Snapshot, now: Instant, unix_time: Duration) -> Vec<AlertCondition> {
@@ -90,14 +87,12 @@ fn certificate_conditions(
     let spec = &state.target.spec;
     let key = &spec.key;
     let remaining = certificate.expires_at().saturating_duration_since(now);
-    let within = spec.check.kind.tls().map(|tls| tls.expires_within).unwrap_or_default();
-    let status = if remaining.is_zero() {
-        "has expired".into()
-    } else {
-        format!("expires in {}", format_coarse_time_span(remaining))
-    };
+    let (within, critical_within) =
+        certificate.profile.alert_periods(spec.check.kind.tls().and_then(|tls| tls.expires_within));
+    let status = describe_expiry(remaining);
+    let subject = if certificate.profile.is_intermediate { "an intermediate" } else { "the" };
     let summary = sanitize_line(&format!(
-        "the TLS certificate of node {} ({}) in cluster {} {status} (health check \"{}\")",
+        "{subject} TLS certificate of node {} ({}) in cluster {} {status} (health check \"{}\")",
         key.node,
         spec.format_address(),
         key.cluster,
@@ -109,7 +104,7 @@ fn certificate_conditions(
         (AlertLabel::Address, spec.format_address().into()),
         (AlertLabel::Check, Arc::clone(&key.check)),
     ];
-    let is_critical = remaining < CRITICAL_EXPIRY_WINDOW;
+    let is_critical = remaining < critical_within;
     let condition = move |kind: AlertKind, within: Duration, is_inhibited: bool| AlertCondition {
         identity: AlertKey { kind, labels: labels.clone() },
         summary: summary.clone(),
@@ -117,8 +112,7 @@ fn certificate_conditions(
         place: None,
         is_inhibited,
     };
-    let critical =
-        is_critical.then(|| condition(AlertKind::CertificateLastDays, CRITICAL_EXPIRY_WINDOW, false));
+    let critical = is_critical.then(|| condition(AlertKind::CertificateLastDays, critical_within, false));
     critical.into_iter().chain([condition(AlertKind::CertificateExpiring, within, is_critical)])
 }
 

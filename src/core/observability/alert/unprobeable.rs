@@ -31,6 +31,7 @@ pub(super) fn unprobeable_check_conditions(
         counts.total += 1;
         let Some((since, cause)) = state.local.missing_result() else { continue };
         let (is_unknown, since, cause) = match state.is_probed_by_peers {
+            true if state.health.follows_other_family => (true, since, None),
             // The nameservers that probe a booting node do not vote on it.
             true => {
                 let is_unknown = state.effective_verdict == Verdict::Unknown && !state.is_starting;
@@ -51,11 +52,12 @@ pub(super) fn unprobeable_check_conditions(
         let (unknown, total) = (counts.unknown, counts.total);
         let summary = format!(
             "this nameserver cannot run health check \"{check}\" on {unknown} of {total} targets, \
-    including {}/{} at {}{}",
+    including {}/{} at {}{}{}",
             key.cluster,
             key.node,
             first.target.spec.format_address(),
-            cause.map(|cause| format!(": {}", cause.message)).unwrap_or_default()
+            cause.map(|cause| format!(": {}", cause.message)).unwrap_or_default(),
+            first.other_family_notice().map(|notice| format!("; this address {notice}")).unwrap_or_default()
         );
         Some(AlertCondition {
             identity: AlertKey {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::StatusKeyword;
+use crate::health::certificate::describe_expiry;
 use crate::health::quality::PathQuality;
 use crate::health::record::HealthSummary;
 use crate::observability::alert::display_state::DisplayState;
@@ -103,6 +104,13 @@ pub struct TargetStatus {
     pub certificate_days_left: Option<u64>,
     /// Whether the certificate expires within the check's `expires_within`.
     pub certificate_ends_soon: Option<bool>,
+    /// The seconds until it expires; 0 if it has. Present only if it expires soon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_expires_in_s: Option<u64>,
+    /// Whether no nameserver can probe the address, so that it has the status of the node's address in the other
+    /// family. Present only if `true`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_other_family: bool,
     /// The utilization that the node reports, as a share of its capacity.
     pub load: Option<f64>,
     /// How many clients are connected to the node, if the check reads that.
@@ -117,6 +125,14 @@ pub struct TargetStatus {
 }
 
 impl TargetStatus {
+    /// Returns a phrase such as "expires in 3 days" if the certificate expires soon.
+    pub fn certificate_notice(&self) -> Option<String> {
+        // Earlier releases report only whole days.
+        let days = self.certificate_days_left.filter(|_| self.certificate_ends_soon == Some(true))?;
+        let seconds = self.certificate_expires_in_s.unwrap_or(days.max(1).saturating_mul(86_400));
+        Some(describe_expiry(std::time::Duration::from_secs(seconds)))
+    }
+
     /// Returns the health record, or the local results if the server is too old to report one.
     pub fn health(&self) -> &HealthSummary<DisplayState> {
         self.fleet.as_ref().unwrap_or(&self.local)

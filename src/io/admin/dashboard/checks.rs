@@ -52,6 +52,9 @@ pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
     let (problems, address_count) =
         (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());
     let healthy_secs = targets.iter().map(|target| target.health().age_s).min().unwrap_or(0);
+    let unprobeable =
+        targets.iter().filter(|target| target.follows_other_family).map(|target| &target.address);
+    let unprobeable: std::collections::BTreeSet<_> = unprobeable.collect();
     let expiring = targets.iter().filter(|target| target.certificate_ends_soon == Some(true));
     html! {
         ul.said {
@@ -71,7 +74,8 @@ pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
             @if let Some(pinned) = targets.iter().find_map(|target| target.active_override.as_ref()) { li { "Override " b { (pinned.verdict) } ": " (render_message(&pinned.why)) } }
             @if let Some(clients) = targets.iter().filter_map(|target| target.clients).max() { li { (format_client_count(clients)) } }
             @if let Some(warning) = targets.iter().find_map(|target| target.warning.as_ref()) { li { "Warning: " q { (render_message(warning)) } } }
-            @if let Some(days) = expiring.filter_map(|target| target.certificate_days_left).min() { li { "Certificate expires in " (days) @if days == 1 { " day" } @else { " days" } } }
+            @if let Some(notice) = expiring.min_by_key(|target| target.certificate_expires_in_s).and_then(|target| target.certificate_notice()) { li { "Certificate " (notice) } }
+            @for address in unprobeable { li { code { (address) } " cannot be probed, so it follows the other address family" } }
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::base::time::CurrentTime;
+use steerdns_core::health::certificate::CertificateValidity;
 use steerdns_core::health::drill::NodeKeys;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::ProbeSpec;
@@ -226,7 +227,7 @@ fn respond(
     };
     let days = if matches!(fault, Some(NodeFault::CertificateExpires)) { 5 } else { 60 };
     let details = vec![
-        ProbeDetail::Certificate { remaining: DAY * days + DAY / 4 - age },
+        ProbeDetail::Certificate(CertificateValidity::expiring_in(DAY * days + DAY / 4 - age)),
         ProbeDetail::Drain(matches!(fault, Some(NodeFault::Drains))),
         ProbeDetail::Warning(matches!(fault, Some(NodeFault::Warns)).then(|| "disk is full".into())),
         ProbeDetail::Load { used: if matches!(fault, Some(NodeFault::Overloaded)) { 1.2 } else { 0.5 } },

@@ -103,7 +103,12 @@ pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
             publish: None,
         })
     };
-    let hls = HlsCheck { resource: http_resource("/hls/show.m3u8"), live: true, max_age: Some(MAX_AGE) };
+    let hls = HlsCheck {
+        resource: http_resource("/hls/show.m3u8"),
+        live: true,
+        max_age: Some(MAX_AGE),
+        segments: false,
+    };
     let flv = FlvCheck { resource: http_resource("/live/show.flv"), min_tags: REQUIRED_FLV_TAGS };
     let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None };
     let case = |label, kind, addr, server, checks_stream, transport, error_response: fn(&[u8]) -> Vec<u8>| {

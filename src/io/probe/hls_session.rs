@@ -1,0 +1,140 @@
+//! Requests HLS resources as one player would, so that a media server counts a nameserver as one viewer.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use hyper::Response;
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderMap};
+
+use super::ProbeContext;
+use super::error::ProbeError;
+use super::http_client::{HttpConnection, HttpOrigin, ProbeRequest};
+use steerdns_core::base::uri;
+use steerdns_core::health::probe_details::ProbeDetail;
+
+/// A session is replaced after this time, to test that new viewers can join.
+pub(super) const MAX_SESSION_AGE: Duration = Duration::from_secs(300);
+/// Maximum redirects followed per request. MediaMTX sends one to test whether the player stores cookies.
+const MAX_REDIRECTS: usize = 5;
+const MAX_COOKIES: usize = 16;
+const MAX_COOKIE_BYTES: usize = 4096;
+
+/// What a player would keep between its requests.
+#[derive(Clone, Debug)]
+pub(super) struct HlsSession {
+    pub(super) started: Instant,
+    /// Where the last probe found the media playlist.
+    media_path: Option<String>,
+    /// Whether `media_path` identifies a viewer. Otherwise each probe starts at the configured path.
+    is_path_personal: bool,
+    /// All requests go to one server, and a session is brief, so the cookies' attributes are ignored.
+    cookies: BTreeMap<String, String>,
+}
+
+/// The end of a chain of redirects.
+pub(super) enum FetchOutcome {
+    Received(HlsResponse),
+    /// A redirect leads away from the probed node.
+    Elsewhere(ProbeError),
+}
+
+pub(super) struct HlsResponse {
+    pub(super) response: Response<Incoming>,
+    /// The path after redirects.
+    pub(super) path: String,
+    /// The body arrives only while this exists.
+    pub(super) connection: HttpConnection,
+}
+
+impl HlsSession {
+    pub(super) fn new(now: Instant) -> HlsSession {
+        HlsSession { started: now, media_path: None, is_path_personal: false, cookies: BTreeMap::new() }
+    }
+
+    pub(super) fn playlist_path<'s>(&'s self, configured: &'s str) -> &'s str {
+        self.media_path.as_deref().filter(|_| self.is_path_personal).unwrap_or(configured)
+    }
+
+    /// Returns whether a new session would send different requests.
+    pub(super) fn has_state(&self) -> bool {
+        self.is_path_personal || !self.cookies.is_empty()
+    }
+
+    /// A path identifies a viewer if the server added a query string, or changes it between probes.
+    pub(super) fn record_media_path(&mut self, path: &str, configured: &str) {
+        let has_changed = self.media_path.replace(path.to_owned()).is_some_and(|previous| previous != path);
+        self.is_path_personal =
+            path != configured && (self.is_path_personal || has_changed || path.contains('?'));
+    }
+
+    /// Follows redirects on the same host. With TLS, adds the certificate's expiry to `details`.
+    pub(super) async fn fetch(
+        &mut self,
+        probe: &ProbeContext<'_>,
+        origin: &HttpOrigin,
+        mut path: String,
+        headers: &[(String, String)],
+        details: &mut Vec<ProbeDetail>,
+    ) -> Result<FetchOutcome, ProbeError> {
+        for _ in 0..=MAX_REDIRECTS {
+            let mut connection = origin.connect(&probe.deadline, details).await?;
+            let headers = self.add_cookies(headers);
+            let request = ProbeRequest { headers: &headers, ..ProbeRequest::get(&path) };
+            let response = connection.send_request(request, &probe.deadline).await?;
+            self.store_cookies(response.headers());
+            let status = response.status();
+            let Some(location) = response.headers().get(header::LOCATION).filter(|_| status.is_redirection())
+            else {
+                return Ok(FetchOutcome::Received(HlsResponse { response, path, connection }));
+            };
+            path = match origin.resolve_uri(location.as_bytes(), &path) {
+                Ok(path) => path,
+                Err(reason) => {
+                    let (code, location) = (status.as_u16(), uri::encode_target(location));
+                    let message =
+                        format!("cannot follow {code} redirect from `{path}` to `{location}`: {reason}");
+                    return Ok(FetchOutcome::Elsewhere(ProbeError::at_layer("status", message)));
+                }
+            };
+        }
+        Err(ProbeError::at_layer(
+            "status",
+            format!("more than {MAX_REDIRECTS} redirects (last target: `{path}`)"),
+        ))
+    }
+
+    /// A `Cookie` header in the configuration takes precedence over the server's cookies.
+    fn add_cookies(&self, headers: &[(String, String)]) -> Vec<(String, String)> {
+        let mut headers = headers.to_vec();
+        if !self.cookies.is_empty() && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("cookie")) {
+            let pairs: Vec<String> =
+                self.cookies.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            headers.push(("Cookie".into(), pairs.join("; ")));
+        }
+        headers
+    }
+
+    fn store_cookies(&mut self, headers: &HeaderMap) {
+        let values = headers.get_all(header::SET_COOKIE).iter().filter_map(|value| value.to_str().ok());
+        let pairs =
+            values.filter_map(|value| value.split(';').next()).filter(|pair| pair.len() <= MAX_COOKIE_BYTES);
+        for (name, value) in pairs.filter_map(|pair| pair.split_once('=')) {
+            let (name, value) = (name.trim(), value.trim());
+            self.cookies.remove(name);
+            if !value.is_empty() && self.cookies.len() < MAX_COOKIES {
+                self.cookies.insert(name.into(), value.into());
+            }
+        }
+    }
+}
+
+impl HlsResponse {
+    pub(super) fn require_success(&self) -> Result<(), ProbeError> {
+        let status = self.response.status();
+        match status.is_success() {
+            true => Ok(()),
+            false => Err(ProbeError::at_layer("status", format!("{} for `{}`", status.as_u16(), self.path))),
+        }
+    }
+}
