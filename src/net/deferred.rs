@@ -9,9 +9,19 @@ use tokio::sync::mpsc;
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::DeferredQuery;
 
-/// The sending end of the bounded slow path queue. A full queue rejects datagrams, and makes streams wait.
+/// The sending end of the slow path. Datagrams and streams have separate bounded queues, so neither can starve the other.
+/// A full queue rejects a datagram, and makes a stream wait.
 #[derive(Clone, Debug)]
-pub struct SlowPathSender(mpsc::Sender<SlowPathJob>);
+pub struct SlowPathSender {
+    datagrams: mpsc::Sender<SlowPathJob>,
+    streams: mpsc::Sender<SlowPathJob>,
+}
+
+#[derive(Debug)]
+pub struct SlowPathReceiver {
+    pub datagrams: mpsc::Receiver<SlowPathJob>,
+    pub streams: mpsc::Receiver<SlowPathJob>,
+}
 
 /// A deferred query, with the callback that sends its response to the client.
 pub struct SlowPathJob {
@@ -26,23 +36,35 @@ pub(crate) type BlockedJob = Pin<Box<dyn Future<Output = ()>>>;
 /// Sends a response to the client.
 type ResponseCallback = Box<dyn FnOnce(&[u8]) + Send>;
 
-/// The queue holds `capacity` queries (at least 1).
-pub fn slow_path_channel(capacity: usize) -> (SlowPathSender, mpsc::Receiver<SlowPathJob>) {
-    let (sender, receiver) = mpsc::channel(capacity.max(1));
-    (SlowPathSender(sender), receiver)
+/// Each queue holds `capacity` queries (at least 1).
+pub fn slow_path_channel(capacity: usize) -> (SlowPathSender, SlowPathReceiver) {
+    let [datagrams, streams] = [(); 2].map(|()| mpsc::channel(capacity.max(1)));
+    let sender = SlowPathSender { datagrams: datagrams.0, streams: streams.0 };
+    (sender, SlowPathReceiver { datagrams: datagrams.1, streams: streams.1 })
 }
 
 impl SlowPathSender {
-    /// Never blocks. Returns `false` if the queue is full or closed.
+    /// For datagrams. Never blocks, and returns `false` if the queue is full or closed.
     pub(crate) fn try_enqueue(&self, job: SlowPathJob) -> bool {
-        self.0.try_send(job).is_ok()
+        self.datagrams.try_send(job).is_ok()
     }
 
-    /// Queues `job` at once if there is space. Otherwise returns a future that does so later.
+    /// For streams. Queues `job` at once if there is space. Otherwise returns a future that does so later.
     pub(crate) fn enqueue(&self, job: SlowPathJob) -> Option<BlockedJob> {
-        let Err(mpsc::error::TrySendError::Full(job)) = self.0.try_send(job) else { return None };
-        let sender = self.0.clone();
+        let Err(mpsc::error::TrySendError::Full(job)) = self.streams.try_send(job) else { return None };
+        let sender = self.streams.clone();
         Some(Box::pin(async move { drop(sender.send(job).await) }))
+    }
+}
+
+impl SlowPathReceiver {
+    /// Serves both queues equally often. Returns `None` once both are closed and empty.
+    pub async fn recv(&mut self) -> Option<SlowPathJob> {
+        tokio::select! {
+            Some(job) = self.datagrams.recv() => Some(job),
+            Some(job) = self.streams.recv() => Some(job),
+            else => None,
+        }
     }
 }
 
@@ -65,6 +87,6 @@ impl SlowPathJob {
 impl fmt::Debug for SlowPathJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SlowPathJob { query, endpoints, send_response: _ } = self;
-        f.debug_struct("Errand").field("query", query).field("endpoints", endpoints).finish()
+        f.debug_struct("SlowPathJob").field("query", query).field("endpoints", endpoints).finish()
     }
 }

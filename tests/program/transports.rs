@@ -156,7 +156,7 @@ struct StubServer {
     threads: Vec<JoinHandle<()>>,
     counters: Vec<Arc<QueryCounters>>,
     connections: Arc<ConnectionCounters>,
-    deferred_queries: tokio::sync::mpsc::Receiver<SlowPathJob>,
+    deferred_queries: deferred::SlowPathReceiver,
 }
 
 impl StubServer {

@@ -56,15 +56,20 @@ pub(crate) enum PoolCondition {
     /// The nodes fail most of their probes.
     MostlyFailing,
     Failed,
-    /// An override decides who gets the nodes, regardless of their health.
-    Overridden,
+    /// All nodes are drained or forced down.
+    Withdrawn,
+    /// An `up` override gives the nodes their clients, regardless of their health.
+    ForcedUp,
 }
 
 /// What a change of [`PoolCondition`] means for the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PoolTransition {
     Unchanged,
-    Overridden,
+    ForcedUp,
+    Withdrawn,
+    /// The nodes are no longer withdrawn.
+    Restored,
     /// The pool failed in a way that shows overload, whatever happened before.
     Collapsed,
     /// A flapping pool lost another node, but still serves.
@@ -92,7 +97,7 @@ pub(crate) struct PoolAdmission {
     slots: u8,
     /// The last value of `slots` other than 0.
     last_slots: u8,
-    /// When the pool last failed or recovered.
+    /// When the pool last failed or recovered, or was withdrawn or restored with a limit.
     changed_at: Option<Instant>,
     /// How many times in a row the pool failed soon after it returned.
     flaps: u8,
@@ -100,7 +105,7 @@ pub(crate) struct PoolAdmission {
     flapped_at: Option<Instant>,
     /// When the pool last returned to rotation, or failed without leaving it.
     returned_at: Option<Instant>,
-    /// Whether the pool receives clients that their first cluster cannot serve.
+    /// Whether a [noticeable part](super::failover_load) of the pool's clients prefer a cluster that cannot serve them.
     is_failover_active: bool,
     limit: Option<ClientLimit>,
 }
@@ -196,7 +201,13 @@ impl PoolAdmission {
         let has_changed_recently = is_within(self.changed_at, hold_down.max, now);
         match transition {
             PoolTransition::Unchanged => {}
-            PoolTransition::Overridden => {
+            PoolTransition::Withdrawn if self.limit.is_some() => self.changed_at = Some(now),
+            PoolTransition::Restored if has_changed_recently => {
+                // The failover is assumed to last until `follow_failover` says otherwise.
+                (self.changed_at, self.is_failover_active) = (Some(now), true);
+                self.limit.iter_mut().for_each(|limit| limit.changed_at = now);
+            }
+            PoolTransition::ForcedUp | PoolTransition::Withdrawn | PoolTransition::Restored => {
                 *self = PoolAdmission { condition: pool.condition, ..PoolAdmission::default() };
             }
             PoolTransition::LostNode => self.record_flap(hold_down, now),
@@ -290,7 +301,10 @@ impl ClientLimit {
 impl PoolCondition {
     fn transition_to(self, next: PoolCondition) -> PoolTransition {
         match (self, next) {
-            (_, PoolCondition::Overridden) => PoolTransition::Overridden,
+            (_, PoolCondition::ForcedUp) => PoolTransition::ForcedUp,
+            (PoolCondition::Withdrawn, PoolCondition::Withdrawn) => PoolTransition::Unchanged,
+            (_, PoolCondition::Withdrawn) => PoolTransition::Withdrawn,
+            (PoolCondition::Withdrawn, _) => PoolTransition::Restored,
             (PoolCondition::Flapping(before), PoolCondition::Flapping(down)) if down > before => {
                 PoolTransition::LostNode
             }

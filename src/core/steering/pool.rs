@@ -22,7 +22,7 @@ pub struct MemberMasks {
     pub held_down: u128,
     /// The members of `held_down` that fail most of their probes.
     pub mostly_failing: u128,
-    /// Dynamic nodes that last returned to rotation at the end of a hold-down.
+    /// Last returned to rotation at the end of a hold-down.
     pub released: u128,
     /// Never probed.
     pub unknown: u128,
@@ -35,6 +35,24 @@ pub struct MemberMasks {
     /// Down, but not from this region. The region's clients get these members before those in
     /// `regionally_down`.
     pub regionally_up: u128,
+}
+
+impl MemberMasks {
+    /// Returns the masks of a pool that has only `member`.
+    fn only_member(self, member: usize) -> MemberMasks {
+        let bit = |mask: u128| mask >> member & 1;
+        MemberMasks {
+            up: bit(self.up),
+            held_down: bit(self.held_down),
+            mostly_failing: bit(self.mostly_failing),
+            released: bit(self.released),
+            unknown: bit(self.unknown),
+            draining: bit(self.draining),
+            drilled: bit(self.drilled),
+            regionally_down: bit(self.regionally_down),
+            regionally_up: bit(self.regionally_up),
+        }
+    }
 }
 
 /// Everything about a pool that answers depend on.
@@ -53,6 +71,8 @@ pub struct PoolHealth {
     /// The suspect members, as single-bit masks, each with the time at which its verdict is due.
     pub suspects: Vec<(u128, Instant)>,
     pub min_nodes: u16,
+    /// Whether the members belong to dynamic names, each of which uses only some.
+    pub(crate) is_dynamic: bool,
     /// When the pool failed, if it requires manual failback.
     pub failed_at: Option<Instant>,
 }
@@ -60,10 +80,10 @@ pub struct PoolHealth {
 /// Everything about one member that the state of a pool depends on, for the services that use the member.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct PoolMemberHealth {
-    /// The member's bit in each mask of [`PoolHealth::check_results`].
-    check_results: [bool; 9],
-    /// The member's bit in each mask of [`PoolHealth::overrides`].
-    overrides: [bool; 3],
+    check_results: MemberMasks,
+    is_eligible: bool,
+    is_drained: bool,
+    is_forced_up: bool,
     /// The number of slots that the member has regained, if it is in a slow start.
     slow_start_slots: Option<u8>,
     bounds: SlotBounds,
@@ -257,8 +277,8 @@ impl PoolHealth {
     /// The result of [`PoolHealth::state_for_members`] for nodes with one address each changes only if this
     /// changes for one of them.
     pub(crate) fn member_health(&self, member: usize) -> PoolMemberHealth {
-        // A new field does not compile until it is considered here. The ignored ones affect only the TTL, or
-        // nodes with several addresses.
+        // A new field does not compile until it is considered here. The ignored ones never change, or affect only the
+        // TTL or nodes with several addresses.
         let PoolHealth {
             check_results,
             overrides,
@@ -266,36 +286,17 @@ impl PoolHealth {
             bounds,
             min_nodes,
             failed_at,
+            is_dynamic: _,
             nodes: _,
             upcoming: _,
             suspects: _,
         } = self;
-        let MemberMasks {
-            up,
-            held_down,
-            mostly_failing,
-            released,
-            unknown,
-            draining,
-            drilled,
-            regionally_down,
-            regionally_up,
-        } = *check_results;
-        let results = [
-            up,
-            held_down,
-            mostly_failing,
-            released,
-            unknown,
-            draining,
-            drilled,
-            regionally_down,
-            regionally_up,
-        ];
         let has_member = |mask: u128| mask >> member & 1 == 1;
         PoolMemberHealth {
-            check_results: results.map(has_member),
-            overrides: [overrides.eligible_members(), overrides.drained, overrides.forced_up].map(has_member),
+            check_results: check_results.only_member(member),
+            is_eligible: has_member(overrides.eligible_members()),
+            is_drained: has_member(overrides.drained),
+            is_forced_up: has_member(overrides.forced_up),
             slow_start_slots: slow_starts.iter().find(|(bit, _)| has_member(*bit)).map(|(_, slots)| *slots),
             bounds: *bounds,
             min_nodes: *min_nodes,
@@ -338,7 +339,8 @@ impl PoolHealth {
     fn regained_slot_count(&self, up: u128, min_nodes: usize) -> u8 {
         let slow = || self.slow_starts.iter().filter(|(bit, _)| up & bit != 0);
         // A dynamic name without other nodes has kept the released ones in rotation throughout their hold-down.
-        if slow().next().is_none() || up & !self.check_results.released == 0 {
+        let has_kept_clients = self.is_dynamic && up & !self.check_results.released == 0;
+        if slow().next().is_none() || has_kept_clients {
             return SLOTS;
         }
         let is_any_steady = slow().fold(up, |steady, (bit, _)| steady & !bit) != 0;

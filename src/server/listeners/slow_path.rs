@@ -27,18 +27,20 @@ use steerdns_core::authority::answer::worker::{
 use steerdns_core::authority::publisher::WARMUP_MAX;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::topology::cluster::IpFamily;
-use steerdns_net::deferred::SlowPathJob;
+use steerdns_net::deferred::{SlowPathJob, SlowPathReceiver};
 use steerdns_net::handler::CachedClock;
 
-/// Maximum number of queued queries. Any excess is counted and dropped over UDP, and waits on other transports.
+/// Maximum number of queued queries over UDP, and again over the other transports. Any excess is counted and dropped over
+/// UDP, and otherwise waits.
 pub(crate) const QUEUE_CAPACITY: usize = 4096;
 /// How often the slow path checks whether the first probes have finished.
 const WARMUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of concurrent explanations. Queries that only need a signature do not wait for them.
 const MAX_CONCURRENT_EXPLAINS: usize = 4;
-/// Maximum number of queued explanations. Any excess is dropped.
+/// Maximum number of queued explanations over UDP, and again over the other transports. Any excess is dropped.
 const MAX_QUEUED_EXPLAINS: usize = 64;
-/// Maximum number of concurrent UPDATEs. Each waits for the disk and for the other servers in the fleet.
+/// Maximum number of concurrent UPDATEs over UDP, and again over the other transports. Each waits for the disk and for
+/// the other servers in the fleet.
 const MAX_CONCURRENT_UPDATES: usize = 512;
 /// The response to an UPDATE that exceeds [`MAX_CONCURRENT_UPDATES`].
 const UPDATE_BUSY: UpdateResponse = UpdateResponse {
@@ -51,7 +53,7 @@ const MAX_MESSAGE_LEN: usize = 65_535;
 /// Answers deferred queries one at a time until the queue has closed and all are answered. UPDATEs and `_why`
 /// queries need the disk, so they run as background jobs.
 pub(crate) async fn run_slow_path(
-    mut queue: mpsc::Receiver<SlowPathJob>,
+    mut queue: SlowPathReceiver,
     snapshot_cell: Arc<SnapshotCell>,
     stats: Arc<ServerStats>,
     updates: UpdateService,
@@ -60,13 +62,13 @@ pub(crate) async fn run_slow_path(
     tokio::spawn(log_auth_failures(Arc::clone(&stats.metrics.auth_failures)));
     let counters = SlowPathCounters { stats: Arc::clone(&stats), by_transport: HashMap::new() };
     let (completed_tx, mut completed_rx) =
-        mpsc::channel::<CompletedJob>(MAX_CONCURRENT_EXPLAINS + MAX_CONCURRENT_UPDATES);
+        mpsc::channel::<CompletedJob>(MAX_CONCURRENT_EXPLAINS + 2 * MAX_CONCURRENT_UPDATES);
     let explain_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_EXPLAINS));
     let spawner = SlowJobSpawner {
         stats,
         updates,
         completed_tx,
-        update_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_UPDATES)),
+        update_permits: [(); 2].map(|()| Arc::new(Semaphore::new(MAX_CONCURRENT_UPDATES))),
     };
     let worker = Worker { may_sign: true, ..worker };
     let mut responder = SlowPathResponder { worker, buf: vec![0; MAX_MESSAGE_LEN], counters };
@@ -90,7 +92,7 @@ pub(crate) async fn run_slow_path(
                 let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
                 match responder.try_answer(&snapshot, deferred, clocks.now()) {
                     Some(deferred) if deferred.query.key.is_some() => spawner.spawn_update(deferred, snapshot),
-                    Some(deferred) if explain_queue.len() >= MAX_QUEUED_EXPLAINS => responder.counters.drop_query(deferred),
+                    Some(deferred) if is_explain_quota_used(&explain_queue, &deferred) => responder.counters.drop_query(deferred),
                     deferred => explain_queue.extend(deferred),
                 }
             }
@@ -108,19 +110,30 @@ pub(crate) async fn run_slow_path(
     }
 }
 
+fn is_datagram(job: &SlowPathJob) -> bool {
+    job.endpoints.transport == Transport::Udp
+}
+
+fn is_explain_quota_used(queue: &VecDeque<SlowPathJob>, job: &SlowPathJob) -> bool {
+    queue.iter().filter(|queued| is_datagram(queued) == is_datagram(job)).count() >= MAX_QUEUED_EXPLAINS
+}
+
 /// Spawns explanations and UPDATEs as background jobs.
 struct SlowJobSpawner {
     stats: Arc<ServerStats>,
     updates: UpdateService,
     completed_tx: mpsc::Sender<CompletedJob>,
-    update_permits: Arc<Semaphore>,
+    /// Indexed by [`is_datagram`].
+    update_permits: [Arc<Semaphore>; 2],
 }
 
 impl SlowJobSpawner {
     /// Processes an UPDATE in a new task, or rejects it if too many are in progress.
     fn spawn_update(&self, deferred: SlowPathJob, snapshot: Arc<Snapshot>) {
         let (updates, completed_tx) = (self.updates.clone(), self.completed_tx.clone());
-        let Ok(permit) = Arc::clone(&self.update_permits).try_acquire_owned() else {
+        let Ok(permit) =
+            Arc::clone(&self.update_permits[usize::from(is_datagram(&deferred))]).try_acquire_owned()
+        else {
             let _ = completed_tx.try_send(CompletedJob {
                 deferred,
                 snapshot,

@@ -41,6 +41,7 @@ use steerdns_io::probe::runner::ProberMessage;
 use steerdns_io::state::{VerdictsSaver, VerdictsWrite};
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
+const ANSWER_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum delay before changed verdicts are written to the state file.
 const CHANGED_SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the stored verdicts are confirmed when none changes. Far below the age at which startup ignores
@@ -89,6 +90,8 @@ impl PublishingTask {
     /// expired while the server was stopped.
     pub(crate) async fn run(mut self, changes: StateChanges) {
         let reaper = spawn_snapshot_reaper();
+        let mut answer_count = tokio::time::interval(ANSWER_COUNT_INTERVAL);
+        answer_count.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut saver, mut saved_at, mut is_dirty) = (VerdictsSaver::default(), Instant::now(), false);
@@ -115,6 +118,10 @@ impl PublishingTask {
                     self.handle_probe_reports(&mut reports, &mut deferred);
                 }
                 _ = tick.tick() => self.handle_tick(&mut deferred),
+                _ = answer_count.tick() => {
+                    let answers = self.context.stats.metrics.answers_by_cluster();
+                    self.publisher.handle_event(PublisherEvent::AnswersCounted(answers), Instant::now());
+                }
                 Some(request) = self.requests.recv() => self.handle_request(request, &mut deferred),
                 () = wait_for_shutdown(&mut self.context.shutdown) => break,
             }

@@ -30,7 +30,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::admin::control;
 use steerdns_io::clock::unix_now;
-use steerdns_net::deferred::{SlowPathJob, slow_path_channel};
+use steerdns_net::deferred::{SlowPathReceiver, slow_path_channel};
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::panics;
 use steerdns_net::socket_pool::SocketPool;
@@ -53,7 +53,7 @@ pub(crate) struct DnsThreads {
     /// Set to stop the threads.
     pub(crate) stop: Arc<AtomicBool>,
     /// Deferred queries, which [`slow_path::run_slow_path`] answers.
-    pub(crate) slow_path_queue: mpsc::Receiver<SlowPathJob>,
+    pub(crate) slow_path_queue: SlowPathReceiver,
     pub(crate) taps: QueryTapSet,
     pub(crate) slow_path_worker: Worker,
 }

@@ -23,6 +23,7 @@ use steerdns_core::health::verdict::FailureTimeline;
 use steerdns_core::observability::alert::unlocated::AnswerCounts;
 use steerdns_core::observability::series::store::SeriesStore;
 use steerdns_core::steering::choose::ChoiceReason;
+use steerdns_core::steering::failover_load::AnswersByCluster;
 use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 use steerdns_io::dnstap;
 use steerdns_net::stream::ConnectionCounters;
@@ -95,6 +96,11 @@ impl ServerMetrics {
             *counts.entry(id).or_default() += count;
         }
         counts
+    }
+
+    pub(crate) fn answers_by_cluster(&self) -> AnswersByCluster {
+        let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
+        totals.answers_by_cluster(&lock_ignore_poison(&self.answer_labels))
     }
 
     pub(crate) fn count_logged_query(&self) {

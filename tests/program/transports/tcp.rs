@@ -142,7 +142,7 @@ fn a_half_closed_client_still_gets_its_responses() {
         .unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(message_id(&read_response(&mut client).unwrap()), 2);
-    server.deferred_queries.blocking_recv().unwrap().respond(&build_query(1, "later"));
+    server.deferred_queries.streams.blocking_recv().unwrap().respond(&build_query(1, "later"));
     assert_eq!(message_id(&read_response(&mut client).unwrap()), 1);
     assert!(is_closed_by_server(&mut client));
 }
@@ -166,7 +166,7 @@ fn the_slow_path_does_not_block_other_queries() {
     let mut server = StubServer::start_tcp(ConnectionLimits::default());
     let mut client = connect(server.address);
     client.write_all(&with_length_prefix(&build_query(1, "later"))).unwrap();
-    let deferred = server.deferred_queries.blocking_recv().unwrap();
+    let deferred = server.deferred_queries.streams.blocking_recv().unwrap();
     assert_eq!(round_trip(&mut client, 2).unwrap(), 2);
     deferred.respond(&build_query(1, "later"));
     assert_eq!(read_response(&mut client).unwrap(), build_query(1, "later"));
@@ -176,8 +176,9 @@ fn the_slow_path_does_not_block_other_queries() {
     };
     send(&mut client, 48);
     for first in [0, 16, 32] {
-        let jobs: Vec<_> = (0..16).map(|_| server.deferred_queries.blocking_recv().unwrap()).collect();
-        assert!(server.deferred_queries.is_empty());
+        let jobs: Vec<_> =
+            (0..16).map(|_| server.deferred_queries.streams.blocking_recv().unwrap()).collect();
+        assert!(server.deferred_queries.streams.is_empty());
         for (job, id) in jobs.into_iter().zip(first..) {
             assert_eq!(message_id(&job.query.query), id);
             job.respond(&build_query(id, "later"));
@@ -188,7 +189,7 @@ fn the_slow_path_does_not_block_other_queries() {
     // Queries that the slow path drops do not delay closing the connection.
     client.shutdown(Shutdown::Write).unwrap();
     for _ in 0..SLOW_PATH_CAPACITY {
-        drop(server.deferred_queries.blocking_recv());
+        drop(server.deferred_queries.streams.blocking_recv());
     }
     assert!(is_closed_by_server(&mut client));
 }
@@ -373,7 +374,7 @@ fn shutdown_drains_pending_queries() {
                 .concat(),
         )
         .unwrap();
-    let deferred = server.deferred_queries.blocking_recv().unwrap();
+    let deferred = server.deferred_queries.streams.blocking_recv().unwrap();
     server.stop.store(true, Ordering::Relaxed);
     assert!(is_closed_by_server(&mut idle));
     deferred.respond(&build_query(1, "later"));
@@ -425,4 +426,16 @@ fn running_out_of_file_descriptors_evicts_the_longest_idle_connection() {
     open_connections.truncate(open_connections.len() / 2);
     let mut last = connect(server.address);
     assert_eq!(round_trip(&mut last, 3).unwrap(), 3);
+}
+
+#[test]
+fn backlog_of_streams_leaves_room_for_datagrams() {
+    let mut server = StubServer::start_tcp(ConnectionLimits::default());
+    let mut client = connect(server.address);
+    (0..16).for_each(|id| client.write_all(&with_length_prefix(&build_query(id, "later"))).unwrap());
+    wait_until("the queue is full", || server.deferred_queries.streams.len() == SLOW_PATH_CAPACITY);
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    socket.send_to(&build_query(99, "later"), server.address).unwrap();
+    wait_until("the datagram is queued", || !server.deferred_queries.datagrams.is_empty());
+    assert_eq!(message_id(&server.deferred_queries.datagrams.blocking_recv().unwrap().query.query), 99);
 }

@@ -147,7 +147,7 @@ fn the_slow_path_responds_from_the_same_socket() {
         let mut server = StubServer::start_udp(engine);
         let client = connect(server.address);
         client.send(&build_query(1, "later")).unwrap();
-        let deferred = server.deferred_queries.blocking_recv().unwrap();
+        let deferred = server.deferred_queries.datagrams.blocking_recv().unwrap();
         assert_eq!(*deferred.query.query, build_query(1, "later"));
         assert_eq!(deferred.endpoints.peer, client.local_addr().unwrap());
         // Other queries are answered in the meantime.
@@ -177,7 +177,7 @@ fn a_full_slow_path_queue_drops_and_counts_queries() {
             SLOW_PATH_CAPACITY as u64
         );
         assert_eq!(
-            message_id(&server.deferred_queries.blocking_recv().unwrap().query.query),
+            message_id(&server.deferred_queries.datagrams.blocking_recv().unwrap().query.query),
             0,
             "{engine:?}: the oldest query stays queued"
         );
@@ -197,7 +197,7 @@ fn a_wildcard_listener_responds_from_the_queried_address() {
                 assert_eq!(message_id(&round_trip(&client, &build_query(n, "a"))), n, "{ip}");
             }
             client.send(&build_query(77, "later")).unwrap();
-            server.deferred_queries.blocking_recv().unwrap().respond(&build_query(77, "later"));
+            server.deferred_queries.datagrams.blocking_recv().unwrap().respond(&build_query(77, "later"));
             assert_eq!(message_id(&recv_response(&client)), 77, "{ip}: via the slow path");
         }
     }

@@ -7,6 +7,7 @@ use super::counter_ids::{CounterLabels, CounterRegistry, STEERED_COUNTERS, ZONE_
 use super::counters::{COUNTED_TYPES, QueryCounters, QueryEvent, RCODE_NAMES};
 use crate::base::metrics::{Exposition, MetricKind, sum_counters};
 use crate::steering::choose::ChoiceReason;
+use crate::steering::failover_load::AnswersByCluster;
 use crate::topology::cluster::{AnswerCounterId, IpFamily};
 
 /// The counters of all threads that serve one transport and address family. Never empty.
@@ -99,6 +100,16 @@ impl QueryTotals {
             }
         }
         sums
+    }
+
+    pub fn answers_by_cluster(&self, registry: &CounterRegistry) -> AnswersByCluster {
+        let mut answers = AnswersByCluster::new();
+        for (id, reason, count) in self.steered_counts() {
+            if let Some(labels) = registry.labels(id) {
+                answers.entry(labels.cluster.into()).or_default().add(reason, count);
+            }
+        }
+        answers
     }
 
     pub fn answered_count(&self) -> u64 {

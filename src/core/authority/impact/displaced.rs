@@ -187,8 +187,25 @@ pub struct DisplacedClients {
 }
 
 /// Finds all clients that do not get healthy nodes of their most preferred cluster, and reports where they go
-/// instead and why.
+/// instead and why. Omits those outside the public address space.
 pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) -> Vec<DisplacedClients> {
+    find_displacements_in_lists(snapshot, client_groups, |share| share > 0.0)
+}
+
+/// Private networks have a share of 0.
+pub(super) fn find_displacements_with_private_networks(
+    snapshot: &Snapshot,
+    client_groups: &[ClientGroup],
+) -> Vec<DisplacedClients> {
+    find_displacements_in_lists(snapshot, client_groups, |_| true)
+}
+
+/// `includes` selects ranked lists by their share of the public address space.
+fn find_displacements_in_lists(
+    snapshot: &Snapshot,
+    client_groups: &[ClientGroup],
+    includes: fn(f64) -> bool,
+) -> Vec<DisplacedClients> {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let clusters: Vec<ClusterNodeFlags> =
         clusters.map(|(cluster, pools)| ClusterNodeFlags::from_pools(cluster, pools)).collect();
@@ -201,7 +218,9 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
             let share = list_address_share(policy_map, list_index);
             let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
-            let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| share > 0.0) else { continue };
+            let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| includes(share)) else {
+                continue;
+            };
             let clients = ListClients::new(service, (list, list_index), &clusters);
             for (assignment, slots) in clients.displaced_slots(&chooser, from) {
                 let slot = slots.trailing_zeros() as u8;
@@ -237,7 +256,9 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
                 let slot_share = f64::from(slots.count_ones()) / f64::from(SLOTS);
                 displacement.share += share * slot_share;
                 displacement.lists.push((list_index, slot_share));
-                if let Some(ms) = added_cost_ms(list, ClientAssignment::Healthy(from), assignment) {
+                if let Some(ms) =
+                    added_cost_ms(list, ClientAssignment::Healthy(from), assignment).filter(|_| share > 0.0)
+                {
                     *cost += ms * share * slot_share;
                     displacement.added_ms = Some(*cost / displacement.share);
                 }

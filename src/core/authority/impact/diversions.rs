@@ -1,8 +1,11 @@
 //! Finds the clients that failovers and [client limits](crate::steering::admission) move between clusters.
 
-use super::displaced::{ClientGroup, DisplacementReason, find_displacements};
+use std::collections::BTreeMap;
+
+use super::displaced::{ClientGroup, DisplacementReason, find_displacements_with_private_networks};
 use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::Snapshot;
+use crate::steering::failover_load::NOTICEABLE_SHARE;
 use crate::topology::cluster::ClusterId;
 
 /// Clients that get `to` instead of their first choice, `from`.
@@ -16,6 +19,9 @@ pub(crate) struct Diversion {
     pub is_failover: bool,
     /// The clients' share of their service, 0 to 1.
     pub share: f64,
+    /// Whether the service's failovers to `to` are a [noticeable part](NOTICEABLE_SHARE) of the address space that it
+    /// serves. Private networks always are, because their size says nothing about their load.
+    pub is_noticeable_by_address: bool,
 }
 
 /// Examines only the services with a cluster that accepts some slots but not all. A dynamic zone counts as one
@@ -29,24 +35,42 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
     };
     let routes = snapshot.plan.distinct_routes().filter(|route| route.is_steering());
     let groups: Vec<ClientGroup> = routes.filter(has_partly_open_pool).map(ClientGroup::from_route).collect();
-    let diversions = find_displacements(snapshot, &groups).into_iter().filter_map(|clients| {
-        let (route, from) = (&groups[clients.client_group].route, clients.from);
-        let is_failover = match clients.reason {
-            DisplacementReason::Down
-            | DisplacementReason::Drill
-            | DisplacementReason::Short
-            | DisplacementReason::Failing
-            | DisplacementReason::Override
-            | DisplacementReason::HeldBack => true,
-            // Two limited clusters must not prolong each other's limits.
-            DisplacementReason::SlowStart => !snapshot.pool(from, route).pool.is_limited,
-            DisplacementReason::Unprobed
-            | DisplacementReason::Waiting
-            | DisplacementReason::Load
-            | DisplacementReason::Quality => return None,
-        };
-        let to = clients.to.filter(|to| *to != from)?;
-        Some(Diversion { from, to, kind: route.kind, is_failover, share: clients.share })
-    });
-    diversions.collect()
+    let diversions =
+        find_displacements_with_private_networks(snapshot, &groups).into_iter().filter_map(|clients| {
+            let (route, from) = (&groups[clients.client_group].route, clients.from);
+            let is_failover = match clients.reason {
+                DisplacementReason::Down
+                | DisplacementReason::Drill
+                | DisplacementReason::Short
+                | DisplacementReason::Failing
+                | DisplacementReason::Override
+                | DisplacementReason::HeldBack => true,
+                // Two limited clusters must not prolong each other's limits.
+                DisplacementReason::SlowStart => !snapshot.pool(from, route).pool.is_limited,
+                DisplacementReason::Unprobed
+                | DisplacementReason::Waiting
+                | DisplacementReason::Load
+                | DisplacementReason::Quality => return None,
+            };
+            let to = clients.to.filter(|to| *to != from)?;
+            let (kind, share) = (route.kind, clients.share);
+            let diversion =
+                Diversion { from, to, kind, is_failover, share, is_noticeable_by_address: share == 0.0 };
+            Some((clients.client_group, diversion))
+        });
+    let diversions: Vec<(usize, Diversion)> = diversions.collect();
+    let mut failover_shares = BTreeMap::<_, f64>::new();
+    for (group, diversion) in diversions.iter().filter(|(_, diversion)| diversion.is_failover) {
+        *failover_shares.entry((*group, diversion.to)).or_default() += diversion.share;
+    }
+    let home_shares: Vec<_> = groups.iter().map(|group| group.home_shares(snapshot)).collect();
+    let weigh = |(group, mut diversion): (usize, Diversion)| {
+        let open_slots = snapshot.pool(diversion.to, &groups[group].route).pool.open_slots;
+        let open_share = f64::from(open_slots.count_ones()) / f64::from(u64::BITS);
+        let own = home_shares[group].get(&diversion.to).map_or(0.0, |share| share * open_share);
+        let moved = failover_shares.get(&(group, diversion.to)).copied().unwrap_or_default();
+        diversion.is_noticeable_by_address |= moved >= NOTICEABLE_SHARE * (moved + own);
+        diversion
+    };
+    diversions.into_iter().map(weigh).collect()
 }

@@ -89,8 +89,10 @@ fn classify_condition(health: &PoolHealth, state: &PoolState) -> PoolCondition {
     let excused =
         results.up | results.held_down | results.unknown | results.drilled | results.regionally_down;
     let down = health.count_nodes(eligible & !excused);
-    if health.count_nodes(eligible) == 0 || state.working & health.overrides.forced_up != 0 {
-        PoolCondition::Overridden
+    if state.working & health.overrides.forced_up != 0 {
+        PoolCondition::ForcedUp
+    } else if health.count_nodes(eligible) == 0 {
+        PoolCondition::Withdrawn
     // One node down is a restart, even if it takes the cluster below `min_nodes`.
     } else if working < required && down > usize::from(working > 0) {
         PoolCondition::Failed
@@ -120,13 +122,20 @@ impl Publisher {
         }
     }
 
-    /// Records which of the partly open pools receive another cluster's clients in `snapshot`.
+    pub(super) fn has_partly_open_pool(&self) -> bool {
+        self.admissions.values().flat_map(BTreeMap::values).any(PoolAdmission::is_partly_open)
+    }
+
+    /// Records which of the partly open pools get a noticeable part of their load from a failover in `snapshot`.
     pub(super) fn follow_failovers(&mut self, snapshot: &Snapshot, now: Instant) {
-        if !self.admissions.values().flat_map(BTreeMap::values).any(PoolAdmission::is_partly_open) {
+        if !self.has_partly_open_pool() {
             return;
         }
         let plan = &*snapshot.plan;
-        let failovers = find_diversions(snapshot).into_iter().filter(|diversion| diversion.is_failover);
+        let failovers = find_diversions(snapshot).into_iter().filter(|diversion| {
+            let counted = self.failover_load.is_noticeable(&plan.inventory.cluster(diversion.to).key);
+            diversion.is_failover && counted.unwrap_or(diversion.is_noticeable_by_address)
+        });
         let receivers: BTreeSet<(ClusterId, AdmissionKey)> = failovers
             .filter_map(|failover| {
                 let kind = &plan.pool_kinds[usize::from(failover.kind)];

@@ -53,6 +53,7 @@ use crate::health::scheduler::{HealthReport, IsolationLevel, ProbeList};
 use crate::health::state_table::HealthTable;
 use crate::health::target::{ProbeSpec, ProbeTarget, TargetId};
 use crate::health::target_status::StoredVerdict;
+use crate::steering::failover_load::{AnswersByCluster, FailoverLoad};
 use crate::steering::rerank::RankAdjustments;
 use crate::topology::cluster::{ClusterId, OverrideKind};
 use crate::topology::membership::Memberships;
@@ -95,6 +96,8 @@ pub enum PublisherEvent {
     QuorumChanged(Arc<Quorum>),
     /// The ranked lists of this plan were reranked by path quality and load.
     Reranked(Arc<Plan>, Arc<RankAdjustments>),
+    /// The current totals of this server's answers.
+    AnswersCounted(AnswersByCluster),
     /// The DNSSEC keys for the zones of this plan changed.
     KeysChanged(Arc<Plan>, Arc<SigningState>),
     Tick,
@@ -131,6 +134,7 @@ pub struct Publisher {
     held_back: BTreeSet<Arc<str>>,
     /// How many clients each recovered cluster gets.
     admissions: Admissions,
+    failover_load: FailoverLoad,
     /// The current order of the ranked lists that path quality or load has changed.
     reranking: Arc<RankAdjustments>,
     /// The ACME challenge TXT records.
@@ -220,6 +224,7 @@ impl Publisher {
             failbacks: FailbackTracker::default(),
             held_back: BTreeSet::new(),
             admissions: Admissions::new(),
+            failover_load: FailoverLoad::default(),
             reranking: Arc::default(),
             acme_challenges: Arc::default(),
             dynamic,
@@ -278,6 +283,9 @@ impl Publisher {
                 if plan.is_from_same_load(&self.plan) {
                     (self.signing, self.needs_publish) = (signing, true);
                 }
+            }
+            PublisherEvent::AnswersCounted(answers) => {
+                self.needs_publish |= self.failover_load.update(answers, now) && self.has_partly_open_pool();
             }
             PublisherEvent::Tick => self.refresh_status(now),
         }

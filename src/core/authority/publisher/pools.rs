@@ -229,10 +229,7 @@ fn build_pool(
         );
     };
     let verdicts = health_table.pool_verdicts(&plan.checks, id, check, kind.family);
-    let (mut checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
-    if cluster.writer.is_some() {
-        checked.released = mask_where(&verdicts, |member| member.is_released);
-    }
+    let (checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
     let name = manual_failback_pool(plan, cluster, kind);
     let released_at = name.as_ref().and_then(|name| failbacks.cleared_at(name));
     let may_start = (checked.up | checked.held_down) & overrides.eligible_members() & !overrides.forced_up;
@@ -251,6 +248,7 @@ fn build_pool(
         bounds: SlotBounds::default(),
         suspects: suspects.collect(),
         min_nodes: cluster.min_nodes,
+        is_dynamic: cluster.writer.is_some(),
         failed_at: name.as_ref().and_then(|name| failbacks.failed_at(name)),
     };
     let compute_state = |health: &PoolHealth| {
@@ -317,7 +315,7 @@ fn build_member_masks(verdicts: &[MemberVerdict], region: Option<u8>) -> MemberM
     let mut masks = MemberMasks::default();
     for (member, bit) in zip_member_bits(verdicts) {
         masks.draining |= if member.is_draining { bit } else { 0 };
-
+        masks.released |= if member.is_released { bit } else { 0 };
         masks.drilled |= if member.is_drilled { bit } else { 0 };
         if region.is_some_and(|region| member.dissenting_regions >> region & 1 == 1) {
             let mask = if member.without_hold_down == Verdict::Down {

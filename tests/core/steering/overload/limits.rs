@@ -9,7 +9,7 @@ use steerdns_core::health::verdict::{ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::evaluate::health_conditions;
 
-use super::simulation::{ClusterSize, init_files};
+use super::simulation::{ClusterSize, files_with_private_viewers_and_lab, init_files};
 use super::{JAKARTA, REFERENCE};
 use crate::support::dns_client::TestQuery;
 use crate::support::scenario::response_lines;
@@ -180,6 +180,51 @@ fn up_override_lifts_the_limit() {
     sim.apply_override("clear", "jkt", None).unwrap();
     run_with_latency(&mut sim, 1, 10);
     assert_eq!(jakarta_slots(&sim.snapshot), 64);
+}
+
+#[test]
+fn limit_survives_a_short_drain_while_the_failover_lasts() {
+    let cases = [
+        ("drain", 5, true, [31, 31]),
+        ("hold-down", 5, true, [31, 31]),
+        ("drain", 5, false, [31, 62]),
+        ("drain", 601, true, [64, 64]),
+    ];
+    for (action, secs, does_failover_last, expected) in cases {
+        let mut sim = limited_server(&init_files(&REFERENCE));
+        sim.apply_override(action, "jkt", None).unwrap();
+        if !does_failover_last {
+            sim.apply_override("hold-up", "sin", None).unwrap();
+        }
+        run_with_latency(&mut sim, secs, 10);
+        sim.apply_override("clear", "jkt", None).unwrap();
+        let first = jakarta_slots(&sim.snapshot);
+        run_with_latency(&mut sim, 16, 10);
+        let later = jakarta_slots(&sim.snapshot);
+        assert!(
+            first == expected[0] && (expected[1]..expected[1] + 8).contains(&later),
+            "{action} {secs}: {first} {later}"
+        );
+    }
+}
+
+#[test]
+fn address_space_decides_without_queries() {
+    let files = files_with_private_viewers_and_lab(&REFERENCE);
+    let mut sim = limited_server(&files);
+    run_with_latency(&mut sim, 16, 10);
+    assert!(jakarta_slots(&sim.snapshot) < 48, "the failover of a private network counts");
+
+    let mut files = files;
+    let path = std::path::Path::new("zones/live.example.com.toml");
+    files.insert(
+        "zones/live.example.com.toml",
+        &files.0[path].replace("\"lab\", \"sin\"", "\"lab\", \"jkt\""),
+    );
+    let mut sim = start_server(&files);
+    sim.apply_override("drain", "lab", None).unwrap();
+    restart_slow_jakarta(&mut sim, 285);
+    assert_eq!(jakarta_slots(&sim.snapshot), 64, "one public /24 does not");
 }
 
 #[test]

@@ -7,7 +7,10 @@ mod simulation;
 
 use std::sync::Arc;
 
-use self::simulation::{ClusterSize, NodeModel, Outcome, OverloadSimulation, SITES, init_files};
+use self::simulation::{
+    ClusterSize, NodeModel, Outcome, OverloadSimulation, SITES, files_with_private_viewers_and_lab,
+    init_files,
+};
 use crate::support::seeded_rng::SeededRng;
 
 const SINGAPORE: usize = 0;
@@ -75,6 +78,20 @@ fn neighbor_that_fails_without_slowing_down_is_overloaded_less_and_less_often() 
         lose_singapore(sim);
     });
     assert!(frozen_secs <= 20.0 && overloads <= 10);
+}
+
+#[test]
+fn private_viewers_overload_a_neighbor_no_more_often_than_public_ones() {
+    let [private, public] =
+        [files_with_private_viewers_and_lab(&REFERENCE), init_files(&REFERENCE)].map(|files| {
+            let mut sim = OverloadSimulation::new(&Arc::new(files.load().unwrap().plan), &REFERENCE, 1, 0);
+            sim.model = NodeModel::Cliff;
+            lose_singapore(&mut sim);
+            sim.reset_outcome();
+            sim.run_for(900.0);
+            sim.outcome().overloads
+        });
+    assert!(private <= public + 1, "{private} overloads instead of {public}");
 }
 
 #[test]

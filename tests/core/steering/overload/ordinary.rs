@@ -9,7 +9,9 @@ use steerdns_core::steering::choose::{PoolAvailability, PoolStatus, choose_clust
 use steerdns_core::topology::cluster::ClusterId;
 
 use super::seed_count;
-use super::simulation::{ClusterSize, NodeModel, OverloadSimulation, SITES, init_files};
+use super::simulation::{
+    ClusterSize, NodeModel, OverloadSimulation, SITES, files_with_private_viewers_and_lab, init_files,
+};
 use crate::support::seeded_rng::SeededRng;
 
 const MAX_LIMIT_SECS: u64 = 300;
@@ -45,10 +47,16 @@ impl OrdinaryDay {
         });
         let clusters: Vec<ClusterSize> = clusters.collect();
         let nameservers = if seed % 3 == 2 { 3 } else { 1 };
-        let plan = Arc::new(init_files(&clusters).load().unwrap().plan);
+        let has_lab = seed.is_multiple_of(2);
+        let files =
+            if has_lab { files_with_private_viewers_and_lab(&clusters) } else { init_files(&clusters) };
+        let plan = Arc::new(files.load().unwrap().plan);
         let mut sim = OverloadSimulation::new(&plan, &clusters, nameservers, seed);
         sim.model = NodeModel::SlowPage;
-        let histories = vec![vec![LimitHistory::default(); clusters.len()]; nameservers];
+        if has_lab {
+            sim.drain("lab", Duration::from_secs(86_400));
+        }
+        let histories = vec![vec![LimitHistory::default(); plan.inventory.clusters.len()]; nameservers];
         OrdinaryDay { sim, seed, rng, clusters, histories, longest_step_secs: 0 }
     }
 
@@ -103,7 +111,8 @@ fn pool(snapshot: &Snapshot, id: ClusterId) -> PoolAvailability {
 }
 
 fn receives_failover(snapshot: &Snapshot, id: ClusterId) -> bool {
-    snapshot.plan.maps[0].policy_map.lists.iter().any(|list| {
+    let lab = snapshot.plan.inventory.find_id("lab");
+    snapshot.plan.maps[0].policy_map.lists.iter().filter(|list| Some(list.clusters[0]) != lab).any(|list| {
         let first = pool(snapshot, list.clusters[0]);
         let is_chosen =
             |slot| choose_cluster(&list.clusters, 0, slot, |id| pool(snapshot, id)).unwrap().cluster == id;
@@ -126,6 +135,13 @@ fn restarted_clusters_regain_their_viewers() {
 }
 
 #[test]
+fn drained_cluster_without_clients_prolongs_no_limit() {
+    let mut day = OrdinaryDay::new(0);
+    day.restart(0, None);
+    assert!(day.finish() > 60, "slowness kept no limit, so nothing was tested");
+}
+
+#[test]
 fn rolling_upgrade_sets_no_limit() {
     for seed in 0..seed_count(3) {
         let mut day = OrdinaryDay::new(seed);
@@ -142,7 +158,7 @@ fn limits_end_or_keep_rising_during_a_long_drain() {
         let mut day = OrdinaryDay::new(seed);
         let (drained, duration) = (day.rng.next_below(day.clusters.len()), Duration::from_secs(1800));
         let end = day.sim.now + duration;
-        day.sim.drain(drained, duration);
+        day.sim.drain(SITES[drained].0, duration);
         (0..day.clusters.len()).for_each(|cluster| day.restart(cluster, None));
         day.run_for((end - day.sim.now).as_secs());
         day.finish()

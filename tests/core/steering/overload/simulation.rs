@@ -18,6 +18,7 @@ use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, VotesByClu
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
 use steerdns_core::health::shared_details::{ClusterDetails, DetailsByCluster};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::steering::failover_load::AnswersByCluster;
 use steerdns_core::topology::cluster::OverrideKind;
 
 use crate::support::dns_client::TestQuery;
@@ -93,6 +94,7 @@ struct Nameserver {
     scheduler: ProbeScheduler,
     snapshot: Snapshot,
     probes: Vec<(Instant, ProbeId, ProbeResult)>,
+    answers: AnswersByCluster,
 }
 
 /// What viewers experienced since the start, or since [`OverloadSimulation::reset_outcome`].
@@ -152,6 +154,22 @@ pub(super) fn init_files(clusters: &[ClusterSize]) -> MemoryFiles {
     files
 }
 
+/// Like [`init_files`], but Singapore's viewers are in a private network, and a cluster `lab` serves one idle /24.
+pub(super) fn files_with_private_viewers_and_lab(clusters: &[ClusterSize]) -> MemoryFiles {
+    let mut files = init_files(clusters);
+    let keys: Vec<&str> = SITES[..clusters.len()].iter().map(|(key, _)| *key).collect();
+    files.append("zones/clusters.toml", "[cluster.lab]\nplace = \"sin\"\nnode.lab-1 = [\"198.51.100.1\"]\n");
+    let rule = |from: &str, only: String| format!("[[service.play.rule]]\n{from}\nonly = {only}\n");
+    let rules = [
+        rule("from = { prefix = [\"19.0.0.0/24\"] }", "[\"lab\", \"sin\"]".into()),
+        rule("from = { prefix = [\"10.0.0.0/8\"] }", format!("{keys:?}")),
+        rule("", format!("[{keys:?}]")),
+    ];
+    files.append("zones/live.example.com.toml", &rules.concat());
+    files.insert("own.csv", &files.0[std::path::Path::new("own.csv")].replace("11.0.0.0/8,SG,,,\n", ""));
+    files
+}
+
 fn node_address(cluster: usize, node: usize) -> IpAddr {
     [192, 0, 2, (10 * (cluster + 1) + node) as u8].into()
 }
@@ -177,7 +195,9 @@ impl OverloadSimulation {
                 cold_since: None,
             }));
             for viewer in 0..size.viewers {
-                let subnet = format!("{}.{}.0.0/24", 11 + cluster, rng.next_below(256));
+                let is_private = cluster == 0 && plan.inventory.find_id("lab").is_some();
+                let subnet =
+                    format!("{}.{}.0.0/24", if is_private { 10 } else { 11 + cluster }, rng.next_below(256));
                 let node = first_node + viewer % size.nodes;
                 nodes[node].viewers += 1;
                 viewers.push(Viewer {
@@ -197,6 +217,7 @@ impl OverloadSimulation {
             scheduler: ProbeScheduler::new(now),
             snapshot: Snapshot::default(),
             probes: Vec::new(),
+            answers: AnswersByCluster::new(),
         });
         let mut sim = OverloadSimulation {
             now,
@@ -242,9 +263,9 @@ impl OverloadSimulation {
         self.select(cluster, None).for_each(|node| (node.is_running, node.cold_since) = (true, Some(now)));
     }
 
-    pub(super) fn drain(&mut self, cluster: usize, duration: Duration) {
+    pub(super) fn drain(&mut self, cluster: &str, duration: Duration) {
         let change = OverrideChange::Set(RuntimeOverride {
-            target: NodeSelector::parse(SITES[cluster].0).unwrap(),
+            target: NodeSelector::parse(cluster).unwrap(),
             kind: OverrideKind::Drain,
             reason: "maintenance".into(),
             operator: "ana".into(),
@@ -333,6 +354,9 @@ impl OverloadSimulation {
             server.publisher.handle_event(PublisherEvent::HealthReport(report), now);
         }
         server.publisher.handle_event(PublisherEvent::Tick, now);
+        if self.tick.is_multiple_of(20) {
+            server.publisher.handle_event(PublisherEvent::AnswersCounted(server.answers.clone()), now);
+        }
         let (snapshot, changes) = server.publisher.publish(now);
         if let Some(snapshot) = snapshot {
             server.snapshot = snapshot;
@@ -342,8 +366,10 @@ impl OverloadSimulation {
         }
         for action in actions {
             if let SchedulerAction::Start { probe, spec, timeout } = action {
-                let node = self.find_node(spec.key.address);
-                let (duration, result) = self.probe(node, spec.check.extended_timeout(timeout));
+                let (duration, result) = match &*spec.key.cluster {
+                    "lab" => (Duration::ZERO, ProbeResult::Succeeded(Duration::from_millis(3))),
+                    _ => self.probe(self.find_node(spec.key.address), spec.check.extended_timeout(timeout)),
+                };
                 self.servers[index].probes.push((now + duration, probe, result));
             }
         }
@@ -391,8 +417,12 @@ impl OverloadSimulation {
         let mut viewers = std::mem::take(&mut self.viewers);
         for viewer in &mut viewers {
             if viewer.expires_at <= self.now {
-                let server = &self.servers[self.rng.next_below(self.servers.len())];
+                let index = self.rng.next_below(self.servers.len());
+                let server = &mut self.servers[index];
                 let response = viewer.query.resolve(&server.snapshot, &mut self.worker, self.now);
+                let decision = response.info.unwrap().decision.unwrap();
+                let key = &server.snapshot.plan.inventory.cluster(decision.cluster).key;
+                server.answers.entry(Arc::clone(key)).or_default().add(decision.reason, 1);
                 viewer.cached = response.addresses().into_iter().map(|ip| self.find_node(ip)).collect();
                 viewer.expires_at = self.now + Duration::from_secs(response.message.answers[0].ttl.into());
             }
