@@ -2,13 +2,16 @@
 //! ZLMediaKit, which have no packages.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Command, Output, Stdio};
+use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
 use crate::support::media;
@@ -195,9 +198,10 @@ fn script_overlaps_its_requests() {
     let url = api_url(listener.local_addr().unwrap());
     thread::spawn(move || {
         let clients: Vec<_> = (0..CLIENTS).map(|id| json!({ "id": id.to_string() })).collect();
-        for (count, body) in [(1, json!({ "code": 0, "clients": clients })), (CLIENTS, json!({ "code": 0 }))]
-        {
-            // No deletion gets a response until all of them have arrived.
+        let other_protocols = std::iter::repeat((1, json!({ "items": [] })));
+        let rtmp = [(1, json!({ "items": clients })), (CLIENTS, json!({}))];
+        for (count, body) in rtmp.into_iter().chain(other_protocols) {
+            // No kick gets a response until all of them have arrived.
             let streams: Vec<_> = listener.incoming().take(count).map(Result::unwrap).collect();
             for mut stream in streams {
                 BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
@@ -205,38 +209,101 @@ fn script_overlaps_its_requests() {
             }
         }
     });
-    assert_evicts(&["srs", &url], &[], CLIENTS);
+    assert_evicts(&["mediamtx", &url], &[], CLIENTS);
+}
+
+/// The API of an SRS node that has spare capacity for only one request. As in SRS 5 and 6, requests and TCP
+/// clients share `max_connections`, and the first connection above it stops the API for good.
+#[derive(Default)]
+struct FullSrs {
+    /// The IDs are `TYPE-NUMBER`.
+    clients: BTreeSet<String>,
+    /// Whether deleted clients keep their connections, as they do while an `on_stop` hook hangs.
+    has_hung_hook: bool,
+    open_requests: usize,
+    peak_requests: usize,
+}
+
+impl FullSrs {
+    const ROUND_TRIP: Duration = Duration::from_millis(50);
+
+    fn with_clients(counts: &[(&str, usize)]) -> FullSrs {
+        let mut srs = FullSrs::default();
+        for (kind, count) in counts {
+            srs.clients.extend((0..*count).map(|number| format!("{kind}-{number}")));
+        }
+        srs
+    }
+
+    /// Returns the script's URL argument, and the node's state.
+    fn start(self) -> (String, Arc<Mutex<FullSrs>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = api_url(listener.local_addr().unwrap());
+        let max_connections = self.connections() + 2;
+        let shared = Arc::new(Mutex::new(self));
+        let srs = Arc::clone(&shared);
+        thread::spawn(move || {
+            for mut stream in listener.incoming().map(Result::unwrap) {
+                let mut state = srs.lock().unwrap();
+                state.open_requests += 1;
+                state.peak_requests = state.peak_requests.max(state.open_requests);
+                if state.connections() > max_connections {
+                    return;
+                }
+                let srs = Arc::clone(&srs);
+                thread::spawn(move || {
+                    let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                    thread::sleep(FullSrs::ROUND_TRIP);
+                    let body = srs.lock().unwrap().respond(head[0].split(' ').nth(1).unwrap());
+                    stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes()).unwrap();
+                });
+            }
+        });
+        (url, shared)
+    }
+
+    /// A request counts twice, because SRS may not have freed the connection of the previous one.
+    fn connections(&self) -> usize {
+        self.clients.iter().filter(|id| !id.starts_with("rtc")).count() + 2 * self.open_requests
+    }
+
+    fn respond(&mut self, target: &str) -> Value {
+        self.open_requests -= 1;
+        let resource = target.strip_prefix("/api/v1/clients/").unwrap();
+        let Some(query) = resource.strip_prefix("?start=") else {
+            if !self.has_hung_hook {
+                self.clients.remove(resource);
+            }
+            return json!({ "code": 0 });
+        };
+        let start: usize = query.split('&').next().unwrap().parse().unwrap();
+        let describe = |id: &String| json!({ "id": id, "type": id.rsplit_once('-').unwrap().0 });
+        let clients: Vec<Value> = self.clients.iter().skip(start).map(describe).collect();
+        json!({ "code": 0, "clients": clients })
+    }
 }
 
 #[test]
-fn script_repeats_the_requests_that_a_full_server_drops() {
-    const CLIENTS: usize = 20;
+fn script_empties_a_full_srs_node_and_adds_connections_as_clients_leave() {
     if !are_installed(&SCRIPT_DEPENDENCIES) {
         return;
     }
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = api_url(listener.local_addr().unwrap());
-    let (answered_tx, answered) = std::sync::mpsc::channel();
-    thread::spawn(move || {
-        let clients: Vec<_> = (0..CLIENTS).map(|id| json!({ "id": id.to_string() })).collect();
-        let body = json!({ "code": 0, "clients": clients });
-        let accepted = listener
-            .incoming()
-            .map(Result::unwrap)
-            .enumerate()
-            .filter(|(number, _)| number % 10 == 0 || *number > 50);
-        for (_, mut stream) in accepted {
-            let head: Vec<String> = BufReader::new(&stream)
-                .lines()
-                .map_while(Result::ok)
-                .take_while(|line| !line.is_empty())
-                .collect();
-            answered_tx.send(head[0].clone()).unwrap();
-            stream.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes()).unwrap();
-        }
-    });
-    assert_evicts(&["srs", &url], &[], CLIENTS);
-    assert_eq!(answered.try_iter().collect::<std::collections::BTreeSet<_>>().len(), 1 + CLIENTS);
+    let (url, srs) = FullSrs::with_clients(&[("rtc-play", 20), ("rtmp-play", 300)]).start();
+    assert_evicts(&["srs", &url], &[], 320);
+    let srs = srs.lock().unwrap();
+    assert_eq!(srs.clients.len(), 0);
+    assert!(srs.peak_requests > 4, "{}", srs.peak_requests);
+}
+
+#[test]
+fn script_keeps_to_one_connection_while_deleted_srs_clients_remain() {
+    if !are_installed(&SCRIPT_DEPENDENCIES) {
+        return;
+    }
+    let (url, srs) = FullSrs { has_hung_hook: true, ..FullSrs::with_clients(&[("flv-play", 20)]) }.start();
+    assert_evicts(&["srs", &url], &[], 20);
+    assert_eq!(srs.lock().unwrap().peak_requests, 1);
 }
 
 #[test]
