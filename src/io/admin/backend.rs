@@ -1,5 +1,6 @@
 //! The interface between the admin routes and the server.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetS
 /// The backend that the admin listener and the control socket share.
 pub type SharedBackend = Arc<dyn AdminBackend>;
 
-/// The server functions that admin routes call. The accessors, `check_ready`, `report_load` and the async
-/// methods run on the request's task and must not block. The others run on their own threads.
+/// The server functions that admin routes call. The accessors, `check_ready`, `report_load`,
+/// `log_rejected_heartbeat` and the async methods run on the request's task and must not block. The others run
+/// on their own threads.
 #[async_trait]
 pub trait AdminBackend: Send + Sync {
     /// Returns the lowercase host names that the listener accepts in addition to IP addresses and
@@ -105,6 +107,9 @@ pub trait AdminBackend: Send + Sync {
 
     /// Accepts a load report from a node.
     fn report_load(&self, report: &PushedLoad) -> Result<(), AdminError>;
+
+    /// Logs why an SRS heartbeat was rejected, with a rate limit. `reason` must not contain the token.
+    fn log_rejected_heartbeat(&self, client: IpAddr, reason: &str);
 }
 
 /// What the audit log records about a change request, in addition to its outcome.

@@ -227,6 +227,8 @@ mod tests {
                 _ => Err(AdminError::not_found("no such node")),
             }
         }
+
+        fn log_rejected_heartbeat(&self, _: std::net::IpAddr, _: &str) {}
     }
 
     async fn start_listener() -> TestListener {
@@ -479,14 +481,27 @@ mod tests {
         // A shortened SRS 6 heartbeat.
         let heartbeat = r#"{"device_id":"sin-1","ip":"192.0.2.11","summaries":{"code":0,"data":{"ok":true,"now_ms":1,
             "self":{"version":"6.0","cpu_percent":0.05},"system":{"cpu_percent":0.42,"net_sendi_bytes":1}}}}"#;
-        let post = "POST /load/srs?token=secret";
-        assert!(fetch_status_line(&admin, post, "", heartbeat).await.contains("200"));
+        let post = "POST /load/srs/token/secret";
+        for request in [post, "POST /load/srs?token=secret"] {
+            assert!(fetch_status_line(&admin, request, "", heartbeat).await.contains("200"), "{request}");
+        }
         assert!(fetch_status_line(&admin, "POST /load/srs", "", heartbeat).await.contains("401"));
         assert!(
             fetch_status_line(&admin, post, "", r#"{"device_id":"sin-1","ip":"192.0.2.11"}"#)
                 .await
                 .contains("422")
         );
+    }
+
+    #[tokio::test]
+    async fn heartbeat_routes_do_not_hide_a_cluster_named_srs() {
+        let admin = start_listener().await;
+        for request in ["PUT /load/srs/srs-1", "PUT /load/srs/tokyo-1"] {
+            let response =
+                fetch_with_body(&admin, request, "Authorization: Bearer secret\r\n", br#"{"load": 0.5}"#)
+                    .await;
+            assert!(response.contains("no such node"), "{request}: {response}");
+        }
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! The server's implementation of [`AdminBackend`].
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use crate::error::shutting_down;
 use crate::fleet::histories::read_local_page;
 use crate::handle::ServerHandle;
 use crate::handle::drills::{start_drill, stop_drill};
+use crate::journal::audit::RejectionLogLimiter;
 use crate::process;
 use crate::requests::PublisherRequest;
 use crate::stats::status;
@@ -23,6 +24,7 @@ use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::live_state::LiveState;
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::Exposition;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::explain::AnswerExplanation;
@@ -53,6 +55,7 @@ pub(crate) struct ServerBackend {
     allowed_hosts: Vec<String>,
     authenticator: TokenAuthenticator,
     activity: ActivityCache,
+    rejected_heartbeats: Mutex<RejectionLogLimiter>,
 }
 
 impl ServerBackend {
@@ -73,7 +76,16 @@ impl ServerBackend {
         );
         let allowed_hosts = names.chain(nsid).collect();
         let activity = ActivityCache::default();
-        ServerBackend { context, handle, world_map, addresses, allowed_hosts, authenticator, activity }
+        ServerBackend {
+            context,
+            handle,
+            world_map,
+            addresses,
+            allowed_hosts,
+            authenticator,
+            activity,
+            rejected_heartbeats: Mutex::default(),
+        }
     }
 
     async fn dispatch_change(
@@ -260,6 +272,15 @@ impl AdminBackend for ServerBackend {
             fleet.update(|member, time| member.publish_load(&cluster, &node, report.utilization, time));
         }
         Ok(())
+    }
+
+    fn log_rejected_heartbeat(&self, client: IpAddr, reason: &str) {
+        let from = client.to_canonical();
+        let key = format!("{from} {reason}");
+        let count = lock_ignore_poison(&self.rejected_heartbeats).count_rejection(&key, Instant::now());
+        if count > 0 {
+            tracing::warn!(target: "steerdns::server::balancing", %from, count, "rejected an SRS heartbeat: {reason}");
+        }
     }
 }
 

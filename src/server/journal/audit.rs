@@ -41,12 +41,12 @@ pub(crate) struct UpdateAuditor {
 
 /// Rate-limits the logging of rejections by client and cause.
 #[derive(Debug, Default)]
-struct RejectionLogLimiter(BTreeMap<String, (Instant, u64)>);
+pub(crate) struct RejectionLogLimiter(BTreeMap<String, (Instant, u64)>);
 
 impl RejectionLogLimiter {
     /// Returns 0 if the rejection should not be logged, or else the number since the last logged one,
     /// including this one.
-    fn count_rejection(&mut self, key: &str, now: Instant) -> u64 {
+    pub(crate) fn count_rejection(&mut self, key: &str, now: Instant) -> u64 {
         if self.0.len() >= MAX_TRACKED_REJECTIONS {
             self.0.retain(|_, (logged_at, _)| now.saturating_duration_since(*logged_at) < LOG_INTERVAL);
         }

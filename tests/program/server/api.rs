@@ -102,6 +102,7 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         ("delete /drill", "?id=", "", 200),
         ("put /load/{cluster}/{node}", "", r#"{"load": 0.5}"#, 409),
         ("post /load/srs", "", "{}", 422),
+        ("post /load/srs/token/{token}", "", "{}", 422),
         ("get /metrics", "", "", 200),
         ("get /healthz", "", "", 200),
         ("get /readyz", "", "", 200),
@@ -135,8 +136,8 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
             }
         }
         let srs_query = if template == "/load/srs" { format!("?token={NODE_TOKEN}") } else { String::new() };
-        let (status, response) =
-            admin_request(&server, &method.to_uppercase(), &(path.clone() + &srs_query), token, body);
+        let path = path.replace("{token}", NODE_TOKEN) + &srs_query;
+        let (status, response) = admin_request(&server, &method.to_uppercase(), &path, token, body);
         assert_eq!(status, expected, "{route}: {response}");
         let content = match expected {
             200 => &operation["responses"]["200"]["content"],
@@ -157,6 +158,27 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
     assert_eq!(untested, BTreeSet::new(), "these routes are not tested");
     let unknown = admin_request(&server, "PATCH", "/overrides", Some(OPERATOR_TOKEN), "").0;
     assert_eq!((unknown, admin_request(&server, "GET", "/nothing", None, "").0), (405, 404));
+}
+
+#[test]
+fn srs_heartbeat_recipe_authenticates_and_rejections_are_logged_without_the_token() {
+    let fixture = fixture_with_tokens();
+    let server = fixture.start_warm_server();
+    let recipe = include_str!("../../../docs/formats.md").split_once("url http://ADMIN_ADDRESS").unwrap().1;
+    // SRS sends neither the query nor an `Authorization` header.
+    let path = recipe.split(['?', ';']).next().unwrap();
+    let body = r#"{"device_id": "sin/sin-1", "summaries": {"data": {"system": {"cpu_percent": 0.5}}}}"#;
+    let post = |path: &str| admin_request(&server, "POST", path, None, body).0;
+    assert_eq!([post("/load/srs"), post("/load/srs")], [401, 401]);
+    assert_eq!(post(&path.replace("TOKEN", "0123456789abcdef/wrong")), 401);
+    // The token is accepted, but the fixture has no load balancing.
+    assert_eq!(post(&path.replace("TOKEN", NODE_TOKEN)), 409);
+    let prefix = "rejected an SRS heartbeat: ";
+    server.wait_for_log(0, &format!("{prefix}load balancing is not enabled"));
+    let messages = server.log_messages();
+    assert_eq!(messages.iter().filter(|message| message.starts_with(prefix)).count(), 3, "{messages:#?}");
+    let log = Value::from(server.log_entries()).to_string();
+    assert!(!log.contains("0123456789abcdef"), "{log}");
 }
 
 #[test]

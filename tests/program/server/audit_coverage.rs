@@ -71,7 +71,8 @@ const SERVER_COMMANDS: [(&str, &str, bool); 13] = [
 
 /// The routes other than GET that [`every_changing_route_is_audited_with_who_and_why`] skips. Load reports are
 /// measurements, and only the `replace` command can use `/replace`.
-const SKIPPED_ROUTES: [&str; 3] = ["PUT /load/{cluster}/{node}", "POST /load/srs", "POST /replace"];
+const SKIPPED_ROUTES: [&str; 4] =
+    ["PUT /load/{cluster}/{node}", "POST /load/srs", "POST /load/srs/token/{token}", "POST /replace"];
 
 /// Returns the full names of the commands below `parent` that have no subcommands.
 fn leaf_commands(parent: &Command, prefix: &str) -> Vec<String> {

@@ -43,7 +43,11 @@ struct LoadAccepted {
 }
 
 pub(super) fn routes() -> Router<SharedBackend> {
-    Router::new().route("/load/{cluster}/{node}", put(put_load)).route("/load/srs", post(post_srs_heartbeat))
+    Router::new()
+        .route("/load/{cluster}/{node}", put(put_load))
+        .route("/load/srs", post(post_srs_heartbeat))
+        // `/load/srs/{token}` would hide the nodes of a cluster named `srs`. A token may contain slashes.
+        .route("/load/srs/token/{*token}", post(post_srs_heartbeat))
 }
 
 /// The body is JSON such as `{"load": 0.42}`, the fraction of the node's capacity that is in use.
@@ -63,22 +67,46 @@ async fn put_load(
     submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
 }
 
-/// Handles a heartbeat from a node that runs the SRS media server, and records the machine's CPU utilization
-/// as the node's load. SRS sends it if configured with `heartbeat { url http://…/load/srs?token=…; device_id
-/// …; summaries on; }`.
+/// Handles a heartbeat from a node that runs the SRS media server. SRS sends only the path of its heartbeat
+/// URL, so a token in the query can come only from a proxy or a script.
 async fn post_srs_heartbeat(
     State(backend): State<SharedBackend>,
     peer: AdminPeer,
+    path: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
     TextBody(body): TextBody,
 ) -> Result<Json<LoadAccepted>, ApiError> {
-    authorize_push(&backend, &peer, query_param(query.as_deref(), "token").as_deref())?;
-    let SrsHeartbeat { device_id, ip, summaries } = parse_body(&body);
+    let token = path.ok().map(|Path(token)| token).or_else(|| query_param(query.as_deref(), "token"));
+    let result = submit_srs_heartbeat(&backend, &peer, token.as_deref(), &body);
+    // SRS ignores the response, so only the log can show an operator the error.
+    if let (Err(error), AdminPeer::Http(address, _)) = (&result, &peer)
+        && error.status != StatusCode::TOO_MANY_REQUESTS
+    {
+        backend.log_rejected_heartbeat(address.ip(), &error.detail);
+    }
+    result
+}
+
+fn submit_srs_heartbeat(
+    backend: &SharedBackend,
+    peer: &AdminPeer,
+    token: Option<&str>,
+    body: &str,
+) -> Result<Json<LoadAccepted>, ApiError> {
+    authorize_push(backend, peer, token).map_err(|mut error| {
+        if token.is_none() {
+            error.detail = "a token with role `push` is required: use the path `/load/srs/token/TOKEN`, \
+                            because SRS does not send the query of its heartbeat URL"
+                .into();
+        }
+        error
+    })?;
+    let SrsHeartbeat { device_id, ip, summaries } = parse_body(body);
     // SRS reports 1.0 when all CPUs are busy.
     let utilization = summaries["data"]["system"]["cpu_percent"].as_f64();
     let hint =
         "missing `summaries.data.system.cpu_percent`: set `summaries on` in the SRS heartbeat settings";
-    submit_load(&backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
+    submit_load(backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
 }
 
 /// A body that is not such a JSON object gives `T::default()`, which contains no load value.
