@@ -102,11 +102,17 @@ fn submit_srs_heartbeat(
         error
     })?;
     let SrsHeartbeat { device_id, ip, summaries } = parse_body(body);
-    // SRS reports 1.0 when all CPUs are busy.
-    let utilization = summaries["data"]["system"]["cpu_percent"].as_f64();
+    let utilization = srs_utilization(&summaries);
     let hint =
         "missing `summaries.data.system.cpu_percent`: set `summaries on` in the SRS heartbeat settings";
     submit_load(backend, LoadReporter::SrsDevice(device_id, ip), utilization.ok_or(hint))
+}
+
+/// SRS runs on one core, so it is full when either that core (`self`) or the whole machine (`system`) is
+/// busy. Despite their names, both values are fractions.
+fn srs_utilization(summaries: &Value) -> Option<f64> {
+    let cpu_usage = |scope: &str| summaries["data"][scope]["cpu_percent"].as_f64();
+    cpu_usage("self").into_iter().chain(cpu_usage("system")).reduce(f64::max)
 }
 
 /// A body that is not such a JSON object gives `T::default()`, which contains no load value.
@@ -140,4 +146,22 @@ fn submit_load(
         _ => error.into(),
     })?;
     Ok(Json(LoadAccepted { code: 0 }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn srs_is_as_loaded_as_its_core_or_its_machine() {
+        let utilization = |process: f64, machine: f64| {
+            let data = json!({ "self": { "cpu_percent": process }, "system": { "cpu_percent": machine } });
+            srs_utilization(&json!({ "data": data }))
+        };
+        assert_eq!(utilization(0.98, 0.07), Some(0.98));
+        assert_eq!(utilization(0.05, 0.9), Some(0.9));
+        assert_eq!(srs_utilization(&Value::Null), None);
+    }
 }
