@@ -452,7 +452,7 @@ mod tests {
         let file = parse_valid_config(
             "[check.h]\nkind = \"hls\"\npath = \"/live/a.m3u8\"\nmax_age = \"9s\"\n\
              [check.f]\nkind = \"flv\"\npath = \"/live/a.flv\"\ntags = 150\ntls = true\nroots = \"own.pem\"\nexpires_within = \"3d\"\n\
-             [check.w]\nkind = \"whip\"\npath = \"/whip\"\npost = true\ntoken = \"t0ken\"\nhost = \"in.example.com\"\n\
+             [check.w]\nkind = \"whip\"\npath = \"/whip/${STREAM}\"\npost = true\ntoken = \"t0ken\"\nhost = \"in.example.com\"\n\
              [check.g]\nkind = \"grpc\"\nport = 50051\nservice = \"live.Ingest\"\nheaders = { X-Probe = \"1\" }\n",
         );
         let [h, f, w, g] = &file.checks[..] else { panic!("expected four checks") };

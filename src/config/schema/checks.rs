@@ -278,7 +278,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         Boolean,
         "false",
         "Whether the probe opens and closes a session. If `false`, the probe sends only an `OPTIONS` \
-         request.",
+         request. Put `${STREAM}` in `path` to give each probe its own stream name.",
     )
     .for_kinds(&["whip"]),
     optional_key(

@@ -22,10 +22,12 @@ use super::sdp::{self, IceCredentials};
 use super::{ProbeContext, random_bytes};
 use steerdns_core::base::text::encode_hex;
 use steerdns_core::base::uri;
-use steerdns_core::health::check::HttpVersion;
+use steerdns_core::health::check::{HttpVersion, STREAM_PLACEHOLDER};
 use steerdns_core::health::http_resource::WhipCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
 
+/// The start of the stream name that replaces [`STREAM_PLACEHOLDER`] in the check's path.
+const STREAM_PREFIX: &str = "probe";
 /// Timeout for ending a session after the probe.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of candidates listed in the error when none matches the target.
@@ -40,15 +42,14 @@ pub(super) async fn probe_whip(
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
     let bearer = check.token.iter().map(|token| ("Authorization".to_owned(), format!("Bearer {token}")));
     let headers: Vec<_> = check.resource.headers.iter().cloned().chain(bearer).collect();
+    // Errors quote the configured path, so that the cause of a failure is the same for every probe.
+    let stream = probe.target_state.next_stream_suffix()?.stream_name(STREAM_PREFIX);
+    let endpoint = check.resource.path.replace(STREAM_PLACEHOLDER, &stream);
     if check.post {
-        return probe_session(probe, check, &origin, headers, details).await;
+        return probe_session(probe, check, &origin, &endpoint, headers, details).await;
     }
     let mut connection = origin.connect(&probe.deadline, details).await?;
-    let request = ProbeRequest {
-        method: Method::OPTIONS,
-        headers: &headers,
-        ..ProbeRequest::get(&check.resource.path)
-    };
+    let request = ProbeRequest { method: Method::OPTIONS, headers: &headers, ..ProbeRequest::get(&endpoint) };
     let status = connection.send_request(request, &probe.deadline).await?.status();
     match status.is_success() {
         true => Ok(()),
@@ -64,6 +65,7 @@ async fn probe_session(
     probe: &ProbeContext<'_>,
     check: &WhipCheck,
     origin: &HttpOrigin,
+    endpoint: &str,
     headers: Vec<(String, String)>,
     details: &mut Vec<ProbeDetail>,
 ) -> Result<(), ProbeError> {
@@ -77,12 +79,8 @@ async fn probe_session(
     let mut connection = origin.connect(deadline, details).await?;
     let content_type = ("Content-Type".to_owned(), "application/sdp".to_owned());
     let post_headers: Vec<_> = headers.iter().cloned().chain([content_type]).collect();
-    let request = ProbeRequest {
-        method: Method::POST,
-        headers: &post_headers,
-        body: offer.into(),
-        path: &check.resource.path,
-    };
+    let request =
+        ProbeRequest { method: Method::POST, headers: &post_headers, body: offer.into(), path: endpoint };
     let response = connection.send_request(request, deadline).await?;
     if response.status() != StatusCode::CREATED {
         return Err(ProbeError::at_layer(
@@ -94,7 +92,7 @@ async fn probe_session(
     let location = location.ok_or_else(|| {
         ProbeError::at_layer("header", "missing `Location`, which is required to end the session")
     })?;
-    let path = origin.resolve_uri(location.as_bytes(), &check.resource.path).map_err(|reason| {
+    let path = origin.resolve_uri(location.as_bytes(), endpoint).map_err(|reason| {
         ProbeError::at_layer(
             "header",
             format!("cannot use `Location` value `{}`: {reason}", uri::encode_target(location)),

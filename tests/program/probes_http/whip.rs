@@ -1,5 +1,6 @@
 //! Tests WHIP probes, which create a session, check ICE connectivity, and delete the session.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -152,6 +153,28 @@ async fn session_passes_ice_despite_packet_loss_and_is_deleted() {
     let prober = TestProber::new(whip_check(true), server.addr).with_timeout(Duration::from_secs(10));
     assert_eq!(prober.probe_result().await, "succeeded");
     server.assert_session_deleted().await;
+}
+
+#[tokio::test]
+async fn every_probe_of_every_nameserver_has_its_own_stream_name() {
+    let queries = Arc::new(Mutex::new(BTreeSet::new()));
+    let received = Arc::clone(&queries);
+    let addr = start_web_server(None, move |request: BufferedRequest| {
+        received.lock().unwrap().insert(request.uri().query().unwrap().to_owned());
+        async { status_response(403, "") }
+    })
+    .await;
+    let path = "/whip?stream=${STREAM}";
+    for _nameserver in 0..2 {
+        let resource = HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None };
+        let prober = TestProber::new(CheckKind::Whip(WhipCheck { resource, post: true, token: None }), addr);
+        for _probe in 0..2 {
+            assert_eq!(prober.probe_result().await, format!("status: 403 for `{path}` (expected 201)"));
+        }
+    }
+    let queries = queries.lock().unwrap();
+    assert_eq!(queries.len(), 4, "{queries:?}");
+    assert!(queries.iter().all(|query| query.starts_with("stream=probe-")), "{queries:?}");
 }
 
 #[tokio::test]

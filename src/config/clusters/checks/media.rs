@@ -6,6 +6,7 @@ use super::http::parse_tls_settings;
 use super::request::{parse_request_headers, parse_request_host, parse_request_path};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
+use steerdns_core::health::check::STREAM_PLACEHOLDER;
 use steerdns_core::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 
 /// The keys that have no effect without TLS.
@@ -35,9 +36,16 @@ pub(super) fn parse_flv_check(table: &mut TableReader<'_>, roots: &mut RootsPath
 }
 
 pub(super) fn parse_whip_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> WhipCheck {
+    let raw_path = table.peek("path");
     let path = parse_required_path(table);
     let resource = parse_http_resource(table, path, roots);
     let post = table.take_bool("post");
+    if let Some(value) = raw_path.filter(|_| post && !resource.path.contains(STREAM_PLACEHOLDER)) {
+        let message = "all probes publish to the same `path`; the server may reject its stream name as \
+                       already in use";
+        let hint = format!("use `{STREAM_PLACEHOLDER}` in place of the stream name");
+        table.report(Diagnostic::note(value.span, message).with_hint(hint));
+    }
     let token = table.take("token").and_then(|value| parse_bearer_token(&value));
     WhipCheck { resource, post, token }
 }

@@ -14,7 +14,7 @@ pub const PUBLISH_TIMEOUT: Duration = Duration::from_millis(3500);
 /// rotation for 50 s.
 pub const PUBLISH_RISE: u32 = 2;
 
-/// The placeholder for the probe's stream name in an SRT stream ID.
+/// The placeholder for the probe's stream name in an SRT stream ID or a WHIP path.
 pub const STREAM_PLACEHOLDER: &str = "${STREAM}";
 /// The maximum length of an SRT stream ID, in bytes (draft-sharabayko-srt §3.2.1.3).
 pub const MAX_STREAMID_LEN: usize = 512;
