@@ -203,7 +203,7 @@ fn start_protocol<'p>(
             probe_rtmp(stream, rtmp, rtmp::RTMPS_SCHEME, probe).await
         }),
         CheckKind::Srt(srt) => Box::pin(srt::probe_srt(probe, srt)),
-        CheckKind::Stun => Box::pin(stun::probe_stun(spec.probe_addr, deadline)),
+        CheckKind::Stun => Box::pin(stun::probe_stun(spec.probe_addr, &target_state.source_ports, deadline)),
         CheckKind::Dns(dns) => Box::pin(dns::probe_dns(probe, dns)),
         CheckKind::Icmp(icmp) => Box::pin(icmp::probe_icmp(
             spec.probe_addr,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use super::udp;
+use super::udp::SourcePorts;
 
 const LAYER: &str = "binding";
 /// Length of the header, in bytes (§5).
@@ -20,12 +20,17 @@ const XOR_MAPPED_ADDRESS: u16 = 0x0020;
 /// The transaction ID shared by a request and its response.
 type StunTransactionId = [u8; 12];
 
-/// Any valid mapped address is a success.
-pub(super) async fn probe_stun(address: SocketAddr, deadline: &ProbeDeadline) -> Result<(), ProbeError> {
+/// Any valid mapped address is a success. Probes reuse their source ports, because ZLMediaKit keeps a socket
+/// for each one and never closes it.
+pub(super) async fn probe_stun(
+    address: SocketAddr,
+    source_ports: &SourcePorts,
+    deadline: &ProbeDeadline,
+) -> Result<(), ProbeError> {
     let transaction_id: StunTransactionId = super::random_bytes()?;
     let [high, low] = BINDING_REQUEST.to_be_bytes();
     let request = [&[high, low, 0, 0], &MAGIC_COOKIE[..], &transaction_id].concat();
-    let socket = udp::connect(address).await?;
+    let socket = source_ports.connect(address).await?;
     socket.send_request(LAYER, &request, deadline, |bytes| validate_response(bytes, &transaction_id)).await?
 }
 

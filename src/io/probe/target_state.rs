@@ -12,6 +12,7 @@ use super::hls_session::HlsSession;
 use super::http_load::CounterSample;
 use super::resolve::CachedLookup;
 use super::stall_clock::StallClock;
+use super::udp::SourcePorts;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{IcmpCheck, StreamSuffix};
 use steerdns_core::health::stalls::ProbeFailureKind;
@@ -38,6 +39,7 @@ pub struct TargetProbeState {
     pub(super) last_lookup: Arc<Mutex<Option<CachedLookup>>>,
     /// Round-robin counter over the addresses in `last_lookup`: each probe takes the next one.
     pub(super) address_cursor: AtomicU32,
+    pub(super) source_ports: SourcePorts,
     /// The random part of the target's stream names.
     stream_name_nonce: OnceLock<[u8; 5]>,
     /// How many probes have taken a stream name.

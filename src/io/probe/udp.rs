@@ -1,14 +1,17 @@
 //! Sends UDP requests to a single target and receives its responses.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: uses sockets")]
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Mutex;
 
 use tokio::net::UdpSocket;
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::tcp;
+use steerdns_core::base::lock::lock_ignore_poison;
 
 /// Receive buffer size. Longer datagrams are truncated, but no expected response needs more.
 const MAX_DATAGRAM_BYTES: usize = 4096;
@@ -16,6 +19,8 @@ const MAX_DATAGRAM_BYTES: usize = 4096;
 /// a failure. The deadline is four times the usual duration, so this happens shortly after the response was
 /// due.
 const RETRANSMIT_DIVISOR: u32 = 3;
+/// How many source ports a target remembers: twice the usual limit on its probes in flight.
+const MAX_SOURCE_PORTS: usize = 32;
 
 /// A connected UDP socket. It only receives from the probed address, and ICMP "port unreachable" surfaces as
 /// an error.
@@ -25,13 +30,50 @@ pub(super) struct UdpProbeSocket {
     peer: SocketAddr,
 }
 
+/// The source ports of a target's earlier probes, least recently used first. Reusing them bounds the state of
+/// a server that keeps a session for each port. No socket stays open between probes.
+#[derive(Debug, Default)]
+pub(super) struct SourcePorts(Mutex<VecDeque<u16>>);
+
+impl SourcePorts {
+    /// Like [`connect`], but takes a new port only if all earlier ones are in use.
+    pub(super) async fn connect(&self, peer: SocketAddr) -> Result<UdpProbeSocket, ProbeError> {
+        let ports: VecDeque<u16> = lock_ignore_poison(&self.0).clone();
+        for port in ports {
+            if let Ok(socket) = connect_from(port, peer).await {
+                self.mark_used(port);
+                return Ok(socket);
+            }
+        }
+        let socket = connect(peer).await?;
+        if let Ok(local) = socket.socket.local_addr() {
+            self.mark_used(local.port());
+        }
+        Ok(socket)
+    }
+
+    fn mark_used(&self, port: u16) {
+        let mut ports = lock_ignore_poison(&self.0);
+        ports.retain(|other| *other != port);
+        if ports.len() >= MAX_SOURCE_PORTS {
+            ports.pop_front();
+        }
+        ports.push_back(port);
+    }
+}
+
 /// Opens a UDP socket connected to `peer`. Nothing is sent yet.
 pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeError> {
+    connect_from(0, peer).await
+}
+
+/// With `source_port` 0, the kernel chooses the port.
+async fn connect_from(source_port: u16, peer: SocketAddr) -> Result<UdpProbeSocket, ProbeError> {
     let unspecified: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((unspecified, 0)).await;
+    let socket = UdpSocket::bind((unspecified, source_port)).await;
     let socket =
         socket.map_err(|error| ProbeError::Local(format!("cannot create a UDP socket: {error}").into()))?;
     socket.connect(peer).await.map_err(|error| tcp::classify_socket_error(&error, peer))?;
