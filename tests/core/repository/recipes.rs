@@ -4,6 +4,10 @@ use super::documentation::{read_pages, split_code_blocks, split_tables, split_to
 use crate::config::short_ttl::init_files;
 use crate::support::sim_server::MemoryFiles;
 use std::path::PathBuf;
+use std::time::Duration;
+use steerdns_core::health::check::{CheckKind, HealthCheck, PUBLISH_INTERVAL, PUBLISH_TIMEOUT};
+use steerdns_core::health::detection_bound::{DetectionBound, SHORT_TTL};
+use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
 
 /// These guides start from other files. `tests/program` follows the routing guide, and `documentation` applies the
 /// checks for media servers.
@@ -88,4 +92,18 @@ fn recipes_load_on_top_of_the_files_from_init() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(section_count > 40, "{section_count}");
+}
+
+#[test]
+fn obs_retry_advice_outlasts_a_publish_check_and_the_ttl() {
+    let mut paragraphs = include_str!("../../../docs/streaming.md").split("\n\n");
+    let advice = paragraphs.find(|paragraph| paragraph.starts_with("In OBS")).unwrap();
+    let seconds = advice.split_once("at least").unwrap().1.split_whitespace().next().unwrap();
+    let check = HealthCheck {
+        interval: PUBLISH_INTERVAL,
+        timeout: PUBLISH_TIMEOUT,
+        ..HealthCheck::new("push", CheckKind::Tcp, 1935)
+    };
+    let outage = DetectionBound::worst_case(&check).total() + MAX_VOTE_PROPAGATION + SHORT_TTL;
+    assert!(Duration::from_secs(seconds.parse().unwrap()) >= outage, "{outage:?}: {advice}");
 }
