@@ -278,7 +278,7 @@ fn headline_reports_what_is_down_and_the_impact_on_viewers() {
         "{problems}"
     );
     assert!(
-        problems.contains("All clients for play.live.example.com A are sent to healthy nodes."),
+        problems.contains("All clients that reach play.live.example.com over IPv4 get healthy nodes."),
         "{problems}"
     );
     assert!(answered.contains("<title>1 problem · ns1</title>"));

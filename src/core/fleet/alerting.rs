@@ -31,6 +31,7 @@ use crate::observability::alert::manager::{AlertManager, StoredAlert};
 use crate::observability::alert::notification::{Alert, Notification};
 use crate::observability::alert::timing::AlertTiming;
 use crate::observability::alert::traffic_share::add_traffic_shares;
+use crate::observability::shares::is_out_of_rotation;
 
 /// How long the conditions of an unchanged snapshot are reused. Some conditions arise only because time passes.
 const CONDITION_CACHE_TTL: Duration = Duration::from_secs(5);
@@ -190,6 +191,9 @@ impl AlertCoordinator {
         let mut batches = health.nodes.clone();
         batches.extend([Arc::clone(certificates), others.into()]);
         self.manager.update_batches(batches, unix_time);
+        let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+        let serving = clusters.filter(|(_, pools)| !is_out_of_rotation(pools));
+        self.manager.set_serving_clusters(serving.map(|(cluster, _)| Arc::clone(&cluster.key)).collect());
     }
 }
 

@@ -114,6 +114,7 @@ impl JoinState {
                 FleetFault::UnusableCertificate => AlertKind::FleetCertificate,
             };
             AlertCondition {
+                facts: None,
                 identity: AlertKey { kind, labels: vec![(AlertLabel::Nameserver, Arc::clone(&self.server))] },
                 summary: sanitize_line(&self.format_fault(*fault, reason)),
                 since: *since,

@@ -158,7 +158,14 @@ mod tests {
     fn node_down_alert(node: &str) -> Alert {
         let labels = vec![(AlertLabel::Node, node.into())];
         let identity = AlertKey { kind: AlertKind::NodeDown, labels };
-        Alert { identity, summary: node.into(), since: Duration::ZERO, region: None, is_shared: false }
+        Alert {
+            facts: None,
+            identity,
+            summary: node.into(),
+            since: Duration::ZERO,
+            region: None,
+            is_shared: false,
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -105,6 +105,7 @@ mod tests {
     fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });
         let condition = AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::NodeDown,
                 labels: vec![(AlertLabel::Cluster, "sin".into())],

@@ -82,6 +82,7 @@ impl Fleet {
             );
             let labels = vec![(AlertLabel::Nameserver, self.name())];
             conditions.push(AlertCondition {
+                facts: None,
                 identity: AlertKey { kind: AlertKind::FleetCertificate, labels },
                 summary: sanitize_line(&summary),
                 since: unix_time.saturating_sub(RENEWAL_WINDOW - RENEWAL_GRACE_PERIOD - remaining),

@@ -46,13 +46,17 @@ fn cluster_outage_is_stated_once() {
     let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
     let outage = "cluster sin is down for IPv4 and IPv6: 0/1 nodes healthy (health checks \"ingest\", \"play\", \
                   connect: refused); traffic has failed over to fra";
-    for (notification, prefix) in notify(|_, _| true).iter().zip(["", "resolved: "]) {
+    let [fired, resolved] = notify(|_, _| true);
+    let recovery = format!(
+        "resolved: cluster sin is back up for IPv4 and IPv6 after {}",
+        resolved.summary.rsplit("after ").next().unwrap()
+    );
+    for (notification, expected, label) in [(&fired, outage, "critical: "), (&resolved, &*recovery, "")] {
         assert_eq!((notification.count, notification.alerts.len()), (4, 4));
-        assert_eq!(
-            placeholder_value("chat", notification, context, None).unwrap(),
-            format!("{prefix}{outage}")
-        );
-        assert_eq!(format_bot_message(notification, context, 4000).matches("is down").count(), 1);
+        assert_eq!(placeholder_value("chat", notification, context, None).unwrap(), expected);
+        let message = format_bot_message(notification, context, 4000);
+        assert_eq!(message.lines().next().unwrap(), format!("steerdns ns1: {label}{expected}"));
+        assert_eq!(message.lines().count(), 2, "{message}");
     }
 }
 

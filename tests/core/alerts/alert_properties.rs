@@ -37,6 +37,7 @@ fn node_down(cluster: &str, number: usize) -> AlertCondition {
     let name = format!("{cluster}-{number}");
     let labels = vec![(AlertLabel::Cluster, Arc::from(cluster)), (AlertLabel::Node, Arc::from(&*name))];
     AlertCondition {
+        facts: None,
         identity: AlertKey { kind: AlertKind::NodeDown, labels },
         summary: format!("{name} is down"),
         since: START,
@@ -49,6 +50,7 @@ fn cluster_down(key: &str) -> AlertCondition {
     let identity = AlertKey { kind: AlertKind::ClusterDown, labels: vec![(AlertLabel::Cluster, key.into())] };
     let summary = format!("{key} has no IPv4 address up");
     AlertCondition {
+        facts: None,
         identity,
         summary,
         since: START,
@@ -60,6 +62,7 @@ fn cluster_down(key: &str) -> AlertCondition {
 fn all_down(service: &str) -> AlertCondition {
     let identity = AlertKey { kind: AlertKind::AllDown, labels: vec![(AlertLabel::Service, service.into())] };
     AlertCondition {
+        facts: None,
         identity,
         summary: format!("{service} is down"),
         since: START,
@@ -73,6 +76,7 @@ fn override_condition(kind: AlertKind) -> AlertCondition {
     let labels = vec![(AlertLabel::Target, Arc::from("sin")), (AlertLabel::Verdict, Arc::from("drain"))];
     let identity = AlertKey { kind, labels };
     AlertCondition {
+        facts: None,
         identity,
         summary: "the override".into(),
         since: START,

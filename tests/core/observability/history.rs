@@ -494,6 +494,21 @@ fn summary_does_not_call_a_cluster_down_if_its_clients_stayed() {
 }
 
 #[test]
+fn summary_describes_the_real_outage_and_not_an_earlier_drill() {
+    let mut drill = outage_json(10, 2, Some(20));
+    drill["cause"] = "drill: simulated by ana".into();
+    let real = outage_json(60, 2, Some(90));
+    let cause = real["cause"].as_str().unwrap().to_owned();
+    let log = server_log("ns1", &[(20, drill), (90, real)]);
+    let summary = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 90)), 0).summary;
+    let expected = format!("({cause}). Separately, a drill simulated the failure of 1 node at 08:00:10.");
+    assert!(
+        summary[0].1.ends_with(&expected) && summary[1].1.contains(" 08:01:00 to 08:01:30 "),
+        "{summary:#?}"
+    );
+}
+
+#[test]
 fn text_from_nodes_and_operators_is_escaped() {
     let hostile = "<script>x</script> | [a](b) \u{1b}[2J\n# c";
     let log = server_log("ns1", &[(1, json!({ "kind": "event", "of": "drill", "what": hostile }))]);

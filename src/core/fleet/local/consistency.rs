@@ -225,6 +225,7 @@ impl LocalMember {
         let (now, mut conditions) = (time.instant, Vec::new());
         let mut report = |kind, label, age: Duration, summary: String| {
             conditions.push(AlertCondition {
+                facts: None,
                 identity: AlertKey { kind, labels: vec![label] },
                 summary: sanitize_line(&summary),
                 since: time.unix_time.saturating_sub(age),

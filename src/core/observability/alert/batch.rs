@@ -16,7 +16,7 @@ pub type ConditionBatch = Arc<[AlertCondition]>;
 /// which many conditions recompute at each evaluation. A shared batch compares in constant time.
 pub(super) fn are_batches_equivalent(old: &[ConditionBatch], new: &[ConditionBatch]) -> bool {
     let is_same_condition = |(old, new): (&AlertCondition, &AlertCondition)| {
-        let AlertCondition { identity, summary, since: _, place, is_inhibited } = old;
+        let AlertCondition { facts: None, identity, summary, since: _, place, is_inhibited } = old;
         (identity, summary, place, is_inhibited)
             == (&new.identity, &new.summary, &new.place, &new.is_inhibited)
     };

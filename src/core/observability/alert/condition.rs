@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::outage_text::{AlertText, OutageFacts, deserialize_known_facts};
 use crate::base::text::to_single_line;
 
 /// How urgent a condition is.
@@ -328,6 +329,9 @@ pub struct AlertCondition {
     pub identity: AlertKey,
     /// A one-line description for operators.
     pub summary: String,
+    /// What the summary of an outage is built from. Earlier releases omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "deserialize_known_facts")]
+    pub facts: Option<Arc<OutageFacts>>,
     /// When the condition started, as Unix time.
     pub since: Duration,
     /// The affected cluster, if there is exactly one.
@@ -342,12 +346,23 @@ impl AlertCondition {
     /// Creates a condition without labels. `since` is Unix time.
     pub(super) fn server_wide(kind: AlertKind, summary: String, since: Duration) -> AlertCondition {
         AlertCondition {
+            facts: None,
             identity: AlertKey { kind, labels: Vec::new() },
             summary,
             since,
             place: None,
             is_inhibited: false,
         }
+    }
+
+    /// Creates a condition whose summary states `facts`.
+    pub(super) fn outage(identity: AlertKey, facts: OutageFacts, since: Duration) -> AlertCondition {
+        let (summary, facts) = (sanitize_line(&facts.summary(&identity)), Some(Arc::new(facts)));
+        AlertCondition { identity, summary, facts, since, place: None, is_inhibited: false }
+    }
+
+    pub(super) fn text(&self) -> AlertText<'_> {
+        (&self.identity, &self.summary, self.facts.as_deref())
     }
 
     pub(crate) fn region(&self) -> Option<&AffectedRegion> {

@@ -14,10 +14,9 @@ use super::limited::prolonged_limit_conditions;
 use super::message::format_date;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
-use super::outage_text::{format_checks, format_families};
+use super::outage_text::{DRILL_PREFIX, OutageEffect, OutageFacts, OutageState};
 use super::overloaded::overload_conditions;
 use super::overridden::all_overridden_conditions;
-use super::traffic_share::{FAILED_OVER_TO, FAILS_OVER_WHERE_POSSIBLE, SERVED_BY_OTHERS};
 use super::unprobeable::unprobeable_check_conditions;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::plan::{Plan, ServiceGroup};
@@ -108,18 +107,17 @@ pub fn evaluate_health(
     for pool in &pools {
         let affected = &all_clusters[usize::from(pool.id.0)];
         let outage = outages.get(&pool.key());
-        if let Some(ClusterOutage { kind, summary, since }) = outage {
+        if let Some(ClusterOutage { kind, facts, since }) = outage {
             let labels = vec![
                 (AlertLabel::Cluster, Arc::clone(&affected.cluster)),
                 (AlertLabel::Family, pool.family.label().into()),
                 (AlertLabel::Check, Arc::clone(pool.check_key())),
             ];
+            let (identity, since) = (AlertKey { kind: *kind, labels }, since.map_or(unix_time, to_unix_time));
             conditions.push(AlertCondition {
-                identity: AlertKey { kind: *kind, labels },
-                summary: sanitize_line(summary),
-                since: since.map_or(unix_time, to_unix_time),
                 place: Some(affected.clone()),
                 is_inhibited: is_inhibited_by_all_down(snapshot, pool),
+                ..AlertCondition::outage(identity, facts.clone(), since)
             });
         }
         let describe_node = |member: PoolMember<'_>| {
@@ -161,6 +159,7 @@ pub fn stale_database_conditions(
 ) -> Vec<AlertCondition> {
     let stale = databases.iter().filter(|database| unix_time.saturating_sub(database.built_at) > max_age);
     let condition = |database: &DatabaseBuildDate| AlertCondition {
+        facts: None,
         identity: AlertKey {
             kind: AlertKind::DatabaseTooOld,
             labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
@@ -189,6 +188,7 @@ pub fn stale_measurement_conditions(
     let stale = tables.filter(|table| unix_time.saturating_sub(table.measured_until) > max_age);
     let stale: BTreeMap<&Arc<str>, &RttTableDate> = stale.map(|table| (&table.file, table)).collect();
     let condition = |(file, table): (&Arc<str>, &RttTableDate)| AlertCondition {
+        facts: None,
         identity: AlertKey {
             kind: AlertKind::MeasurementsTooOld,
             labels: vec![(AlertLabel::File, Arc::clone(file))],
@@ -275,7 +275,7 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
 /// A cluster that has no usable addresses, or fewer nodes than it needs.
 struct ClusterOutage {
     kind: AlertKind,
-    summary: String,
+    facts: OutageFacts,
     /// When the outage started, if known.
     since: Option<Instant>,
 }
@@ -286,60 +286,59 @@ fn detect_cluster_outage(
     pool: &PoolEvaluation<'_>,
     analyzer: &ViewerImpactAnalyzer<'_>,
 ) -> Option<ClusterOutage> {
-    let (cluster, check) = (&pool.cluster.key, pool.check_key());
-    let for_family = format_families([pool.family]);
-    let details = || {
-        let cause = most_common_cause([pool]).map(|cause| format!(", {cause}")).unwrap_or_default();
-        format!("({}{cause})", format_checks(&[check]))
-    };
-    match pool.status {
-        PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => None,
+    let last_failure = || pool.unavailable_nodes().last().and_then(|(since, _)| *since);
+    let (kind, state, since) = match pool.status {
+        PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => return None,
         // The cluster's inventory has scaled it to zero.
-        _ if pool.members().all(|member| member.node.origin.is_expected_to_stop()) => None,
+        _ if pool.members().all(|member| member.node.origin.is_expected_to_stop()) => return None,
         // An operator drained the whole cluster on purpose.
-        PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => None,
-        PoolStatus::Down | PoolStatus::Drained => Some(ClusterOutage {
-            kind: AlertKind::ClusterDown,
-            summary: format!(
-                "cluster {cluster} is down {for_family}: {} {}{}{}",
-                match pool.status {
-                    PoolStatus::Drained => "only drained nodes are healthy".to_owned(),
-                    _ if pool.has_healthy_withdrawn_node() =>
-                        "only nodes that are forced down are healthy".to_owned(),
-                    _ => format!("0/{} nodes healthy", pool.node_count()),
-                },
-                details(),
-                failover_note(snapshot, pool, analyzer),
-                drill_suffix(pool.targets(), pool.family)
-            ),
-            since: pool.unavailable_nodes().last().and_then(|(since, _)| *since),
-        }),
-        PoolStatus::BelowMinNodes if pool.is_scaling_up() => None,
-        PoolStatus::BelowMinNodes => {
-            let (unavailable, total, needed) =
-                (pool.unavailable_nodes(), pool.node_count(), usize::from(pool.cluster.min_nodes));
-            let names: Vec<&str> = unavailable.iter().map(|(_, node)| &*node.key).collect();
-            let up = total.saturating_sub(unavailable.len());
-            Some(ClusterOutage {
-                kind: AlertKind::ClusterShort,
-                summary: format!(
-                    "cluster {cluster} has too few healthy nodes {for_family}: {up} available, {needed} \
-                     required {}; unavailable nodes: {}{}{}",
-                    details(),
-                    if names.is_empty() { "none".into() } else { names.join(", ") },
-                    failover_note(snapshot, pool, analyzer),
-                    drill_suffix(pool.targets(), pool.family)
-                ),
-                // Losing this node left too few.
-                since: unavailable.get(total.saturating_sub(needed)).and_then(|(since, _)| *since),
-            })
+        PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => return None,
+        PoolStatus::Drained => (AlertKind::ClusterDown, OutageState::OnlyDrainedNodes, last_failure()),
+        PoolStatus::Down if pool.has_healthy_withdrawn_node() => {
+            (AlertKind::ClusterDown, OutageState::OnlyForcedDownNodes, last_failure())
         }
-    }
+        PoolStatus::Down => (AlertKind::ClusterDown, OutageState::NoHealthyNode, last_failure()),
+        PoolStatus::BelowMinNodes if pool.is_scaling_up() => return None,
+        PoolStatus::BelowMinNodes => {
+            let (nodes, total, required) =
+                (pool.unavailable_nodes(), pool.node_count(), usize::from(pool.cluster.min_nodes));
+            let unavailable = nodes.iter().map(|(_, node)| Arc::clone(&node.key)).collect();
+            let state = OutageState::TooFewNodes {
+                available: total.saturating_sub(nodes.len()),
+                required,
+                unavailable,
+            };
+            // Losing this node left too few.
+            (
+                AlertKind::ClusterShort,
+                state,
+                nodes.get(total.saturating_sub(required)).and_then(|(since, _)| *since),
+            )
+        }
+    };
+    let ((cause, has_other_causes), (effect, destinations)) =
+        (most_common_cause([pool]), predict_failover(snapshot, pool, analyzer));
+    let facts = OutageFacts {
+        subject: format!("cluster {}", pool.cluster.key),
+        is_plural: false,
+        state,
+        node_count: pool.node_count(),
+        cause,
+        has_other_causes,
+        effect,
+        destinations,
+        traffic: None,
+        is_drill: has_drilled_address(pool.targets(), pool.family),
+        end: None,
+    };
+    Some(ClusterOutage { kind, facts, since })
 }
 
-/// Returns the most common failure cause among the addresses that are down in `pools`, and notes if there
-/// are others. Drills are skipped, because [`drill_suffix`] reports them.
-fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluation<'s>>) -> Option<String> {
+/// Returns the most common failure cause among the addresses that are down in `pools`, and whether there are others. A
+/// drill is not a cause.
+fn most_common_cause<'p, 's: 'p>(
+    pools: impl IntoIterator<Item = &'p PoolEvaluation<'s>>,
+) -> (Option<String>, bool) {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for pool in pools {
         for member in pool.members() {
@@ -352,39 +351,31 @@ fn most_common_cause<'p, 's: 'p>(pools: impl IntoIterator<Item = &'p PoolEvaluat
             }
         }
     }
-    let others = if counts.len() > 1 { ", among other errors" } else { "" };
-    let (cause, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-    Some(format!("{cause}{others}"))
+    let has_others = counts.len() > 1;
+    (counts.into_iter().max_by_key(|(_, count)| *count).map(|(cause, _)| sanitize_line(&cause)), has_others)
 }
 
-/// Returns a summary suffix such as "; traffic has failed over to ams".
-fn failover_note(
+/// Also returns the [destinations](OutageFacts::destinations).
+fn predict_failover(
     snapshot: &Snapshot,
     pool: &PoolEvaluation<'_>,
     analyzer: &ViewerImpactAnalyzer<'_>,
-) -> String {
+) -> (OutageEffect, Vec<(Arc<str>, u32)>) {
     let groups = &snapshot.plan.groups;
     let uses_pool = |index: &usize| candidate_keys(snapshot, &groups[*index]).any(|key| key == pool.key());
     let group_indices: Vec<usize> = (0..groups.len()).filter(uses_pool).collect();
     if group_indices.is_empty() {
         // The cluster is only a fallback, so it has no traffic of its own.
-        String::new()
+        (OutageEffect::None, Vec::new())
     } else if pool.status != PoolStatus::Down {
         // The remaining nodes keep serving the clients that have no better cluster.
-        FAILS_OVER_WHERE_POSSIBLE.into()
+        (OutageEffect::FailsOverWherePossible, Vec::new())
     } else if analyzer.cluster_down_impact(&pool.cluster.key) <= ViewerImpact::MaybeDownNodes {
-        let targets = analyzer.failover_targets().ranked(pool.id, &group_indices);
-        let keys: Vec<&str> = targets.iter().map(|id| &*snapshot.plan.inventory.cluster(*id).key).collect();
-        match keys.len() {
-            0 => SERVED_BY_OTHERS.into(),
-            1..=MAX_NAMED_CLUSTERS => format!("{FAILED_OVER_TO}{}", keys.join(", ")),
-            _ => format!(
-                "{FAILED_OVER_TO}several clusters, including {}",
-                keys[..MAX_NAMED_CLUSTERS].join(", ")
-            ),
-        }
+        let targets = analyzer.failover_targets().percentages(pool.id, &group_indices).into_iter();
+        let key = |id: ClusterId| Arc::clone(&snapshot.plan.inventory.cluster(id).key);
+        (OutageEffect::FailedOver, targets.map(|(id, percent)| (key(id), percent)).collect())
     } else {
-        "; some clients have no healthy cluster to fail over to".into()
+        (OutageEffect::SomeStranded, Vec::new())
     }
 }
 
@@ -418,39 +409,34 @@ fn all_down_condition(
     let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();
     let name = service.trim_end_matches('.');
     let subject = match group.services.len() - 1 {
-        0 => format!("service {name} is"),
-        others => format!("{} are", format_and_others(name, others, "service")),
+        0 => format!("service {name}"),
+        others => format_and_others(name, others, "service"),
     };
     let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
-    let cause = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));
-    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
-    let effect = match impact {
-        ViewerImpact::Rerouted => "; traffic has failed over to the fallback cluster",
-        ViewerImpact::DownNodes => "; serving unhealthy nodes (fail open)",
-        ViewerImpact::Unanswered => "; no addresses are served",
-        ViewerImpact::Ipv4Only => "; clients must fall back to IPv4",
-        ViewerImpact::Ipv6Only => "; clients must fall back to IPv6",
-        _ => "",
-    };
-    AlertCondition {
-        summary: sanitize_line(&format!(
-            "{subject} down {}: no healthy nodes in any cluster{cause}{effect}{}",
-            format_families([family]),
-            group
-                .candidates
-                .iter()
-                .map(|id| drill_suffix(&snapshot.pools[usize::from(id.0)].targets, family))
-                .max()
-                .unwrap_or_default()
-        )),
-        identity: AlertKey {
-            kind: AlertKind::AllDown,
-            labels: vec![(AlertLabel::Service, service.into()), (AlertLabel::Family, family.label().into())],
+    let (cause, has_other_causes) = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));
+    let is_drilled = |id: &ClusterId| has_drilled_address(&snapshot.pools[usize::from(id.0)].targets, family);
+    let facts = OutageFacts {
+        subject,
+        is_plural: group.services.len() > 1,
+        state: OutageState::NoHealthyCluster,
+        node_count: 0,
+        cause,
+        has_other_causes,
+        effect: match impact {
+            ViewerImpact::Rerouted => OutageEffect::Fallback,
+            ViewerImpact::DownNodes => OutageEffect::FailOpen,
+            ViewerImpact::Unanswered => OutageEffect::NoAddresses,
+            ViewerImpact::Ipv4Only => OutageEffect::Ipv4Only,
+            ViewerImpact::Ipv6Only => OutageEffect::Ipv6Only,
+            _ => OutageEffect::None,
         },
-        since,
-        place: None,
-        is_inhibited: false,
-    }
+        destinations: Vec::new(),
+        traffic: None,
+        is_drill: group.candidates.iter().any(is_drilled),
+        end: None,
+    };
+    let labels = vec![(AlertLabel::Service, service.into()), (AlertLabel::Family, family.label().into())];
+    AlertCondition::outage(AlertKey { kind: AlertKind::AllDown, labels }, facts, since)
 }
 
 /// Builds the condition for an address that is down or fails intermittently. The caller fills in the cluster
@@ -493,6 +479,8 @@ fn node_condition(
         AlertKind::NodePartlyFailing => ", but remains in rotation because too few other nodes are healthy",
         _ => "",
     };
+    let drill =
+        if pool.failing_layers(member).any(|state| state.health.is_drilled()) { DRILL_PREFIX } else { "" };
     let names_note = match analyzer.names_losing_cluster(pool.id, member.node) {
         None => String::new(),
         Some(names) => {
@@ -510,9 +498,10 @@ fn node_condition(
         (AlertLabel::Check, Arc::clone(check)),
     ];
     AlertCondition {
+        facts: None,
         identity: AlertKey { kind, labels },
         summary: sanitize_line(&format!(
-            "node {node} ({address}) in cluster {cluster} {status}{rotation_note}{names_note} \
+            "{drill}node {node} ({address}) in cluster {cluster} {status}{rotation_note}{names_note} \
              (health check \"{check}\"{probe}){causes}"
         )),
         since: Duration::ZERO,
@@ -557,9 +546,6 @@ pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
     inventory.clusters.iter().map(describe).collect()
 }
 
-/// Returns "; this is a drill" if any address of `family` is down because of a drill, or else an empty
-/// string.
-fn drill_suffix(targets: &[TargetState], family: IpFamily) -> &'static str {
-    let in_drill = |state: &TargetState| state.target.family() == family && state.health.is_drilled();
-    if targets.iter().any(in_drill) { "; this is a drill" } else { "" }
+fn has_drilled_address(targets: &[TargetState], family: IpFamily) -> bool {
+    targets.iter().any(|state| state.target.family() == family && state.health.is_drilled())
 }

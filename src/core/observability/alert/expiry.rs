@@ -106,6 +106,7 @@ fn certificate_conditions(
     ];
     let is_critical = remaining < critical_within;
     let condition = move |kind: AlertKind, within: Duration, is_inhibited: bool| AlertCondition {
+        facts: None,
         identity: AlertKey { kind, labels: labels.clone() },
         summary: summary.clone(),
         since: unix_time.saturating_sub(within.saturating_sub(remaining)),
@@ -125,6 +126,7 @@ fn override_condition(
 ) -> AlertCondition {
     let (target, verdict) = (live.target.to_string(), live.kind.keyword());
     AlertCondition {
+        facts: None,
         summary: sanitize_line(&format!(
             "the `{verdict}` override for {target} {status} (set by {}: {})",
             live.operator, live.reason

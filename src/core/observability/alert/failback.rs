@@ -22,6 +22,7 @@ pub(super) fn pending_failback_conditions(
         let qualifier = if pools.pools.iter().any(is_serving) { "some of its" } else { "its" };
         let key = &affected.cluster;
         Some(AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::ClusterHeldBack,
                 labels: vec![(AlertLabel::Cluster, Arc::clone(key))],

@@ -6,6 +6,9 @@ use crate::authority::snapshot::Snapshot;
 use crate::steering::choose::{PoolStatus, choose_cluster};
 use crate::topology::cluster::ClusterId;
 
+/// A cluster that takes over a smaller percentage of the clients is not worth naming.
+const MIN_PERCENT: f64 = 2.0;
+
 /// For each cluster that is down, the clusters that now serve the clients who prefer it. Follows the cluster
 /// rankings only, so it does not show overflow to further clusters under load.
 #[derive(Debug)]
@@ -37,16 +40,17 @@ impl FailoverTargets {
         FailoverTargets { weights }
     }
 
-    /// Returns the clusters that took over clients of these service groups from `failed`, starting with the
-    /// one that took the most.
-    pub(super) fn ranked(&self, failed: ClusterId, group_indices: &[usize]) -> Vec<ClusterId> {
+    /// Returns the clusters that took over clients of these service groups from `failed`, with their percentages.
+    pub(super) fn percentages(&self, failed: ClusterId, group_indices: &[usize]) -> Vec<(ClusterId, u32)> {
         let mut totals: BTreeMap<ClusterId, f64> = BTreeMap::new();
         let by_group = group_indices.iter().filter_map(|index| self.weights.get(&(failed, *index)));
         for (target, weight) in by_group.flatten() {
             *totals.entry(*target).or_default() += weight;
         }
-        let mut targets: Vec<ClusterId> = totals.keys().copied().collect();
-        targets.sort_by(|a, b| totals[b].total_cmp(&totals[a]));
-        targets
+        let sum: f64 = totals.values().sum();
+        // Private networks have no weight.
+        let percent = |weight: f64| if sum > 0.0 { 100.0 * weight / sum } else { 100.0 };
+        let targets = totals.into_iter().filter(|(_, weight)| percent(*weight) >= MIN_PERCENT);
+        targets.map(|(id, weight)| (id, percent(weight).round() as u32)).collect()
     }
 }

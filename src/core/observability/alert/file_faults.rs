@@ -30,6 +30,7 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
 
 pub fn lost_state_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
+        facts: None,
         identity: AlertKey {
             kind: AlertKind::StateLost,
             labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
@@ -73,6 +74,7 @@ pub fn listener_certificate_condition(
 
 pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
+        facts: None,
         identity: AlertKey {
             kind: AlertKind::SourceUnusable,
             labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],

@@ -40,6 +40,7 @@ mod tests {
     #[test]
     fn severity_kind_and_region_must_all_match() {
         let alert = |kind, cluster: Option<&str>, region: Option<&str>| Alert {
+            facts: None,
             identity: AlertKey {
                 kind,
                 labels: cluster.iter().map(|key| (AlertLabel::Cluster, (*key).into())).collect(),

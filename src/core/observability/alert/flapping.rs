@@ -118,6 +118,7 @@ fn flapping_condition(
     unix_time: Duration,
 ) -> AlertCondition {
     AlertCondition {
+        facts: None,
         identity: AlertKey {
             kind: AlertKind::ClusterFlapping,
             labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],

@@ -10,6 +10,7 @@ use crate::topology::cluster::NodeOrigin;
 /// `since` is the Unix time of the first fetch that had a problem.
 pub fn unusable_inventory_condition(cluster: &Arc<str>, problem: &str, since: Duration) -> AlertCondition {
     AlertCondition {
+        facts: None,
         identity: AlertKey {
             kind: AlertKind::InventoryUnusable,
             labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],

@@ -46,6 +46,7 @@ pub(super) fn prolonged_limit_conditions(
         };
         let restore = name_largest(all_clusters, &sources).map(|sources| format!("restore {sources}, or "));
         Some(AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::ClusterLimited,
                 labels: vec![(AlertLabel::Cluster, Arc::clone(key))],

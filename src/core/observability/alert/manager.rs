@@ -26,6 +26,7 @@ use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
     cluster_and_node, format_summary,
 };
+use super::outage_text::OutageEnd;
 use super::timing::AlertTiming;
 
 /// A larger step between two calls means that the clock was changed or the machine was suspended. Such a step
@@ -46,6 +47,8 @@ pub struct AlertManager {
     /// No notification is due before this time, unless the conditions or the timing change.
     quiet_until: Duration,
     revision: u64,
+    /// The keys of the clusters that are in rotation, if known.
+    serving_clusters: Option<BTreeSet<Arc<str>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -120,6 +123,11 @@ pub struct StoredAlert {
 impl AlertManager {
     pub fn new(timing: AlertTiming) -> AlertManager {
         AlertManager { timing, ..AlertManager::default() }
+    }
+
+    /// A resolution says that a cluster is back only if it is one of these.
+    pub fn set_serving_clusters(&mut self, clusters: BTreeSet<Arc<str>>) {
+        self.serving_clusters = Some(clusters);
     }
 
     pub fn set_timing(&mut self, timing: AlertTiming) {
@@ -422,6 +430,7 @@ impl AlertManager {
                 continue;
             }
             let members: Vec<_> = members.into_iter().map(|(_, key)| key).collect();
+            members.iter().for_each(|key| self.record_outage_end(key));
             let resolved = self.build_notification(AlertEvent::Resolved, &group, &members, &counts);
             for key in &members {
                 self.alerts.remove(key);
@@ -429,6 +438,18 @@ impl AlertManager {
             notifications.push(resolved);
         }
         notifications
+    }
+
+    fn record_outage_end(&mut self, key: &AlertKey) {
+        if let Some(TrackedAlert { condition, phase, .. }) = self.alerts.get_mut(key)
+            && let (Some(facts), AlertPhase::Reported { cleared_at: Some(cleared_at), .. }) =
+                (&mut condition.facts, phase)
+        {
+            let serving = self.serving_clusters.as_ref().zip(key.label(AlertLabel::Cluster));
+            let is_back = serving.is_none_or(|(serving, cluster)| serving.contains(cluster));
+            Arc::make_mut(facts).end =
+                Some(OutageEnd { duration: cleared_at.saturating_sub(condition.since), is_back });
+        }
     }
 
     fn repeat_firing_alerts(&mut self, now: Duration) -> Vec<Notification> {
@@ -552,6 +573,7 @@ mod tests {
     fn node_down(number: usize, is_inhibited: bool) -> AlertCondition {
         let labels = vec![(AlertLabel::Node, number.to_string().into())];
         AlertCondition {
+            facts: None,
             identity: AlertKey { kind: AlertKind::NodeDown, labels },
             summary: String::new(),
             since: Duration::ZERO,

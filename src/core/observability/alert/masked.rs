@@ -70,6 +70,7 @@ fn scan_zone(
             (AlertLabel::Name, name.to_string().into()),
         ];
         let condition = AlertCondition {
+            facts: None,
             identity: AlertKey { kind: AlertKind::WildcardMasked, labels },
             summary: sanitize_line(&format!(
                 "queries for {name}{more} get empty answers because a record below that name, such as an ACME \

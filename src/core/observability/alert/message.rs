@@ -7,12 +7,12 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::notification::{Alert, AlertEvent, Notification};
-use super::outage_text::merge_summaries;
+use super::outage_text::{DRILL_PREFIX, merge_alerts};
 use super::receiver::SecretString;
 use super::runbook::RunbookLink;
 
 /// The placeholders of a webhook body.
-pub const PLACEHOLDERS: [&str; 18] = [
+pub const PLACEHOLDERS: [&str; 19] = [
     "summary",
     "status",
     "event",
@@ -25,6 +25,7 @@ pub const PLACEHOLDERS: [&str; 18] = [
     "since",
     "details",
     "chat",
+    "message",
     "speech",
     "runbook",
     TOKEN_PLACEHOLDER,
@@ -40,7 +41,7 @@ pub const RAW_JSON_PLACEHOLDERS: [(&str, &str); 3] = [("alerts", "[\"\"]"), ("co
 pub const WEBHOOK_BODY: &str = r#"{"version": 1, "status": "{{status}}", "event": "{{event}}", "key": "{{key}}", "alert": "{{alert}}", "severity": "{{severity}}", "summary": "{{summary}}", "scope": "{{scope}}", "server": "{{server}}", "since": "{{since}}", "runbook": "{{runbook}}", "count": {{count}}, "firing": {{firing}}, "alerts": {{alerts}}}"#;
 /// The body for Slack, and for Mattermost, which shows `text` and ignores blocks. Text from a failed node
 /// cannot mention a whole channel.
-pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{severity}}: {{chat}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{severity}}: {{chat}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "Since {{since}}"}, {"type": "mrkdwn", "text": "Runbook: {{runbook}}"}]}]}"#;
+pub const SLACK_BODY: &str = r#"{"text": "steerdns {{server}}: {{message}}", "blocks": [{"type": "section", "text": {"type": "plain_text", "text": "{{message}}"}}, {"type": "context", "elements": [{"type": "plain_text", "text": "Since {{since}}"}, {"type": "mrkdwn", "text": "Runbook: {{runbook}}"}]}]}"#;
 /// The body for PagerDuty (Events API v2). Each group is one incident, which resolves with its last alert.
 pub const PAGERDUTY_BODY: &str = r#"{"routing_key": "{{token}}", "event_action": "{{action}}", "dedup_key": "{{key}}", "client": "steerdns", "payload": {"summary": "{{summary}}", "source": "{{server}}", "severity": "{{severity}}", "timestamp": "{{since}}", "class": "{{alert}}", "group": "{{scope}}", "custom_details": {"details": "{{details}}", "runbook": "{{runbook}}"}}}"#;
 
@@ -89,6 +90,7 @@ pub fn placeholder_value(
         "since" => Some(format_rfc3339(notification.since)),
         "details" => Some(format_details(&merge_outages(notification))),
         "chat" => Some(format_chat_text(&merge_outages(notification))),
+        "message" => Some(severity_label(notification) + &format_chat_text(&merge_outages(notification))),
         "speech" => Some(format_speech_text(notification)),
         "runbook" => Some(runbook.link_for(notification.kind)),
         TOKEN_PLACEHOLDER => token.map(|token| token.0.clone()),
@@ -98,6 +100,14 @@ pub fn placeholder_value(
             Some(Value::from(notification.alerts.iter().map(alert_to_json).collect::<Vec<_>>()).to_string())
         }
         _ => None,
+    }
+}
+
+/// Returns a text such as "critical: ". A resolution or a drill has none, because its summary starts by saying so.
+fn severity_label(notification: &Notification) -> String {
+    match notification.event == AlertEvent::Resolved || notification.summary.starts_with(DRILL_PREFIX) {
+        true => String::new(),
+        false => format!("{}: ", notification.kind.severity().name()),
     }
 }
 
@@ -129,7 +139,7 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
 
 /// Returns a notification with one alert for each outage, for text that people read.
 fn merge_outages(notification: &Notification) -> Notification {
-    let merged = merge_summaries(notification.alerts.iter().map(|alert| (&alert.identity, &*alert.summary)));
+    let merged = merge_alerts(notification.alerts.iter().map(Alert::text));
     let count = notification.count.saturating_sub(notification.alerts.len() - merged.len());
     let alerts =
         merged.into_iter().map(|(index, summary)| Alert { summary, ..notification.alerts[index].clone() });
@@ -160,9 +170,10 @@ fn format_details(notification: &Notification) -> String {
 /// Returns whether the notification has one alert, which its summary quotes instead of counting it.
 fn is_stated_by_summary(notification: &Notification) -> bool {
     let summary = notification.summary.strip_prefix("resolved: ").unwrap_or(&notification.summary);
-    // Either text may be truncated.
+    // Either text may be truncated. The facts of an outage must not be lost that way.
     let quotes = |alert: &Alert| {
-        summary.starts_with(&alert.summary) || alert.summary.starts_with(summary.trim_end_matches('…'))
+        summary.starts_with(&alert.summary)
+            || alert.facts.is_none() && alert.summary.starts_with(summary.trim_end_matches('…'))
     };
     matches!(&notification.alerts[..], [only] if quotes(only))
 }
@@ -204,11 +215,10 @@ pub fn format_bot_message(
     max_bytes: usize,
 ) -> String {
     let MessageContext { server, runbook } = context;
-    let (severity, page) = (notification.kind.severity().name(), runbook.link_for(notification.kind));
+    let (severity, page) = (severity_label(notification), runbook.link_for(notification.kind));
     let mut listed = merge_outages(notification);
     loop {
-        let mut text =
-            format!("steerdns {server}: {severity}: {}\nRunbook: {page}", format_chat_text(&listed));
+        let mut text = format!("steerdns {server}: {severity}{}\nRunbook: {page}", format_chat_text(&listed));
         if text.len() <= max_bytes || listed.alerts.pop().is_none() {
             let end = (0..=max_bytes.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or_default());
@@ -234,8 +244,7 @@ pub fn format_email(
     MessageContext { server, runbook }: MessageContext<'_>,
 ) -> (String, String) {
     let notification = &merge_outages(notification);
-    let severity = notification.kind.severity();
-    let subject = format!("[steerdns {server}] {}: {}", severity.name(), notification.summary);
+    let subject = format!("[steerdns {server}] {}{}", severity_label(notification), notification.summary);
     let reminder =
         if notification.event == AlertEvent::Repeated { "Reminder: still firing.\n\n" } else { "" };
     let name = notification.kind.name();
@@ -294,7 +303,8 @@ pub fn test_notifications(now: Duration) -> [Notification; 2] {
     use super::notification::AlertGroup;
     let summary = "test alert from `steerdns alert test`; no action is required";
     let identity = AlertKey { kind: AlertKind::Test, labels: Vec::new() };
-    let alert = Alert { identity, summary: summary.into(), since: now, region: None, is_shared: false };
+    let alert =
+        Alert { facts: None, identity, summary: summary.into(), since: now, region: None, is_shared: false };
     let fired = Notification {
         event: AlertEvent::Fired,
         kind: AlertKind::Test,
@@ -376,6 +386,7 @@ mod tests {
         let identity =
             AlertKey { kind: AlertKind::NodeDown, labels: vec![(AlertLabel::Cluster, "sin".into())] };
         let alert = Alert {
+            facts: None,
             identity,
             summary: summary.into(),
             since: NOW,

@@ -33,7 +33,7 @@ pub mod message;
 mod names;
 mod node_health;
 pub mod notification;
-mod outage_text;
+pub mod outage_text;
 mod overloaded;
 mod overridden;
 pub mod queue;

@@ -42,6 +42,7 @@ pub(super) fn names_down_conditions(
         let (names, verb) = down.format_subject();
         let allowed = if down.is_by_rule { " that the affected clients are allowed to use" } else { "" };
         AlertCondition {
+            facts: None,
             identity: AlertKey { kind: AlertKind::NamesDown, labels },
             summary: sanitize_line(&format!(
                 "{names} {verb} no healthy {} address in any cluster{allowed}",
@@ -100,6 +101,7 @@ pub(super) fn incomplete_ipv6_conditions(
         let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let (names, verb) = format_names_subject(groups);
         AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::Ipv6Incomplete,
                 labels: vec![(AlertLabel::Zone, origin.into())],

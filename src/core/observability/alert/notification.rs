@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use super::outage_text::format_headline;
+use super::outage_text::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
+use crate::base::text::format_and_more;
 
 /// The maximum number of alerts that a notification lists. Nobody reads more, and some receivers accept no
 /// more.
@@ -78,6 +79,9 @@ pub struct Alert {
     pub identity: AlertKey,
     /// A one-line description for operators.
     pub summary: String,
+    /// What the summary of an outage is built from. Earlier releases omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "deserialize_known_facts")]
+    pub facts: Option<Arc<OutageFacts>>,
     /// When the condition started, as Unix time.
     pub since: Duration,
     /// The region of the affected cluster, if any.
@@ -89,8 +93,13 @@ pub struct Alert {
 }
 
 impl Alert {
+    pub(super) fn text(&self) -> AlertText<'_> {
+        (&self.identity, &self.summary, self.facts.as_deref())
+    }
+
     pub(crate) fn from_condition(condition: &AlertCondition) -> Alert {
         Alert {
+            facts: condition.facts.clone(),
             identity: condition.identity.clone(),
             summary: condition.summary.clone(),
             since: condition.since,
@@ -116,19 +125,23 @@ pub(super) fn format_summary(
     conditions: &[&AlertCondition],
     counts: Option<AffectedCount>,
 ) -> String {
+    let sentences = merge_alerts(conditions.iter().map(|condition| condition.text()));
+    let first = sentences.first().map_or(kind.name(), |(_, sentence)| sentence);
     let sentence = match (conditions, scope, counts) {
-        ([only], _, None) => only.summary.clone(),
-        ([only], _, Some(AffectedCount { affected: 0 | 1, .. })) if event != AlertEvent::Resolved => {
-            only.summary.clone()
+        ([_], _, None | Some(AffectedCount { affected: 0, .. })) => first.to_owned(),
+        ([_], _, Some(AffectedCount { affected: 1, .. })) if event != AlertEvent::Resolved => {
+            first.to_owned()
         }
-        ([only], _, Some(AffectedCount { affected: 0, .. })) => only.summary.clone(),
-        ([only], Some(scope), Some(AffectedCount { affected, total })) if event != AlertEvent::Resolved => {
+        ([_], Some(scope), Some(AffectedCount { affected, total })) if event != AlertEvent::Resolved => {
             let CountPhrases { plural_noun, firing_state, .. } = CountPhrases::for_kind(kind);
-            format!("{}; {scope}: {affected} of {total} {plural_noun} {firing_state}", only.summary)
+            format!("{first}; {scope}: {affected} of {total} {plural_noun} {firing_state}")
         }
-        (_, Some(scope), Some(counts)) => format_count_summary(event, kind, scope, conditions, counts),
-        _ => format_headline(conditions.iter().map(|condition| (&condition.identity, &*condition.summary)))
-            .unwrap_or_else(|| kind.name().to_owned()),
+        (_, Some(scope), Some(counts)) => {
+            let is_drill = conditions.iter().all(|condition| condition.summary.starts_with(DRILL_PREFIX));
+            let drill = if is_drill { DRILL_PREFIX } else { "" };
+            format!("{drill}{}", format_count_summary(event, kind, scope, conditions, counts))
+        }
+        _ => format!("{first}{}", format_and_more(sentences.len().saturating_sub(1))),
     };
     let prefix = if event == AlertEvent::Resolved { "resolved: " } else { "" };
     sanitize_line(&format!("{prefix}{sentence}"))

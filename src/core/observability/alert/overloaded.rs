@@ -35,6 +35,7 @@ pub(super) fn overload_conditions(
         }
         let key = &affected.cluster;
         Some(AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::ClusterOverloaded,
                 labels: vec![(AlertLabel::Cluster, Arc::clone(key))],

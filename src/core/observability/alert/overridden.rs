@@ -62,6 +62,7 @@ pub(super) fn all_overridden_conditions(
         by_key.entry(key).or_insert((since, BTreeSet::new())).1.extend(&group.services);
     }
     let condition = |(key, (since, services)): (AlertKey, (Instant, BTreeSet<ServiceId>))| AlertCondition {
+        facts: None,
         summary: format_summary(snapshot, &key, &services),
         identity: key,
         since: to_unix_time(since),

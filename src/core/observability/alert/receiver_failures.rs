@@ -77,6 +77,7 @@ impl ReceiverFailureMonitor {
             || *count >= MIN_FAILED_ATTEMPTS
             || now.saturating_sub(*since) >= MIN_FAILING_TIME;
         is_failing.then(|| AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::ReceiverFailing,
                 labels: vec![(AlertLabel::Receiver, Arc::clone(destination))],

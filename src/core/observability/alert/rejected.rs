@@ -110,6 +110,7 @@ fn rejection_condition(
         None => format!("key {key}"),
     };
     AlertCondition {
+        facts: None,
         identity: AlertKey { kind: AlertKind::UpdatesRejected, labels },
         summary: sanitize_line(&format!(
             "dynamic updates from {sender} to zone {zone} are being rejected: {}",

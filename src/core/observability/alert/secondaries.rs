@@ -75,6 +75,7 @@ fn secondary_condition(
         },
     );
     AlertCondition {
+        facts: None,
         summary: sanitize_line(&format!("secondary {address} {description}{more}")),
         identity: AlertKey { kind, labels: vec![(AlertLabel::Secondary, address.into())] },
         since,

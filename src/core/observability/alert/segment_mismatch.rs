@@ -61,6 +61,7 @@ impl SegmentMismatches {
 
     pub fn conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let condition = |(identity, summary): (&AlertKey, &String)| AlertCondition {
+            facts: None,
             identity: identity.clone(),
             summary: sanitize_line(summary),
             since: unix_time,

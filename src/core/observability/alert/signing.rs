@@ -18,6 +18,7 @@ pub struct SigningFault {
 
 pub fn signing_conditions(faults: &[SigningFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| AlertCondition {
+        facts: None,
         identity: AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },
         summary: sanitize_line(&fault.description),
         since: fault.since,

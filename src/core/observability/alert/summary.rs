@@ -15,7 +15,7 @@ use super::manager::{AlertStage, AlertStages};
 use super::message::format_rfc3339;
 use super::names::format_names_subject;
 use super::notification::Alert;
-use super::outage_text::{OUTAGE_KINDS, format_headline};
+use super::outage_text::{AlertText, OUTAGE_KINDS, merge_alerts};
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
@@ -116,13 +116,10 @@ impl ProblemSummary {
         let (mut problems, mut index_by_key): (Vec<ActiveProblem>, HashMap<AlertKey, usize>) =
             Default::default();
         let analyzer = ViewerImpactAnalyzer::new(snapshot);
-        let mut outages: HashMap<AlertKey, Vec<(&AlertKey, &str)>> = HashMap::new();
+        let mut outages: HashMap<AlertKey, Vec<AlertText<'_>>> = HashMap::new();
         for condition in conditions.into_iter().filter(|condition| !condition.is_inhibited) {
             if OUTAGE_KINDS.contains(&condition.identity.kind) {
-                outages
-                    .entry(problem_key(&condition.identity))
-                    .or_default()
-                    .push((&condition.identity, &condition.summary));
+                outages.entry(problem_key(&condition.identity)).or_default().push(condition.text());
             }
             let tracked = stages.get(&condition.identity).map(|(alert, stage)| (*stage, alert.since));
             let (stage, since) = tracked.unwrap_or((AlertStage::Pending, condition.since));
@@ -141,7 +138,8 @@ impl ProblemSummary {
             }
         }
         for (key, alerts) in outages {
-            problems[index_by_key[&key]].summary = format_headline(alerts.into_iter()).unwrap_or_default();
+            let sentences = merge_alerts(alerts.into_iter()).into_iter().map(|(_, sentence)| sentence);
+            problems[index_by_key[&key]].summary = sentences.collect::<Vec<_>>().join("; also, ");
         }
         problems.sort_by_key(|problem| std::cmp::Reverse((problem.severity, problem.viewers)));
         let context = SummaryContext {

@@ -60,6 +60,7 @@ pub(super) fn unprobeable_check_conditions(
             first.other_family_notice().map(|notice| format!("; this address {notice}")).unwrap_or_default()
         );
         Some(AlertCondition {
+            facts: None,
             identity: AlertKey {
                 kind: AlertKind::CheckBlind,
                 labels: vec![(AlertLabel::Check, Arc::clone(check))],

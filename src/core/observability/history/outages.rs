@@ -9,6 +9,7 @@ use super::period::{ClockReading, saturating_millis};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::check::leaf_checks;
 use crate::health::target::{ProbeSpec, TargetKey, carry_over_state};
+use crate::health::verdict::DRILL_LAYER;
 use crate::health::verdict::{FailureTimeline, Verdict};
 use crate::observability::alert::condition::sanitize_line;
 use crate::steering::choose::PoolStatus;
@@ -113,6 +114,10 @@ impl OutageTracker {
     }
 }
 
+pub(super) fn is_drill_cause(cause: &str) -> bool {
+    cause.split(':').next() == Some(DRILL_LAYER)
+}
+
 impl TargetOutageTracker {
     /// Returns the outage if it started, changed or ended.
     fn update(
@@ -148,6 +153,12 @@ impl TargetOutageTracker {
         if let Some(failure) = failures.remove(key).filter(|_| outage.out_ms.is_none()) {
             outage.alive_ms = failure.last_success.map(|alive| time.unix_ms_at(alive));
             outage.failed_ms = Some(time.unix_ms_at(failure.first_failure));
+        }
+        if let Some(cause) =
+            state.health.cause().filter(|_| is_drill_cause(&outage.cause) && !state.health.is_drilled())
+        {
+            outage.cause = sanitize_line(&cause.to_string());
+            outage.notes.push("failed during a drill".into());
         }
         let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
         let note = match observation.still_served_reason() {

@@ -68,3 +68,11 @@ impl Serialize for WallTime {
 pub fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Rounds up to a length that reads well, such as 30 seconds or 5 minutes. Lengths above 12 hours are whole days.
+pub(super) fn round_step_ms(min_ms: u64) -> u64 {
+    const STEPS_SECS: [u64; 17] =
+        [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
+    let step_ms = STEPS_SECS.into_iter().map(|secs| secs * 1000).find(|ms| *ms >= min_ms);
+    step_ms.unwrap_or_else(|| min_ms.next_multiple_of(86_400_000))
+}

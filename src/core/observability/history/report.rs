@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::entry::{
     AlertRecord, AuditSummary, DeliveryOutcome, DeliveryRecord, HistoryEvent, TargetOutage, TrafficShiftKey,
 };
+use super::outages::is_drill_cause;
 use super::period::{ReportPeriod, WallTime};
 use super::server_log::{HistoryGap, LoggedInterval, ServerLog, ServerTimeline, TrafficShiftSummary};
 use super::summary::IncidentSummary;
@@ -298,7 +299,8 @@ fn summarize_node_failure(
     };
     let seconds = |ms: u64| ms as f64 / 1000.0;
     // A server that ran the probes has a more precise cause than one that only follows votes.
-    let first = outages().find(|outage| outage.alive_ms.is_some()).unwrap_or(episode[0].2.value);
+    let first = outages().min_by_key(|outage| (is_drill_cause(&outage.cause), outage.alive_ms.is_none()));
+    let first = first.unwrap_or(episode[0].2.value);
     let (until, ended) = episode_end(episode, period);
     let stayed = in_rotation().any(|outage| outage.out_ms.is_none());
     NodeFailure {

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::entry::TrafficShiftKey;
 use super::period::WallTime;
+use super::period::round_step_ms;
 use crate::observability::shares::ClusterShareBasis;
 
 /// Shares are added as multiples of this fraction, so that no rounding error remains when a shift ends.
@@ -173,12 +174,14 @@ impl TrafficImpact {
     }
 
     /// Returns one interval for each change of the shares if there are at most `max_count`, and otherwise
-    /// intervals of equal length.
+    /// intervals of a round length, of which the last may be shorter.
     pub(super) fn split_into_intervals(&self, max_count: usize) -> Vec<TrafficImpactInterval> {
         let bounds: Vec<u64> = match self.timeline.as_slice() {
             [first, .., last] if self.timeline.len() > max_count + 1 => {
-                let length_ms = (last.at.0 - first.at.0) as f64 / max_count as f64;
-                let starts = (0..max_count).map(|index| first.at.0 + (length_ms * index as f64) as u64);
+                let length_ms = (last.at.0 - first.at.0).div_ceil(max_count as u64).max(1);
+                let length_ms = if length_ms < 500 { length_ms } else { round_step_ms(length_ms) };
+                let starts =
+                    (first.at.0..last.at.0).step_by(usize::try_from(length_ms).unwrap_or(usize::MAX));
                 starts.chain([last.at.0]).collect()
             }
             points => points.iter().map(|point| point.at.0).collect(),

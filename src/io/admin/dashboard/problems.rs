@@ -98,11 +98,15 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
 /// Renders the share of address space that gets no answer or down nodes. If there is none, `confirm_healthy`
 /// adds a line that says so.
 fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
-    let service = format!("{} {}", strip_trailing_dot(&map.service), map.family);
+    let service = format!(
+        "{} over {}",
+        strip_trailing_dot(&map.service),
+        if map.family == "A" { "IPv4" } else { "IPv6" }
+    );
     html! {
         @if map.unanswered > 0.0 { p.refused { "Clients in " (format_percent(map.unanswered)) " of the address space get no answer for " (service) "." } }
         @if map.dead > 0.0 { p.refused { "Clients in " (format_percent(map.dead)) " of the address space are sent to nodes that are down for " (service) "." } }
-        @if confirm_healthy && map.unanswered + map.dead == 0.0 { p { "All clients for " (service) " are sent to healthy nodes." } }
+        @if confirm_healthy && map.unanswered + map.dead == 0.0 { p { "All clients that reach " (service) " get healthy nodes." } }
     }
 }
 
@@ -138,7 +142,7 @@ fn render_problem(problem: &ActiveProblem, params: &DashboardParams) -> Markup {
                 @if problem.stage == AlertStage::Pending { " · alert pending" }
                 @if !["", params.get("cluster")].contains(&cluster) { " · " a href=(params.cluster_url(cluster)) { "view nodes in " (cluster) } }
             }
-            @if !problem.more.is_empty() {
+            @if !problem.more.is_empty() && !problem.is_outage() {
                 details {
                     summary { "and " (problem.more.len()) " more" }
                     ul { @for other in problem.more.iter().take(MAX_RELATED_ALERTS) { li { (render_message(other)) } } }

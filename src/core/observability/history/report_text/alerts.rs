@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::{ReportSectionBuilder, format_duration_ms, format_name_list};
 use crate::base::text::join_truncated;
 use crate::observability::alert::notification::AlertEvent;
+use crate::observability::alert::outage_text::DRILL_PREFIX;
 use crate::observability::history::document::ReportSection;
 use crate::observability::history::entry::{AlertRecord, DeliveryOutcome};
 use crate::observability::history::period::WallTime;
@@ -13,8 +14,8 @@ use crate::observability::history::report::{IncidentReport, MergedEntry, ReportN
 /// How many receivers a row lists, and separately how many failed deliveries.
 const MAX_LISTED_DELIVERIES: usize = 8;
 
-/// An alert's name, and what it is about.
-type AlertSubject<'s> = (&'s str, &'s str);
+/// An alert's name, what it is about, and the address families of an outage.
+type AlertSubject<'s> = (&'s str, &'s str, &'s str);
 
 /// One occurrence of an alert.
 struct AlertRow<'s> {
@@ -189,16 +190,29 @@ impl AlertRow<'_> {
 /// The history stores no labels. The first clause of a summary identifies an alert, and its figures follow.
 fn subject_of(record: &AlertRecord) -> AlertSubject<'_> {
     let summary = record.summary.strip_prefix("resolved: ").unwrap_or(&record.summary);
-    let end = [": ", "; ", " (and "].into_iter().filter_map(|separator| summary.find(separator)).min();
-    (&record.alert, &summary[..end.unwrap_or(summary.len())])
+    let summary = summary.strip_prefix(DRILL_PREFIX).unwrap_or(summary);
+    let clause = text_before(summary, &[": ", "; ", " (and "]);
+    match clause.find(" for IPv") {
+        // The start and the end of an outage have different verbs.
+        Some(start) => (
+            &record.alert,
+            text_before(clause, &[" is ", " are ", " has "]),
+            text_before(&clause[start..], &[" after "]),
+        ),
+        None => (&record.alert, clause, ""),
+    }
+}
+
+fn text_before<'t>(text: &'t str, separators: &[&str]) -> &'t str {
+    &text[..separators.iter().filter_map(|separator| text.find(separator)).min().unwrap_or(text.len())]
 }
 
 /// Reduces a subject to the cluster that it names, if any.
-fn scope_of((alert, subject): AlertSubject<'_>) -> AlertSubject<'_> {
-    (alert, subject.split(' ').skip_while(|word| *word != "cluster").nth(1).unwrap_or(subject))
+fn scope_of((alert, subject, _): AlertSubject<'_>) -> AlertSubject<'_> {
+    (alert, subject.split(' ').skip_while(|word| *word != "cluster").nth(1).unwrap_or(subject), "")
 }
 
 /// Returns whether the subject is only a cluster or region, as in `sin: 2 of 8 nodes down`.
-fn is_group((_, subject): AlertSubject<'_>) -> bool {
+fn is_group((_, subject, _): AlertSubject<'_>) -> bool {
     !subject.contains(' ')
 }

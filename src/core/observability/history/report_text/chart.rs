@@ -7,7 +7,7 @@ use crate::observability::alert::notification::AlertEvent;
 use crate::observability::history::document::{
     ReportChart, ReportChartLane, ReportChartStep, ReportLaneKind,
 };
-use crate::observability::history::period::WallTime;
+use crate::observability::history::period::{WallTime, round_step_ms};
 use crate::observability::history::report::NodeFailure;
 
 /// The horizontal resolution, which limits the number of shapes in each part of the chart.
@@ -16,9 +16,6 @@ const CHART_COLUMNS: usize = 500;
 const MAX_CLUSTER_LANES: usize = 8;
 /// The maximum number of labels on the time axis, which is as many as fit on a phone.
 const MAX_TIME_TICKS: u64 = 5;
-/// The round distances between labels on the time axis, in seconds. Longer ones are whole days.
-const TICK_STEPS_SECS: [u64; 17] =
-    [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
 const DAY_MS: u64 = 86_400_000;
 /// The possible tops of the vertical axis, as shares. Half of each is a round percentage too.
 const AXIS_TOP_SHARES: [f64; 7] = [0.01, 0.04, 0.1, 0.2, 0.4, 0.6, 0.8];
@@ -130,8 +127,8 @@ impl ReportSectionBuilder<'_> {
     /// report's time zone, and those at midnight show the date.
     fn time_ticks(&self, range: ChartTimeRange) -> Vec<(f64, String)> {
         let min_step_ms = (range.until_ms - range.since_ms) / MAX_TIME_TICKS + 1;
-        let step_ms = TICK_STEPS_SECS.into_iter().map(|secs| secs * 1000).find(|ms| *ms >= min_step_ms);
-        let step_ms = step_ms.unwrap_or_else(|| min_step_ms.next_multiple_of(DAY_MS));
+
+        let step_ms = round_step_ms(min_step_ms);
         let local_ms = |ms: u64| ms.saturating_add_signed(self.utc_offset_secs * 1000);
         let first_ms =
             range.since_ms.saturating_add((step_ms - local_ms(range.since_ms) % step_ms) % step_ms);

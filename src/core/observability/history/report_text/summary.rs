@@ -8,6 +8,7 @@ use super::{
 };
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
+use crate::observability::history::outages::is_drill_cause;
 use crate::observability::history::report::NodeFailure;
 
 impl ReportSectionBuilder<'_> {
@@ -21,22 +22,43 @@ impl ReportSectionBuilder<'_> {
         ]
     }
 
+    /// Separates the drills from the failures that the summary describes, unless there were only drills.
+    fn split_drills(&self) -> (Vec<&NodeFailure>, Vec<&NodeFailure>) {
+        let (drills, real): (Vec<_>, Vec<_>) =
+            self.report.failures.iter().partition(|failure| is_drill_cause(&failure.cause));
+        if real.is_empty() { (real, drills) } else { (drills, real) }
+    }
+
     fn describe_failure(&self) -> String {
-        let summary = &self.report.summary;
-        match (self.report.failures.first(), self.report.moves.first()) {
+        let (drills, failures) = self.split_drills();
+        let count_nodes = |failures: &[&NodeFailure]| {
+            failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
+        };
+        match (failures.first(), self.report.moves.first()) {
             (Some(first), _) => {
-                let (nodes, cause) = (format_count(summary.nodes, "node"), &first.cause);
-                let verb = if summary.nodes == 1 { "was" } else { "were" };
-                let clusters = format_name_list(summary.clusters.clone());
-                match (self.describe_failed_clusters(), summary.clusters.len()) {
-                    (Some(failed), 1) => format!("{failed}: {nodes} failed ({cause})."),
-                    (None, 1) => format!("{nodes} in cluster {clusters} {verb} down ({cause})."),
+                let causes: BTreeSet<&str> = failures.iter().map(|failure| &*failure.cause).collect();
+                let others = if causes.len() > 1 { ", among other errors" } else { "" };
+                let (nodes, cause) = (format_count(count_nodes(&failures), "node"), &first.cause);
+                let verb = if count_nodes(&failures) == 1 { "was" } else { "were" };
+                let keys: BTreeSet<String> = failures.iter().map(|failure| failure.cluster.clone()).collect();
+                let (count, clusters) = (keys.len(), format_name_list(keys));
+                let failure = match (self.describe_failed_clusters(), count) {
+                    (Some(failed), 1) => format!("{failed}: {nodes} failed ({cause}{others})."),
+                    (None, 1) => format!("{nodes} in cluster {clusters} {verb} down ({cause}{others})."),
                     (failed, count) => format!(
                         "{}{nodes} in {count} clusters were down ({clusters}). The first failure was in {} ({cause}).",
                         failed.map(|failed| failed + ". In total, ").unwrap_or_default(),
                         first.cluster
                     ),
-                }
+                };
+                let drill = drills.first().map(|drill| {
+                    let nodes = format_count(count_nodes(&drills), "node");
+                    format!(
+                        " Separately, a drill simulated the failure of {nodes} at {}.",
+                        self.format_time(drill.since)
+                    )
+                });
+                failure + &drill.unwrap_or_default()
             }
             (None, Some(first)) => {
                 format!("No nodes were down. Rerouting started because {}.", describe_shift_cause(&first.key))
@@ -73,9 +95,19 @@ impl ReportSectionBuilder<'_> {
         let Some((since, until)) = summary.since.zip(summary.until) else {
             return "No incident was recorded in this period.".into();
         };
+        let (drills, failures) = self.split_drills();
+        let since = failures.first().filter(|_| !drills.is_empty()).map_or(since, |first| first.since);
+        let (until, has_ended) =
+            match drills.iter().any(|drill| failures.iter().all(|failure| failure.until < drill.since)) {
+                true => (
+                    failures.iter().map(|failure| failure.until).max().unwrap_or(until),
+                    failures.iter().all(|failure| failure.ended),
+                ),
+                false => (until, summary.ended),
+            };
         let (start, end, zone) = (self.format_date_time(since), self.format_time(until), self.format_zone());
-        let length = format_interval_length(since, until, summary.ended);
-        match summary.ended {
+        let length = format_interval_length(since, until, has_ended);
+        match has_ended {
             true => format!("{start} to {end} {zone} ({length})."),
             false => format!("Started at {start} {zone}, and no full recovery is recorded ({length})."),
         }
