@@ -303,7 +303,7 @@ fn demo_learns_a_detour_from_its_log_and_reroutes_the_carriers_viewers() {
     let Some(host) = DemoHost::new() else { return };
     let mut demo = host.start_demo();
     let explain = |client: &str| host.run_ok(&["explain", "play.live.example.com", "--client", client]);
-    wait_for_output("Jakarta answers", || explain("1.129.9.7"), |output| output.contains("answer   jkt ("));
+    wait_for_output("Singapore answers", || explain("1.129.9.7"), |output| output.contains("answer   sin ("));
     let mut output = demo.send_line("learn");
     while !output.contains("clients in Perth") && !output.contains("failed") {
         output += &format!("\n{}", demo.stdout_lines.next().unwrap().unwrap());
@@ -312,8 +312,8 @@ fn demo_learns_a_detour_from_its_log_and_reroutes_the_carriers_viewers() {
         "$ steerdns learn ",
         "$ steerdns diff ",
         "the RTT table changed",
-        "jkt -> sin",
-        "moved from jkt to sin",
+        "sin -> jkt",
+        "moved from sin to jkt",
     ] {
         assert!(output.contains(expected), "{expected}: {output}");
     }

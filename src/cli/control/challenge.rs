@@ -21,8 +21,8 @@ pub(crate) struct ChallengeArgs {
     remove: bool,
     /// Reason to record in the audit log
     #[arg(
-        long,
-        visible_alias = "reason",
+        long = "reason",
+        visible_alias = "why",
         value_name = "REASON",
         default_value = "",
         hide_default_value = true

@@ -13,7 +13,7 @@ use steerdns_io::admin::requests::to_query_string;
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, visible_alias = "user", value_name = "USER")]
+    #[arg(long = "user", visible_alias = "who", value_name = "USER")]
     who: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
@@ -23,7 +23,7 @@ pub(crate) struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// Returns `--who`, or else the login name. If it is empty, the server uses the user ID instead.
+    /// Returns `--user`, or else the login name. If it is empty, the server uses the user ID instead.
     pub(crate) fn operator_name(&self) -> String {
         self.who.clone().unwrap_or_else(login_name)
     }

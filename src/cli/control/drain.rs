@@ -109,7 +109,7 @@ impl DrainArgs {
         }
     }
 
-    /// Returns whether the existing override `entry` is in effect and has the duration that `--for` requests.
+    /// Returns whether the existing override `entry` is in effect and has the duration that `--duration` requests.
     /// Always `false` with `--at`.
     fn is_satisfied_by(&self, entry: &OverrideStatus) -> bool {
         let has_requested_length = self.set.length.as_deref().is_none_or(|length| {

@@ -77,7 +77,7 @@ enum FleetSubcommand {
         #[arg(value_name = "NAME")]
         name: String,
         /// Reason to record in the audit log
-        #[arg(long, visible_alias = "reason", value_name = "REASON")]
+        #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
         why: String,
         #[command(flatten)]
         change: ChangeArgs,

@@ -28,13 +28,13 @@ pub(crate) struct SetOverrideArgs {
     #[arg(long, value_name = "TIME")]
     pub(super) at: Option<String>,
     /// Duration of the override, such as 30m, 2h or 7d [default: until cleared]
-    #[arg(long = "for", visible_alias = "duration", value_name = "DURATION")]
+    #[arg(long = "duration", visible_alias = "for", value_name = "DURATION")]
     pub(super) length: Option<String>,
     /// Reason to show in status output, alerts and the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
     why: String,
     /// Apply to this nameserver only, not to the rest of its fleet
-    #[arg(long, visible_alias = "local")]
+    #[arg(long = "local", visible_alias = "here")]
     here: bool,
     /// Skip the confirmation prompt, even if a service would lose its last node
     #[arg(long)]
@@ -113,15 +113,15 @@ pub(crate) struct ClearOverrideArgs {
     targets: Vec<String>,
     /// Reason to record in the audit log
     #[arg(
-        long,
-        visible_alias = "reason",
+        long = "reason",
+        visible_alias = "why",
         value_name = "REASON",
         default_value = "",
         hide_default_value = true
     )]
     why: String,
-    /// Clear only an override that was set with --here
-    #[arg(long, visible_alias = "local")]
+    /// Clear only an override that was set with --local
+    #[arg(long = "local", visible_alias = "here")]
     here: bool,
     #[command(flatten)]
     change: ChangeArgs,

@@ -37,13 +37,13 @@ pub(crate) struct RecordsArgs {
     #[arg(long, requires = "name")]
     remove: bool,
     /// Also delete records at all names below NAME, for example after decommissioning a cluster
-    #[arg(long, visible_alias = "recursive", requires_all = ["remove", "by"])]
+    #[arg(long = "recursive", visible_alias = "below", requires_all = ["remove", "by"])]
     below: bool,
     /// Reason to record in the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON", requires = "remove")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON", requires = "remove")]
     why: Option<String>,
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, visible_alias = "user", value_name = "USER", requires = "remove")]
+    #[arg(long = "user", visible_alias = "who", value_name = "USER", requires = "remove")]
     who: Option<String>,
     /// Output format; `json` prints one object per line
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]

@@ -15,8 +15,8 @@ use steerdns_io::admin::requests::ReloadRequest;
 pub(crate) struct ReloadArgs {
     /// Reason to record in the audit log
     #[arg(
-        long,
-        visible_alias = "reason",
+        long = "reason",
+        visible_alias = "why",
         value_name = "REASON",
         default_value = "",
         hide_default_value = true
@@ -45,7 +45,7 @@ impl ReloadArgs {
         match self.change.post("/reload", &request) {
             Ok(reply) => self.change.print_outcome(&reply),
             Err(ControlError::Rejected(diagnostics)) => {
-                eprint!("{diagnostics}");
+                eprintln!("{}", diagnostics.trim_end());
                 report_failure("reload failed; the server is still running the last known good configuration")
             }
             Err(error) => report_failure(error),

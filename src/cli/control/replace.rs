@@ -30,8 +30,8 @@ const MAX_FAILED_POLLS: usize = 20;
 pub(crate) struct ReplaceArgs {
     /// Reason to record in the audit log
     #[arg(
-        long,
-        visible_alias = "reason",
+        long = "reason",
+        visible_alias = "why",
         value_name = "REASON",
         default_value = "",
         hide_default_value = true

@@ -18,10 +18,10 @@ pub(crate) struct RollbackArgs {
     #[arg(long)]
     resume: bool,
     /// Reason to show in status output and the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON", required_unless_present = "resume")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON", required_unless_present = "resume")]
     why: Option<String>,
     /// Apply to this nameserver only, not to the rest of its fleet
-    #[arg(long, visible_alias = "local")]
+    #[arg(long = "local", visible_alias = "here")]
     here: bool,
     /// Roll back even if doing so replaces a non-empty file with an empty one
     #[arg(long, visible_alias = "allow-destructive")]

@@ -13,7 +13,7 @@ use steerdns_io::admin::requests::WithdrawalRequest;
 #[derive(Debug, clap::Args)]
 pub(crate) struct WithdrawArgs {
     /// Reason to show in status output and the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
     why: String,
     #[command(flatten)]
     change: ChangeArgs,
@@ -32,7 +32,7 @@ impl WithdrawArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct AnnounceArgs {
     /// Reason to record in the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
     why: Option<String>,
     #[command(flatten)]
     change: ChangeArgs,

@@ -16,7 +16,7 @@ use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_server::Server;
 
 pub(crate) const CARRIER_GEOFEED: &str = "\
-# A fictional carrier in Perth with a slow route to Jakarta. Type `learn` to move its clients to Singapore.
+# A fictional carrier in Perth with a slow route to Singapore. Type `learn` to move its clients to Jakarta.
 1.129.0.0/16,AU,AU-WA,Perth,
 ";
 
@@ -25,8 +25,8 @@ type NetworkRtts = (&'static [&'static str], &'static [(&'static str, u32)]);
 
 /// The fictional round-trip times in the access log.
 const SAMPLE_RTTS: [NetworkRtts; 4] = [
-    (&["1.129.0", "1.129.1", "1.129.2"], &[("jkt", 160), ("sin", 62), ("bkk", 115)]),
-    (&["1.128.0", "1.128.1", "1.128.2", "1.128.3", "1.128.4"], &[("jkt", 88), ("sin", 108), ("bkk", 138)]),
+    (&["1.129.0", "1.129.1", "1.129.2"], &[("sin", 190), ("jkt", 62), ("bkk", 145)]),
+    (&["1.128.0", "1.128.1", "1.128.2", "1.128.3", "1.128.4"], &[("sin", 130), ("jkt", 148), ("bkk", 172)]),
     (&["196.25.0", "196.25.1", "196.25.2"], &[("gru", 330), ("lhr", 165), ("cdg", 170), ("fra", 175)]),
     (&["49.32.0", "49.32.1", "49.32.2"], &[("bkk", 95), ("sin", 60)]),
 ];

@@ -58,6 +58,12 @@ impl MockNodeSet {
         keys.iter().filter_map(|key| mocks.get(key)).for_each(|node| node.set_state(state));
     }
 
+    /// `load` is the fraction of the cluster's capacity that is in use.
+    pub(crate) fn set_load(&self, cluster: &str, load: f64) {
+        let mocks = self.lock_nodes();
+        mocks.iter().filter(|((key, _), _)| **key == *cluster).for_each(|(_, node)| node.set_load(load));
+    }
+
     fn lock_nodes(&self) -> MutexGuard<'_, BTreeMap<MockNodeKey, MockNode>> {
         lock_ignore_poison(&self.nodes)
     }

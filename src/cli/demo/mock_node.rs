@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -35,20 +36,26 @@ pub(crate) struct MockNode {
     /// The loopback sockets that the nameserver probes, one for each address of the node.
     pub(crate) addresses: Vec<SocketAddr>,
     state: Arc<watch::Sender<MockNodeState>>,
+    load_percent: Arc<AtomicU32>,
 }
 
 impl MockNode {
     /// Listens on a free TCP port of each address in `hosts`.
     pub(crate) async fn start(hosts: impl Iterator<Item = std::net::IpAddr>) -> io::Result<MockNode> {
         let state = Arc::new(watch::Sender::new(MockNodeState::Alive));
-        let mut addresses = Vec::new();
+        let (mut addresses, load_percent) = (Vec::new(), Arc::<AtomicU32>::default());
         for host in hosts {
             let listener = TcpListener::bind((host, 0)).await?;
             let address = listener.local_addr()?;
             addresses.push(address);
-            tokio::spawn(run_listener(listener, address, state.subscribe()));
+            tokio::spawn(run_listener(listener, address, state.subscribe(), Arc::clone(&load_percent)));
         }
-        Ok(MockNode { addresses, state })
+        Ok(MockNode { addresses, state, load_percent })
+    }
+
+    /// The node reports its load in the ORCA header of its health page.
+    pub(crate) fn set_load(&self, load: f64) {
+        self.load_percent.store((100.0 * load).round() as u32, Ordering::Relaxed);
     }
 
     pub(crate) fn set_state(&self, state: MockNodeState) {
@@ -58,7 +65,12 @@ impl MockNode {
 
 /// Closes the port while the node is killed, stops accepting while it is frozen, and binds `address` again
 /// when it is revived.
-async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: watch::Receiver<MockNodeState>) {
+async fn run_listener(
+    listener: TcpListener,
+    address: SocketAddr,
+    mut state: watch::Receiver<MockNodeState>,
+    load_percent: Arc<AtomicU32>,
+) {
     let mut listening = Some(listener);
     loop {
         let current = *state.borrow_and_update();
@@ -83,10 +95,10 @@ async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: wat
         tokio::select! {
             accepted = listener.accept(), if current == MockNodeState::Alive => {
                 if let Ok((stream, _)) = accepted {
-                    let mut state = state.clone();
+                    let (mut state, load_percent) = (state.clone(), load_percent.load(Ordering::Relaxed));
                     tokio::spawn(async move {
                         tokio::select! {
-                            _ = timeout(CONNECTION_TIMEOUT, handle_connection(stream)) => {}
+                            _ = timeout(CONNECTION_TIMEOUT, handle_connection(stream, load_percent)) => {}
                             _ = state.wait_for(|state| *state != MockNodeState::Alive) => {}
                         }
                     });
@@ -102,18 +114,25 @@ async fn run_listener(listener: TcpListener, address: SocketAddr, mut state: wat
 }
 
 /// Serves RTMP if the first byte is 3 (the RTMP version), and HTTP otherwise.
-async fn handle_connection(mut stream: TcpStream) -> io::Result<()> {
+async fn handle_connection(mut stream: TcpStream, load_percent: u32) -> io::Result<()> {
     let first = stream.read_u8().await?;
-    if first == 3 { serve_rtmp(stream).await } else { serve_http(stream).await }
+    if first == 3 { serve_rtmp(stream).await } else { serve_http(stream, load_percent).await }
 }
 
 /// Responds with a video segment under `/live`, and `ok` otherwise. The caller has already consumed the first
 /// byte.
-async fn serve_http(mut stream: TcpStream) -> io::Result<()> {
+async fn serve_http(mut stream: TcpStream, load_percent: u32) -> io::Result<()> {
     // `handle_connection` has consumed the first byte.
     match read_request_head(&mut stream).await?.starts_with("ET /live/") {
         true => send_response(stream, "video/mp4", VIDEO_SEGMENT).await,
-        false => send_response(stream, "text/plain", b"ok\n").await,
+        false => {
+            let load = f64::from(load_percent) / 100.0;
+            let response = format!(
+                "HTTP/1.1 200 OK\r\nEndpoint-Load-Metrics: TEXT application_utilization={load}\r\nContent-Length: 3\r\n\
+                 Access-Control-Allow-Origin: *\r\nConnection: close\r\n\r\nok\n"
+            );
+            stream.write_all(response.as_bytes()).await
+        }
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod learn;
 pub(crate) mod mock_cluster;
 pub(crate) mod mock_node;
 pub(crate) mod player;
+mod viewers;
 
 use std::cell::Cell;
 use std::io;
@@ -42,7 +43,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Run a local demo with 12 clusters that you can query with dig.
 ///
-/// Simulates clusters on five continents, with a mock server for each node, and runs the nameserver on
+/// Simulates clusters on five continents, with a mock server for each node and viewers around the world, and runs the nameserver on
 /// 127.0.0.1:5300 and [::1]:5300. Query it with dig, kill a node, and watch the node drop out of DNS
 /// responses.
 #[allow(rustdoc::broken_intra_doc_links, reason = "help text: `[::1]` is an address")]
@@ -76,6 +77,13 @@ impl DemoArgs {
                             player,
                             Arc::clone(server.snapshot_cell()),
                             *steering,
+                        ));
+                    }
+                    if let Some(address) = server.addresses().first() {
+                        tokio::spawn(viewers::send_queries(
+                            *address,
+                            Arc::clone(server.snapshot_cell()),
+                            Arc::clone(&nodes),
                         ));
                     }
                     run_prompt(&server, &nodes, &demo_dir).await;

@@ -32,8 +32,8 @@ pub(crate) struct LiveDrillArgs {
     real: bool,
     /// Duration of the live drill, at most 10m
     #[arg(
-        long = "for",
-        visible_alias = "duration",
+        long = "duration",
+        visible_alias = "for",
         value_name = "DURATION",
         default_value = "60s",
         requires = "real"
@@ -46,10 +46,10 @@ pub(crate) struct LiveDrillArgs {
     #[arg(long, requires = "real")]
     force: bool,
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, visible_alias = "user", value_name = "USER", requires = "real")]
+    #[arg(long = "user", visible_alias = "who", value_name = "USER", requires = "real")]
     who: Option<String>,
     /// Reason to record in the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON", requires = "real")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON", requires = "real")]
     why: Option<String>,
 }
 

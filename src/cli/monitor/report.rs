@@ -56,7 +56,7 @@ pub(crate) struct ReportArgs {
     #[arg(long, visible_alias = "include", value_name = "PATH")]
     with: Vec<PathBuf>,
     /// Do not fetch history from the other nameservers in the fleet
-    #[arg(long, visible_alias = "local")]
+    #[arg(long = "local", visible_alias = "here")]
     here: bool,
     /// Use only the histories passed with --with
     #[arg(long, requires = "with", conflicts_with = "here")]

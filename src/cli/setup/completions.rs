@@ -61,13 +61,18 @@ fn set_default_format(command: clap::Command, format: &'static str) -> clap::Com
     if command.get_name() == "schema" {
         return command;
     }
+    let is_status =
+        command.get_name() == "status" && command.get_arguments().any(|flag| flag.get_id() == "check");
     let accepts =
         |flag: &clap::Arg| flag.get_possible_values().iter().any(|value| value.matches(format, false));
     command
-        .mut_args(
-            |flag| {
-                if flag.get_id() == "format" && accepts(&flag) { flag.default_value(format) } else { flag }
-            },
-        )
+        .mut_args(|flag| {
+            match flag.get_id() == "format" && accepts(&flag) {
+                // A monitoring system expects the plugin's line, whatever the environment.
+                true if is_status => flag.default_value(format).default_value_if("check", "true", None),
+                true => flag.default_value(format),
+                false => flag,
+            }
+        })
         .mut_subcommands(|subcommand| set_default_format(subcommand, format))
 }

@@ -52,7 +52,7 @@ pub(crate) struct ImportArgs {
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Directory to write steerdns.toml and zones/ to
-    #[arg(long, visible_alias = "output-dir", value_name = "DIR", default_value = "imported")]
+    #[arg(long = "output-dir", visible_alias = "into", value_name = "DIR", default_value = "imported")]
     into: PathBuf,
     /// Overwrite existing files
     #[arg(long)]
@@ -180,7 +180,7 @@ impl ImportArgs {
         if !existing.is_empty() && !self.force {
             let names = format_list(&existing[..existing.len().min(MAX_LISTED_FILES)], "and");
             return Err(format!(
-                "{names} would be overwritten: choose another directory with `--into`, or use `--force`"
+                "{names} would be overwritten: choose another directory with `--output-dir`, or use `--force`"
             ));
         }
         for (path, text) in files {

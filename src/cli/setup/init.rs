@@ -71,7 +71,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_enum, default_value_t = LanguageArg::En)]
     lang: LanguageArg,
     /// Directory to write steerdns.toml and zones/ to
-    #[arg(long, visible_alias = "output-dir", value_name = "DIR", default_value = ".")]
+    #[arg(long = "output-dir", visible_alias = "into", value_name = "DIR", default_value = ".")]
     into: PathBuf,
     /// Overwrite existing files, and back up each one as NAME.bak
     #[arg(long)]

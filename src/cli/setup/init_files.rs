@@ -17,7 +17,7 @@ pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p 
     match existing.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "{} would be overwritten: choose another directory with `--into`, or use `--force` to back up \
+            "{} would be overwritten: choose another directory with `--output-dir`, or use `--force` to back up \
              and replace existing files",
             format_list(&existing, "and")
         )),
@@ -61,7 +61,7 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
     let hint = match diagnostics.iter().all(is_in_generated_file) {
         true => "",
         false => {
-            "; move the existing zone files out of the directory, or choose another directory with `--into`"
+            "; move the existing zone files out of the directory, or choose another directory with `--output-dir`"
         }
     };
     let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);

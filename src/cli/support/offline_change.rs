@@ -16,10 +16,10 @@ use steerdns_io::state::{AUDIT_FILE, append_audit_entry};
 #[derive(Debug, clap::Args)]
 pub(crate) struct AttributionArgs {
     /// User to record in the audit log [default: the logged-in user]
-    #[arg(long, visible_alias = "user", value_name = "USER")]
+    #[arg(long = "user", visible_alias = "who", value_name = "USER")]
     who: Option<String>,
     /// Reason to record in the audit log
-    #[arg(long, visible_alias = "reason", value_name = "REASON")]
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
     why: Option<String>,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct StateDirAccess<'s> {
 }
 
 impl AttributionArgs {
-    /// Returns `--who` or else the login name, and the current user ID.
+    /// Returns `--user` or else the login name, and the current user ID.
     pub(crate) fn actor(&self) -> AuditActor {
         let origin = format!("uid {}", rustix::process::getuid().as_raw());
         let name = sanitize_text(&self.who.clone().unwrap_or_else(login_name));

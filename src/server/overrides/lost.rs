@@ -101,9 +101,9 @@ fn format_override_command(target: &str, request: &OverrideRequest, remaining: O
     let is_plain = target.chars().all(|c| c.is_ascii_alphanumeric() || "-/:".contains(c));
     let target = if is_plain { target.to_owned() } else { shell_quote(target) };
     let for_flag = remaining.map_or_else(String::new, |remaining| {
-        format!(" --for {}", duration::format_duration(Duration::from_secs(remaining.as_secs().max(1))))
+        format!(" --duration {}", duration::format_duration(Duration::from_secs(remaining.as_secs().max(1))))
     });
-    let here_flag = if request.here { " --here" } else { "" };
+    let here_flag = if request.here { " --local" } else { "" };
     let at_flag =
         if request.at.is_empty() { String::new() } else { format!(" --at {}", shell_quote(&request.at)) };
     format!(
@@ -160,9 +160,9 @@ mod tests {
             .map(|((target, _), (request, remaining))| format_override_command(target, request, *remaining))
             .collect();
         let expected = [
-            "steerdns down fra --for 1h --reason 'ana'\\''s disk'",
-            "steerdns drain gru --for 30m --reason 'ana'\\''s disk'",
-            "steerdns drain iad --at '2027-01-15 10:00' --for 1h --reason 'ana'\\''s disk'",
+            "steerdns down fra --duration 1h --reason 'ana'\\''s disk'",
+            "steerdns drain gru --duration 30m --reason 'ana'\\''s disk'",
+            "steerdns drain iad --at '2027-01-15 10:00' --duration 1h --reason 'ana'\\''s disk'",
             "steerdns drain sin/sin-1 --reason 'ana'\\''s disk'",
         ];
         assert_eq!(commands, expected);

@@ -292,7 +292,7 @@ pub(crate) fn prepare_change(
                     ))
                 }
                 None if existing.is_empty() && scope == ClearScope::Local => {
-                    Err(AdminError::not_found("this nameserver has no local overrides (set with `--here`)"))
+                    Err(AdminError::not_found("this nameserver has no local overrides (set with `--local`)"))
                 }
                 None if existing.is_empty() => Err(AdminError::not_found("no overrides are set")),
                 None => Err(AdminError::not_found(format!(

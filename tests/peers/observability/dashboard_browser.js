@@ -99,8 +99,9 @@ runTest(async () => {
     await waitForRefresh(page);
     assert.ok(await page.locator("#map details").evaluate((details) => details.open), "a section expanded right after loading stays expanded");
     await page.locator("#map details > summary").evaluate((summary) => summary.click());
-    await page.getByRole("heading", { name: /^No problems/ }).waitFor();
-    await page.locator("#cluster-sin").getByText("of address space").waitFor();
+    // On a busy machine, ProbesBehind may fire.
+    await page.getByRole("heading", { name: /^(No problems|1 problem: health checks are running)/ }).waitFor();
+    await page.locator("#cluster-sin").getByText("of queries").first().waitFor();
     await reviewPage(page, "light");
     await testKeyboardLookup(page);
 

@@ -12,7 +12,7 @@ pub(super) fn json_str(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Renders a shell command. It wraps only at spaces, never inside a flag such as `--for`.
+/// Renders a shell command. It wraps only at spaces, never inside a flag such as `--duration`.
 pub(super) fn render_command(line: &str) -> Markup {
     html! { code { @for (index, arg) in line.split(' ').enumerate() { @if index > 0 { " " } span.word { (arg) } } } }
 }

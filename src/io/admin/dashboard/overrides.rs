@@ -24,7 +24,7 @@ pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterSta
     html! {
         (render_heading("Overrides", "/overrides"))
         @if entries.is_empty() {
-            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain CLUSTER/NODE --for 30m --reason 'new kernel'")) }
+            p.quiet { "No overrides. To remove a node from rotation, run " (render_command("steerdns drain CLUSTER/NODE --duration 30m --reason 'new kernel'")) }
         } @else {
             table.rows {
                 thead { tr { th scope="col" { "Target" } th scope="col" { "Override" } (controls.render_header()) } }

@@ -1,0 +1,108 @@
+//! The demo's viewers. They query the nameserver from networks around the world, and load the nodes that they get.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UdpSocket;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::mock_cluster::MockNodeSet;
+use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_core::dns::wire::client::OutgoingQuery;
+use steerdns_core::dns::wire::edns::ClientSubnet;
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
+
+const SERVICE: &str = "play.live.example.com.";
+/// The first two bytes of a network, and how many of its /24s have viewers.
+const NETWORKS: [([u8; 2], u8); 23] = [
+    ([175, 139], 20), // Malaysia
+    ([118, 200], 10), // Singapore
+    ([49, 32], 20),   // India
+    ([112, 198], 10), // Philippines
+    ([36, 68], 15),   // Indonesia
+    ([171, 96], 20),  // Thailand
+    ([14, 160], 15),  // Vietnam
+    ([73, 0], 25),    // United States
+    ([68, 32], 15),   // United States
+    ([24, 5], 35),    // United States
+    ([142, 112], 15), // Canada
+    ([189, 128], 10), // Mexico
+    ([79, 192], 30),  // Germany
+    ([79, 0], 15),    // Italy
+    ([78, 160], 10),  // Turkey
+    ([86, 128], 30),  // United Kingdom
+    ([196, 25], 5),   // South Africa
+    ([90, 0], 20),    // France
+    ([83, 32], 10),   // Spain
+    ([177, 32], 20),  // Brazil
+    ([179, 96], 15),  // Brazil
+    ([181, 0], 8),    // Argentina
+    ([190, 160], 4),  // Chile
+];
+/// How many viewers each /24 stands for, in the unit of the clusters' `capacity`.
+const VIEWERS_PER_SUBNET: f64 = 180.0;
+/// Each subnet then queries about once per TTL.
+const QUERY_INTERVAL: Duration = Duration::from_millis(12);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Spreads the subnets of each network over a round. It must not divide their total.
+const STRIDE: usize = 37;
+
+/// Runs until the demo ends, or fails if it cannot open a socket.
+pub(super) async fn send_queries(
+    server: SocketAddr,
+    snapshots: Arc<SnapshotCell>,
+    nodes: Arc<MockNodeSet>,
+) -> io::Result<()> {
+    let socket = UdpSocket::bind(SocketAddr::new(server.ip(), 0)).await?;
+    socket.connect(server).await?;
+    let name = Name::parse(SERVICE, None).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let subnets = NETWORKS.iter().flat_map(|([first, second], count)| {
+        (128..128 + count).map(|third| ClientSubnet::new(Ipv4Addr::new(*first, *second, third, 0).into(), 24))
+    });
+    let mut queries: Vec<_> =
+        subnets.map(|subnet| OutgoingQuery::new(&name, rtype::A, subnet.as_ref())).collect();
+    let mut answers: Vec<Option<IpAddr>> = vec![None; queries.len()];
+    let mut ticks = interval(QUERY_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for (index, id) in (0..queries.len()).cycle().zip((0..=u16::MAX).cycle()) {
+        ticks.tick().await;
+        let subnet = index * STRIDE % answers.len();
+        let answer = timeout(QUERY_TIMEOUT, resolve(&socket, &mut queries[subnet], id)).await;
+        answers[subnet] = answer.ok().flatten();
+        if index % 50 == 0 {
+            report_loads(&answers, &snapshots, &nodes);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the first address in the answer.
+async fn resolve(socket: &UdpSocket, query: &mut OutgoingQuery, id: u16) -> Option<IpAddr> {
+    socket.send(query.encode_with_id(id.to_be_bytes())).await.ok()?;
+    let mut buffer = [0; 1232];
+    loop {
+        let length = socket.recv(&mut buffer).await.ok()?;
+        // A late response to an earlier query does not match.
+        if let Ok(response) = query.parse_response(&buffer[..length]) {
+            return <[u8; 4]>::try_from(response.records.first()?.rdata).ok().map(IpAddr::from);
+        }
+    }
+}
+
+fn report_loads(answers: &[Option<IpAddr>], snapshots: &SnapshotCell, nodes: &MockNodeSet) {
+    let mut viewers: HashMap<IpAddr, f64> = HashMap::new();
+    for address in answers.iter().flatten() {
+        *viewers.entry(*address).or_default() += VIEWERS_PER_SUBNET;
+    }
+    for cluster in &snapshots.load().plan.inventory.clusters {
+        let addresses = cluster.nodes.iter().flat_map(|node| &node.addresses);
+        let total: f64 = addresses.filter_map(|address| viewers.get(&address.ip)).sum();
+        if let Some(capacity) = cluster.capacity.filter(|capacity| *capacity > 0) {
+            nodes.set_load(&cluster.key, total / capacity as f64);
+        }
+    }
+}
