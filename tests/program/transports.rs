@@ -20,7 +20,7 @@ use steerdns_core::authority::answer::worker::{
 };
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::topology::cluster::IpFamily;
-use steerdns_net::deferred::{self, SlowPathJob};
+use steerdns_net::deferred;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
 use steerdns_net::{hickory, listen, udp_portable};

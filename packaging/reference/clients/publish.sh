@@ -4,14 +4,22 @@
 INPUT=${1:?} KEY=${2:?} PRIMARY=${3:?} BACKUP=$4
 
 probe() { nc -z -w 1 "$1" 1935 && echo "$1"; }
+failures=0
 while :; do
-  if read -r -t 1.2 host < <(probe "$PRIMARY") || read -r host < <(probe "${BACKUP:-$PRIMARY}"); then
+  first=$PRIMARY started=$SECONDS
+  ((++failures % 10)) || first=${BACKUP:-$PRIMARY}    # the primary may accept connections, but reject the stream
+  if read -r -t 1.2 host < <(probe "$first") || read -r host < <(probe "${BACKUP:-$PRIMARY}"); then
     while read -r message; do
       echo "$message" >&2
+      if [[ $message == *"No such file"* ]]; then exit 1; fi
       if [[ $message == *"timed out"* ]]; then kill -KILL $!; break; fi
     done < <(exec ffmpeg -nostdin -v error -re -i "$INPUT" -c copy -rw_timeout 1500000 -send_buffer_size 200000 \
       -f flv "rtmp://$host/live/$KEY" 2>&1)
     wait $! && break
+    ((SECONDS - started < 5)) || failures=0
+  else
+    echo "cannot connect to $PRIMARY $BACKUP" >&2
+    failures=0
   fi
   sleep 0.1
 done

@@ -330,7 +330,8 @@ static SERVICE: TableSchema = TableSchema {
             "",
             "A second hostname for clients that take a backup URL. It skips the client's first-choice cluster, and \
              returns the next one that is up, or a healthy fallback. If there is none, it returns the service's own \
-             answer. It has the service's settings, but no HTTPS, SVCB or SRV records.",
+             answer. It has the service's settings, but no HTTPS, SVCB or SRV records. It must be a wildcard if the \
+             service is one, and cannot be combined with `spread_answers`.",
         ),
         optional_key("answers", Integer(1, 64), "8", ANSWERS_DESCRIPTION),
         optional_key(

@@ -273,8 +273,13 @@ fn find_conflicting_names(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> HashSet<Name> {
     let records = RecordConflictIndex::new(zone);
-    let services: HashMap<&Name, &SourceSpan> =
-        zone.steering.services.iter().map(|service| (&service.owner.value, &service.owner.span)).collect();
+    let services: HashMap<&Name, &SourceSpan> = zone
+        .steering
+        .services
+        .iter()
+        .flat_map(|service| std::iter::once(&service.owner).chain(&service.backup))
+        .map(|name| (&name.value, &name.span))
+        .collect();
     let clusters: HashSet<&Name> = exposed.services.iter().map(|service| &service.owner.value).collect();
     let mut taken = HashSet::new();
     for (name, _) in &exposed.static_records {

@@ -1,8 +1,8 @@
 //! The publisher's table of the health of all targets of a Plan, as reported by the probe scheduler
 //! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
 
-pub(crate) mod other_family;
-mod records;
+mod other_family;
+pub(crate) mod records;
 pub mod transfer;
 
 use std::collections::HashMap;

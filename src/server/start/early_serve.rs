@@ -13,8 +13,6 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tokio::sync::mpsc;
-
 use crate::error::StartError;
 use crate::listeners::query_log::QueryTapSet;
 use crate::listeners::{BoundListeners, slow_path};

@@ -187,3 +187,22 @@ fn diff_reports_a_new_backup_cluster_but_no_moved_traffic() {
     let names: Vec<_> = report.moves.iter().flat_map(|group| &group.services).collect();
     assert_eq!((names, report.moved), (vec![&"play-backup.x.test.".to_owned()], 0.0));
 }
+
+#[test]
+fn diff_counts_the_clients_of_a_service_that_becomes_a_backup_name() {
+    let services = [
+        format!("{}[service.play-backup]\ncheck = \"edge\"\nclusters = [\"sin\"]\n", only(&[0, 1])),
+        format!("{BACKUP}{}", only(&[0, 1])),
+    ];
+    let versions = services.map(|service| {
+        let loaded = config_files(&service).load().unwrap();
+        (Snapshot::all_up(Arc::new(loaded.plan)), loaded.geo_data.build_location_table())
+    });
+    let [before, after] = versions.each_ref().map(|(snapshot, locations)| DiffSide {
+        snapshot,
+        locations,
+        zones: &[],
+        format_record: &render::format_record,
+    });
+    assert!(ChangeReport::new(&before, &after, None).moved > 0.99);
+}

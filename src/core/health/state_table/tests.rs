@@ -27,7 +27,7 @@ fn make_table(now: Instant) -> HealthTable {
 }
 
 fn verdict_names(table: &HealthTable) -> Vec<&'static str> {
-    table.target_ids().map(|id| table.status(id).effective.as_str()).collect()
+    table.target_ids().map(|id| table.entry(id).status.effective.as_str()).collect()
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::authority::snapshot::view::ServiceView;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
-use crate::steering::choose::{ClusterChoice, NoClusterReason};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
 use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
@@ -359,6 +359,12 @@ impl AnswerExplanation {
     /// Returns a suffix for the name of the chosen cluster.
     pub fn format_other_clusters(&self) -> String {
         match self.other_clusters.is_empty() {
+            true if self.reason == ChoiceReason::Backup.name() => {
+                match self.list.iter().any(|entry| Some(&entry.cluster) == self.cluster.as_ref()) {
+                    true => ", the next healthy cluster after the first choice".into(),
+                    false => ", the fallback, because no cluster after the first choice is up".into(),
+                }
+            }
             true => String::new(),
             false => format!(", with {} (spread_answers)", self.other_clusters.join(", ")),
         }

@@ -238,8 +238,9 @@ fn respond(
 #[test]
 fn every_member_of_a_fleet_behaves_like_a_single_server() {
     use NodeFault::{CertificateExpires, Drains, Overloaded, Refuses, Returns503, Slow, Warns};
-    // Each phase has its faults, its length in seconds, and text that the single server must then show.
-    let phases: [(&[(&str, NodeFault)], u64, &str); 11] = [
+    /// The faults, the length in seconds, and text that the single server must then show.
+    type Phase = (&'static [(&'static str, NodeFault)], u64, &'static str);
+    let phases: [Phase; 11] = [
         (&[], 1, "node sin-1 (Up"),
         (&[("sin", Refuses), ("fra/fra-1", Returns503), ("iad", Returns503)], 30, "connect: refused"),
         (&[], 8, ""),

@@ -38,15 +38,22 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
         let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
         let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
         let services = groups
-            .entry(MoveGroupKey { maps: [old.map, new.map], assignments, spread, is_backup: new.is_backup })
+            .entry(MoveGroupKey {
+                maps: [old.map, new.map],
+                assignments,
+                spread,
+                is_backup: old.is_backup && new.is_backup,
+            })
             .or_insert((new, BTreeMap::new()));
         services.1.entry(name.to_string()).or_default().push(new.rtype_name());
     }
     let moves = groups.into_iter().flat_map(
         |(
-            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, .. },
+            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, is_backup },
             (route, services),
         )| {
+            // A service that becomes a backup name does move its clients.
+            let route = &ServiceRoute { is_backup, ..*route };
             let [old, new] = [(before, maps[0]), (after, maps[1])]
                 .map(|(side, map)| &side.snapshot.plan.maps[usize::from(map)]);
             let has_same_split = old.policy_map.split == new.policy_map.split;
@@ -150,11 +157,8 @@ type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>
 
 /// Returns the routes that choose a cluster, by service name or backup name, and family.
 pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
-    let named = plan.routes.iter().filter_map(|route| {
-        (route.role != RouteRole::Passive)
-            .then(|| ((plan.route_name(route).clone(), route.family as u8), route))
-    });
-    named.collect()
+    let routes = plan.routes.iter().filter(|route| route.role != RouteRole::Passive);
+    routes.map(|route| ((plan.route_name(route).clone(), route.family as u8), route)).collect()
 }
 
 /// Counts the clients (IPv4 addresses or IPv6 /48s) in inclusive ranges of keys, which are the leading 64

@@ -44,6 +44,9 @@ impl ChangeReport {
         if parts.is_empty() {
             parts.push("no clients move to another cluster".into());
         }
+        if let Some(group) = self.moves.iter().find(|group| group.is_backup && group.moved.share > 0.0) {
+            parts.push(format!("the answers of the backup name {} change", group.format_names()));
+        }
         let mut text = parts.join("; ");
         let counts = [
             (self.records.len(), "RRset changed", "RRsets changed"),
