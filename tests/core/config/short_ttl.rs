@@ -226,10 +226,10 @@ fn every_check_is_valid_with_and_without_a_fleet() {
     let stream_checks = ["hls/a.m3u8", "flv/a.flv"];
     for check in connection_checks.into_iter().chain(stream_checks) {
         let mut files = init_files(check);
-        let notes = usize::from(stream_checks.contains(&check));
-        assert_eq!(severities(&files), vec![Severity::Note; notes], "{check}");
+        assert_eq!(severities(&files), [], "{check}");
         files.append("steerdns.toml", FLEET);
-        assert_eq!(severities(&files), [Severity::Note], "{check} in a fleet");
+        let notes = usize::from(connection_checks.contains(&check));
+        assert_eq!(severities(&files), vec![Severity::Note; notes], "{check} in a fleet");
     }
 }
 
@@ -254,7 +254,7 @@ fn check_that_is_too_slow_without_voting_is_rejected_with_the_derived_settings()
 fn explicit_detect_within_must_cover_the_voting_time() {
     let mut files = init_files("hls/a.m3u8");
     replace_text(&mut files, SERVICES_FILE, "detect_within = \"9s\"", "detect_within = \"7s\"");
-    assert_eq!(severities(&files), [Severity::Note]);
+    assert_eq!(severities(&files), []);
     files.append("steerdns.toml", FLEET);
     let error = files.load().err().unwrap();
     assert!(error.contains("raise `detect_within` to at least \"9s\""), "{error}");

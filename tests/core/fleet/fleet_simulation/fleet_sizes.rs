@@ -348,6 +348,10 @@ fn drill_fails_the_nodes_that_other_members_probe() {
         );
         assert_eq!([0, 1].map(|index| fleet.answers(index) == before), [!is_running, true]);
     }
+    assert_ne!(fleet.delegated_nodes(0), delegated, "the member saw the recovery with its own probes");
+    let now = fleet.time().instant;
+    fleet.members[0].publisher.set_drilled_nodes(&NodeKeys::new(), now);
+    fleet.run_for(5);
     assert_eq!(fleet.delegated_nodes(0), delegated);
 }
 

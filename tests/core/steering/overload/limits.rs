@@ -184,27 +184,22 @@ fn up_override_lifts_the_limit() {
 
 #[test]
 fn limit_survives_a_short_drain_while_the_failover_lasts() {
-    let cases = [
-        ("drain", 5, true, [31, 31]),
-        ("hold-down", 5, true, [31, 31]),
-        ("drain", 5, false, [31, 62]),
-        ("drain", 601, true, [64, 64]),
-    ];
+    let cases = [("drain", 5, true, [38, 38]), ("hold-down", 5, true, [38, 38]), ("drain", 5, false, [38, 64]), ("drain", 601, true, [64, 64])];
     for (action, secs, does_failover_last, expected) in cases {
         let mut sim = limited_server(&init_files(&REFERENCE));
+        run_with_latency(&mut sim, 5, 10);
+        assert_eq!(jakarta_slots(&sim.snapshot), 38);
         sim.apply_override(action, "jkt", None).unwrap();
         if !does_failover_last {
             sim.apply_override("hold-up", "sin", None).unwrap();
         }
         run_with_latency(&mut sim, secs, 10);
         sim.apply_override("clear", "jkt", None).unwrap();
-        let first = jakarta_slots(&sim.snapshot);
-        run_with_latency(&mut sim, 16, 10);
-        let later = jakarta_slots(&sim.snapshot);
-        assert!(
-            first == expected[0] && (expected[1]..expected[1] + 8).contains(&later),
-            "{action} {secs}: {first} {later}"
-        );
+        let slots = [0, 16].map(|secs| {
+            run_with_latency(&mut sim, secs, 10);
+            jakarta_slots(&sim.snapshot)
+        });
+        assert_eq!(slots, expected, "{action} for {secs} s");
     }
 }
 
