@@ -287,7 +287,9 @@ fn headline_reports_what_is_down_and_the_impact_on_viewers() {
     assert!(active.contains("critical") && !resolved.contains("critical"), "{problems}");
     let partly = render_with_status(status, Ok(CoverageMap { unanswered: 0.12, ..map }));
     assert!(
-        partly.contains("Clients in 12% of the address space get no answer for play.live.example.com A.")
+        partly.contains(
+            "Clients in 12% of the address space get no answer for play.live.example.com over IPv4."
+        )
     );
 }
 

@@ -302,6 +302,7 @@ fn name_now_covered_by_a_wildcard_is_not_reported_as_removed() {
     let repo = small_example_repo();
     let dir = repo.path();
     replace_in_file(dir, SERVICES_FILE, "[service.play]", "[service.\"*\"]");
+    replace_in_file(dir, SERVICES_FILE, "backup = \"play-backup\"\n", "");
     let output = run_diff(dir, &[&GATE_FLAGS[..], &["--format", "json"]].concat());
     let json: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(json["gone"], json!([]), "{json:#}");

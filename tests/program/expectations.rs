@@ -61,17 +61,17 @@ fn example_meets_its_expectations() {
 #[test]
 fn failed_expectation_is_reported_with_the_reason() {
     let dir = copy_example();
-    let text = "[[expect]]\nname = \"www\"\nclient = \"175.139.142.9\"\ndown = [\"sin\"]\ngets = [\"jkt\"]\n";
+    let text = "[[expect]]\nname = \"www\"\nclient = \"175.139.142.9\"\ndown = [\"sin\"]\ngets = [\"sgn\"]\n";
     fs::write(dir.path().join(EXPECTATIONS_FILE), text).unwrap();
     let output = run_steerdns(&["check"], &dir.path().join("steerdns.toml"));
     let report = combined_output(&output);
     assert!(!output.status.success());
     for expected in [
-        "error: `www.live.example.com.` A with `sin` down: expected `jkt`, but 175.139.142.0/24 gets `sgn`",
+        "error: `www.live.example.com.` A with `sin` down: expected `sgn`, but 175.139.142.0/24 gets `jkt`",
         "live.example.com.expect.toml:5:8",
-        "5 | gets = [\"jkt\"]",
+        "5 | gets = [\"sgn\"]",
         "= note: place continent AS, country MY",
-        "= note: policy everywhere: sin 6ms down 0/3, sgn 21ms up 2/2",
+        "= note: policy everywhere: sin 7ms down 0/3, jkt 22ms up 2/2",
     ] {
         assert!(report.contains(expected), "{expected} is not in:\n{report}");
     }
@@ -95,9 +95,9 @@ fn expectation_covers_all_matching_clients_unless_a_share_is_set() {
     let expected = [
         "8:8: warning: cannot evaluate this expectation: no matching clients in any geolocation source",
         "12:8: error: `play.live.example.com.` A: expected all matching clients to get `region:europe`, \
-         but the actual share is 50%; for example, 175.136.192.0/24 gets `sin`",
+         but the actual share is 50%; for example, 175.136.0.0/24 gets `sin`",
         "21:8: error: `play.live.example.com.` A: expected at least 60% of matching clients to get \
-         `region:europe`, but the actual share is 50%; for example, 175.136.192.0/24 gets `sin`",
+         `region:europe`, but the actual share is 50%; for example, 175.136.0.0/24 gets `sin`",
     ];
     assert_eq!(lines[..3], expected, "{lines:#?}");
     assert!(

@@ -150,9 +150,7 @@ fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
         "{output}"
     );
     let new = dir.path().join("new");
-    let notes = check_diagnostics(&new);
-    let is_accepted_delay = |note: &String| note.contains("note: ") && note.contains("`detect_within`");
-    assert!(notes.len() == 2 && notes.iter().all(is_accepted_delay), "one for each stream check: {notes:?}");
+    assert_eq!(check_diagnostics(&new), [""; 0]);
     let clusters = read_file(&new, "zones/clusters.toml");
     for part in
         ["# 广州；", "can-2 = [\"192.0.2.3\"]", "place = \"San José, CR\"", "path = \"/ok?x=\\\"1\\\"\""]
@@ -182,8 +180,7 @@ fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
     let flags = "--cluster sin=192.0.2.1+2001:db8::1,192.0.2.2+2001:db8::2 --service play=hls/a.m3u8 --service ingest=rtmp";
     let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
     assert_eq!(code, 0, "{output}");
-    // The only finding is the note that the stream check takes longer than the TTL.
-    assert_eq!(check_diagnostics(dir.path()).len(), 1);
+    assert_eq!(check_diagnostics(dir.path()), [""; 0]);
     let services = read_file(dir.path(), "zones/live.example.com.toml");
     let is_sticky = |name: &str| {
         let table = services.split("[service.").find(|table| table.starts_with(name)).unwrap();

@@ -136,7 +136,8 @@ pub(crate) fn rows_by_node<'v>(
         let counting_check = target.clients.map(|_| &target.check);
         let problem =
             (target.display_state().display_name(), cause, &target.warning, is_held_down, counting_check);
-        let index = *row_indexes.entry((cluster, &target.node, problem)).or_insert(rows.len());
+        let notices = (target.certificate_notice(), target.follows_other_family);
+        let index = *row_indexes.entry((cluster, &target.node, problem, notices)).or_insert(rows.len());
         match rows.get_mut(index) {
             None => rows.push(row),
             Some(first) => {

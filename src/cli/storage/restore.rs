@@ -33,7 +33,7 @@ pub(crate) struct RestoreArgs {
     replace: bool,
     /// Allow restoring files to this directory, in addition to /var/lib/steerdns and the directory that
     /// contains steerdns.toml; may be repeated
-    #[arg(long = "state-dir", visible_alias = "into", value_name = "DIR")]
+    #[arg(long, visible_alias = "state-dir", value_name = "DIR")]
     into: Vec<PathBuf>,
     #[command(flatten)]
     attribution: AttributionArgs,
@@ -101,7 +101,7 @@ impl RestoreArgs {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             output += &format!(
                 "skipped `{path}`: either the certificate or key already exists (use `--replace`), or the \
-                 directory is not an allowed destination (use `--state-dir {directory}`)\n"
+                 directory is not an allowed destination (use `--into {directory}`)\n"
             );
         }
         for path in plan.missing_databases() {

@@ -267,7 +267,8 @@ fn reject_duplicate_zones(zones: &[ImportedZone], diagnostics: &mut Vec<Diagnost
         let diagnostic =
             Diagnostic::error(zone.span.clone(), message).with_related(other.clone(), "also defined here");
         diagnostics.push(
-            diagnostic.with_hint("import the two zones separately, into different directories (`--into`)"),
+            diagnostic
+                .with_hint("import the two zones separately, into different directories (`--output-dir`)"),
         );
     }
 }

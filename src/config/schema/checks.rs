@@ -164,7 +164,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "expires_within",
         Duration("0s", "365d"),
         "14d",
-        "Alert if the certificate, or an intermediate certificate that it needs, expires within this time. The \
+        "Alert if the certificate, or an intermediate that links it to a trusted root, expires within this time. The \
          default is capped at a sixth of the certificate's lifetime. `0s` disables the alert.",
     )
     .for_kinds(TLS_KINDS),

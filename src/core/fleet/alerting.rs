@@ -23,7 +23,7 @@ use crate::base::time::CurrentTime;
 use crate::observability::alert::active::ActiveAlerts;
 use crate::observability::alert::batch::ConditionBatch;
 use crate::observability::alert::condition::AlertCondition;
-use crate::observability::alert::evaluate::HealthConditions;
+use crate::observability::alert::evaluate::{HealthConditions, is_back_in_rotation};
 use crate::observability::alert::expiry::{certificate_expiry_conditions, override_expiry_conditions};
 use crate::observability::alert::flapping::FlapMonitor;
 use crate::observability::alert::incident_keys::OpenIncidents;
@@ -31,7 +31,6 @@ use crate::observability::alert::manager::{AlertManager, StoredAlert};
 use crate::observability::alert::notification::{Alert, Notification};
 use crate::observability::alert::timing::AlertTiming;
 use crate::observability::alert::traffic_share::add_traffic_shares;
-use crate::observability::shares::is_out_of_rotation;
 
 /// How long the conditions of an unchanged snapshot are reused. Some conditions arise only because time passes.
 const CONDITION_CACHE_TTL: Duration = Duration::from_secs(5);
@@ -191,9 +190,7 @@ impl AlertCoordinator {
         let mut batches = health.nodes.clone();
         batches.extend([Arc::clone(certificates), others.into()]);
         self.manager.update_batches(batches, unix_time);
-        let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
-        let serving = clusters.filter(|(_, pools)| !is_out_of_rotation(pools));
-        self.manager.set_serving_clusters(serving.map(|(cluster, _)| Arc::clone(&cluster.key)).collect());
+        self.manager.check_recoveries(|key| is_back_in_rotation(snapshot, key));
     }
 }
 

@@ -124,6 +124,11 @@ impl LocalResult {
             .then(|| (self.record.status.since, self.record.cause()))
     }
 
+    /// For the alerts about this server's connectivity.
+    pub(crate) fn is_unprobeable(&self) -> bool {
+        self.is_unprobeable
+    }
+
     /// For the other members.
     pub(crate) fn shared_details(&self, is_starting: bool, time: CurrentTime) -> SharedDetails {
         let mut details = SharedDetails::from_record(&self.record, is_starting, time);

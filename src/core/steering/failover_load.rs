@@ -20,8 +20,10 @@ pub struct AnswerTotals {
     failed_over: u64,
 }
 
-/// Totals by cluster key.
-pub type AnswersByCluster = BTreeMap<Arc<str>, AnswerTotals>;
+/// The keys of a cluster and a health check. The check is `None` for the services that share their counters.
+pub type CountedPool = (Arc<str>, Option<Arc<str>>);
+/// A busy playback service must not hide a failover of an ingest service, which has its own check and limit.
+pub type AnswersByPool = BTreeMap<CountedPool, AnswerTotals>;
 
 impl AnswerTotals {
     pub fn add(&mut self, reason: ChoiceReason, count: u64) {
@@ -34,7 +36,7 @@ impl AnswerTotals {
 
 #[derive(Debug, Default)]
 pub(crate) struct FailoverLoad {
-    clusters: BTreeMap<Arc<str>, RecentAnswers>,
+    pools: BTreeMap<CountedPool, RecentAnswers>,
     updated_at: Option<Instant>,
 }
 
@@ -52,13 +54,13 @@ impl RecentAnswers {
 }
 
 impl FailoverLoad {
-    /// Returns whether [`FailoverLoad::is_noticeable`] has changed for any cluster.
-    pub(crate) fn update(&mut self, answers: AnswersByCluster, now: Instant) -> bool {
+    /// Returns whether [`FailoverLoad::is_noticeable`] has changed for any pool.
+    pub(crate) fn update(&mut self, answers: AnswersByPool, now: Instant) -> bool {
         let elapsed = now.saturating_duration_since(self.updated_at.replace(now).unwrap_or(now));
         let decay = (-elapsed.div_duration_f64(DECAY_TIME)).exp();
         let mut has_changed = false;
-        for (cluster, totals) in answers {
-            let recent = self.clusters.entry(cluster).or_default();
+        for (pool, totals) in answers {
+            let recent = self.pools.entry(pool).or_default();
             let before = *recent;
             let new_answers = totals.all.saturating_sub(before.totals.all) as f64;
             let kept = (before.all * decay).max(before.all.min(MIN_ANSWERS - new_answers));
@@ -73,8 +75,10 @@ impl FailoverLoad {
     }
 
     /// Returns `None` if there are too few answers to tell.
-    pub(crate) fn is_noticeable(&self, cluster: &str) -> Option<bool> {
-        self.clusters.get(cluster)?.is_noticeable()
+    pub(crate) fn is_noticeable(&self, cluster: &Arc<str>, check: &Arc<str>) -> Option<bool> {
+        let counted =
+            |check: Option<Arc<str>>| self.pools.get(&(Arc::clone(cluster), check))?.is_noticeable();
+        counted(Some(Arc::clone(check))).max(counted(None))
     }
 }
 
@@ -88,7 +92,7 @@ mod tests {
         for (rate, secs) in [(1, 400), (1000, 120)] {
             let (mut load, mut totals, mut now) =
                 (FailoverLoad::default(), AnswerTotals::default(), Instant::now());
-            assert_eq!(load.is_noticeable("sin"), None);
+            assert_eq!(load.is_noticeable(&"sin".into(), &"play".into()), None);
             for (percent, expected) in [(0, false), (20, true), (2, false), (100, true)] {
                 for second in 0..secs {
                     for answer in second * rate..(second + 1) * rate {
@@ -96,9 +100,13 @@ mod tests {
                         totals.add(if is_moved { ChoiceReason::Next } else { ChoiceReason::Load }, 1);
                     }
                     now += Duration::from_secs(1);
-                    load.update(AnswersByCluster::from([("sin".into(), totals)]), now);
+                    load.update(AnswersByPool::from([(("sin".into(), Some("play".into())), totals)]), now);
                 }
-                assert_eq!(load.is_noticeable("sin"), Some(expected), "{percent}% of {rate} per second");
+                assert_eq!(
+                    load.is_noticeable(&"sin".into(), &"play".into()),
+                    Some(expected),
+                    "{percent}% of {rate} per second"
+                );
             }
         }
     }

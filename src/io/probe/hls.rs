@@ -38,10 +38,12 @@ pub(super) async fn probe_hls(
 ) -> Result<(), ProbeError> {
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
     let stored = lock_ignore_poison(&probe.target_state.hls_session).clone();
-    let mut resumed = stored.filter(|session| session.started.elapsed() < MAX_SESSION_AGE);
+    let mut session = stored.unwrap_or_else(|| HlsSession::new(Instant::now()));
+    if session.started.elapsed() >= MAX_SESSION_AGE {
+        session.restart(Instant::now());
+    }
     loop {
-        let has_state = resumed.as_ref().is_some_and(HlsSession::has_state);
-        let mut session = resumed.take().unwrap_or_else(|| HlsSession::new(Instant::now()));
+        let has_state = session.has_state();
         let result = play(probe, check, &origin, &mut session, details).await;
         let failure = result.as_ref().err().map(|(kind, _)| *kind);
         let is_over = match failure {
@@ -51,7 +53,10 @@ pub(super) async fn probe_hls(
                 session.started.elapsed() >= SESSION_RETRY_INTERVAL
             }
         };
-        *lock_ignore_poison(&probe.target_state.hls_session) = (!is_over).then_some(session);
+        if is_over {
+            session.restart(Instant::now());
+        }
+        *lock_ignore_poison(&probe.target_state.hls_session) = Some(session.clone());
         // The end of a session is not a failure of the node if a new viewer can play.
         if !(is_over && has_state)
             || failure == Some(HlsFailure::Node)

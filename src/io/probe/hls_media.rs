@@ -2,7 +2,7 @@
 
 use super::ProbeContext;
 use super::error::ProbeError;
-use super::hls_playlist::{MediaPlaylist, playable_segments};
+use super::hls_playlist::{MediaPlaylist, initialization_uri, playable_segments};
 use super::hls_session::{FetchOutcome, HlsResponse, HlsSession};
 use super::http_body::BodyReader;
 use super::http_client::HttpOrigin;
@@ -13,8 +13,9 @@ use steerdns_core::health::probe_details::ProbeDetail;
 const FIRST_BYTES: usize = 1024;
 const OTHER_HOST_WARNING: &str = "the HLS segments are on another host, so they are not checked";
 
-/// Requests the newest segment, and up to two before it that the node has yet to deliver. The newest is requested even
-/// if it is not new, and the requests run concurrently, so that all probes take about the same time.
+/// Requests the newest segment, its initialization section, and up to two earlier segments that the node has yet to
+/// deliver. The newest is requested even if it is not new, and the requests run concurrently, so that all probes take
+/// about the same time.
 ///
 /// `text` was fetched from `path` and parsed as `media`.
 pub(super) async fn check_segments(
@@ -28,7 +29,8 @@ pub(super) async fn check_segments(
     let newest = media.next_sequence().saturating_sub(1);
     let first = next_unchecked.unwrap_or(newest).clamp(newest.saturating_sub(2), newest);
     let due = playable_segments(text).filter(|(index, _)| media.sequence.saturating_add(*index) >= first);
-    let paths: Vec<Option<String>> = due.map(|(_, uri)| origin.resolve_uri(uri, path).ok()).collect();
+    let uris = due.map(|(_, uri)| uri).chain(initialization_uri(text));
+    let paths: Vec<Option<String>> = uris.map(|uri| origin.resolve_uri(uri, path).ok()).collect();
     let request = |index: usize| {
         let path = paths.get(index).cloned();
         async move {
@@ -39,7 +41,7 @@ pub(super) async fn check_segments(
             }
         }
     };
-    let are_on_node: [bool; 3] = tokio::try_join!(request(0), request(1), request(2))?.into();
+    let are_on_node: [bool; 4] = tokio::try_join!(request(0), request(1), request(2), request(3))?.into();
     *lock_ignore_poison(&probe.target_state.next_unchecked_segment) = Some(media.next_sequence());
     Ok(ProbeDetail::Warning(are_on_node.contains(&false).then(|| OTHER_HOST_WARNING.into())))
 }

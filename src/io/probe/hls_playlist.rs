@@ -87,6 +87,14 @@ pub(super) fn playable_segments(text: &[u8]) -> impl Iterator<Item = (u64, &[u8]
     (0..).zip(segments(text)).filter_map(|(index, (uri, is_gap))| (!is_gap).then_some((index, uri)))
 }
 
+/// Returns the URI in the last `EXT-X-MAP` tag (RFC 8216 §4.3.2.5), without which no new viewer can play fMP4.
+pub(super) fn initialization_uri(text: &[u8]) -> Option<&[u8]> {
+    let tag = text.rsplit(|byte| *byte == b'\n').find(|line| line.starts_with(b"#EXT-X-MAP:"))?;
+    let mut parts = tag.split(|byte| *byte == b'"');
+    parts.find(|part| part.ends_with(b"URI="))?;
+    parts.next()
+}
+
 /// Yields the URI of each segment, and whether it is a gap.
 fn segments(text: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);

@@ -61,11 +61,15 @@ impl HlsSession {
         self.is_path_personal || !self.cookies.is_empty()
     }
 
-    /// A path identifies a viewer if the server added a query string, or changes it between probes.
+    /// Starts over as a new viewer.
+    pub(super) fn restart(&mut self, now: Instant) {
+        *self = HlsSession { media_path: self.media_path.take(), ..HlsSession::new(now) };
+    }
+
+    /// A path identifies a viewer if the server gives each one a different path.
     pub(super) fn record_media_path(&mut self, path: &str, configured: &str) {
         let has_changed = self.media_path.replace(path.to_owned()).is_some_and(|previous| previous != path);
-        self.is_path_personal =
-            path != configured && (self.is_path_personal || has_changed || path.contains('?'));
+        self.is_path_personal = path != configured && (self.is_path_personal || has_changed);
     }
 
     /// Follows redirects on the same host. With TLS, adds the certificate's expiry to `details`.

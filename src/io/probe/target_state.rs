@@ -27,7 +27,7 @@ pub struct TargetProbeState {
     pub(super) last_load_sample: Mutex<Option<CounterSample>>,
     /// The positions of the target's playlist at earlier probes.
     pub(super) playlist_positions: Mutex<PositionTracker>,
-    /// `None` if the next HLS probe starts as a new viewer.
+    /// `None` before the first HLS probe has ended.
     pub(super) hls_session: Mutex<Option<HlsSession>>,
     /// The media sequence number after the newest segment that the target has delivered.
     pub(super) next_unchecked_segment: Mutex<Option<u64>>,

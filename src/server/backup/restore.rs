@@ -129,7 +129,7 @@ fn resolve_destinations(
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             return Err(format!(
                 "`{path}` is hidden or outside the allowed directories; to restore this file, add \
-                 `--state-dir {directory}`"
+                 `--into {directory}`"
             ));
         }
         paths.push(path);

@@ -119,7 +119,7 @@ impl PublishingTask {
                 }
                 _ = tick.tick() => self.handle_tick(&mut deferred),
                 _ = answer_count.tick() => {
-                    let answers = self.context.stats.metrics.answers_by_cluster();
+                    let answers = self.context.stats.metrics.answers_by_pool(self.publisher.plan());
                     self.publisher.handle_event(PublisherEvent::AnswersCounted(answers), Instant::now());
                 }
                 Some(request) = self.requests.recv() => self.handle_request(request, &mut deferred),

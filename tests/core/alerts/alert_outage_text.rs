@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
+use steerdns_core::observability::alert::evaluate::{health_conditions, is_back_in_rotation};
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::message::{MessageContext, format_bot_message, placeholder_value};
 use steerdns_core::observability::alert::notification::Notification;
@@ -18,6 +19,15 @@ cluster.fra = { place = "Frankfurt", node.a = ["192.0.2.21", "2001:db8:2::21"] }
 
 /// Returns the firing and the resolution after the targets of `sin` fail, given their check and whether they are IPv4.
 fn notify(fails: fn(&str, bool) -> bool) -> [Notification; 2] {
+    let sim = start_with_failures(fails);
+    let (mut manager, mut times) = (AlertManager::default(), (0..1000).map(Duration::from_secs));
+    [health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap(), Vec::new()].map(|conditions| {
+        manager.update_conditions(conditions, times.next().unwrap());
+        times.find_map(|now| manager.tick(now).pop()).unwrap()
+    })
+}
+
+fn start_with_failures(fails: fn(&str, bool) -> bool) -> SimServer {
     let mut files = MemoryFiles::default();
     files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\ngeoip.databases = [\"countries.mmdb\"]\n");
     files.insert("zones/clusters.toml", CLUSTERS);
@@ -34,11 +44,7 @@ fn notify(fails: fn(&str, bool) -> bool) -> [Notification; 2] {
             sim.bring_down(&target);
         }
     }
-    let (mut manager, mut times) = (AlertManager::default(), (0..1000).map(Duration::from_secs));
-    [health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap(), Vec::new()].map(|conditions| {
-        manager.update_conditions(conditions, times.next().unwrap());
-        times.find_map(|now| manager.tick(now).pop()).unwrap()
-    })
+    sim
 }
 
 #[test]
@@ -68,4 +74,68 @@ fn checks_that_fail_in_different_families_are_not_merged() {
         "{}",
         fired.summary
     );
+}
+
+/// Returns the chat message of the next notification.
+fn next_message(sim: &mut SimServer, manager: &mut AlertManager) -> String {
+    let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+    let notification = (0..200).find_map(|_| {
+        sim.advance(Duration::from_secs(1));
+        let now = Duration::from_secs(1_800_000_000) + sim.uptime();
+        manager.update_conditions(health_conditions(&sim.snapshot, sim.now, now).unwrap(), now);
+        manager.check_recoveries(|key| is_back_in_rotation(&sim.snapshot, key));
+        manager.tick(now).into_iter().find(|notification| notification.kind.name() == "ClusterDown")
+    });
+    placeholder_value("message", &notification.unwrap(), context, None).unwrap()
+}
+
+fn fail_with(sim: &mut SimServer, check: Option<&str>, cause: FailureCause) {
+    let targets = sim.select_targets("sin", check);
+    (0..10).for_each(|_| sim.record_result_for_all(&targets, &ProbeResult::Failed(cause.clone())));
+}
+
+#[test]
+fn each_cause_follows_its_own_check() {
+    let mut sim = start_with_failures(|check, _| check == "ingest");
+    fail_with(&mut sim, Some("play"), FailureCause::new("status", "503"));
+    let message = next_message(&mut sim, &mut AlertManager::default());
+    assert!(
+        message.contains("(health check \"ingest\", connect: refused; health check \"play\", status: 503)"),
+        "{message}"
+    );
+}
+
+#[test]
+fn drill_comes_first_until_the_outage_is_real() {
+    let (mut sim, mut manager) = (start_with_failures(|_, _| false), AlertManager::default());
+    fail_with(&mut sim, None, FailureCause::new(DRILL_LAYER, "simulated by ana"));
+    let message = next_message(&mut sim, &mut manager);
+    assert!(message.starts_with("this is a drill: cluster sin is down for "), "{message}");
+    fail_with(&mut sim, None, FailureCause::new("status", "503"));
+    let message = next_message(&mut sim, &mut manager);
+    assert!(
+        message.starts_with("critical: cluster sin is down for ") && !message.contains("drill"),
+        "{message}"
+    );
+}
+
+#[test]
+fn resolution_says_that_a_cluster_is_back_only_if_it_is() {
+    for (is_drained, expected) in
+        [(false, "is back up for IPv4 after "), (true, "is no longer alerting for IPv4 after ")]
+    {
+        let (mut sim, mut manager) =
+            (start_with_failures(|check, is_ipv4| check == "ingest" && is_ipv4), AlertManager::default());
+        next_message(&mut sim, &mut manager);
+        match is_drained {
+            true => sim.apply_override("drain", "sin", None).unwrap(),
+            false => sim.bring_all_up(),
+        }
+        let message = next_message(&mut sim, &mut manager);
+        assert!(
+            message.starts_with(&format!("resolved: cluster sin {expected}"))
+                && message.contains(" s (health check \"ingest\")"),
+            "{message}"
+        );
+    }
 }

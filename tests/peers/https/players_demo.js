@@ -24,7 +24,7 @@ async function main() {
     await loadPlayer().catch(loadPlayer).catch(loadPlayer);
     await waitForPlayback();
     demo.stdin.write("kill sin\n");
-    await waitForText("Playing from sgn");
+    await waitForText("Playing from jkt");
     await waitForPlayback();
     assert.deepEqual(errors, []);
   } finally {

@@ -53,6 +53,8 @@ async fn each_new_segment_must_arrive() {
         assert_eq!(prober.probe_result().await, expected, "{segments:?}");
         assert_eq!(unchecked.probe_result().await, "succeeded");
     }
+    *listed.lock().unwrap() = playlist(&["#EXT-X-MAP:BYTERANGE=\"9@0\",URI=\"gone.ts\"\nok.ts"]);
+    assert_eq!(prober.probe_result().await, missing);
     *listed.lock().unwrap() = playlist(&["http://cdn.example.com/1.ts"]);
     let (result, details) = prober.probe().await;
     assert_eq!(result, "succeeded");
@@ -61,8 +63,8 @@ async fn each_new_segment_must_arrive() {
 
 #[tokio::test]
 async fn session_is_kept_until_the_server_ends_it() {
-    // A session in the path is recognized only by the second probe.
-    for (variant, started_per_session) in [(Some("/v.m3u8?id="), 1), (Some("/v.m3u8/"), 2), (None, 1)] {
+    // A session in the URL is recognized only by the second probe.
+    for (variant, extra_sessions) in [(Some("/v.m3u8?id="), 1), (Some("/v.m3u8/"), 1), (None, 0)] {
         let sessions = Arc::new(Mutex::new((0, BTreeSet::new())));
         let shared = Arc::clone(&sessions);
         let addr = start_web_server(None, move |request: BufferedRequest| {
@@ -99,8 +101,28 @@ async fn session_is_kept_until_the_server_ends_it() {
                 assert_eq!(prober.probe_result().await, "succeeded", "{variant:?}");
             }
             let (started, open) = &mut *sessions.lock().unwrap();
-            assert_eq!(*started, round * started_per_session, "{variant:?}");
+            assert_eq!(*started, round + extra_sessions, "{variant:?}");
             open.clear();
         }
+    }
+}
+
+#[tokio::test]
+async fn master_playlist_without_sessions_is_requested_by_every_probe() {
+    let statuses = Arc::new(Mutex::new(vec![503, 200, 200, 200]));
+    let addr = start_web_server(None, move |request: BufferedRequest| {
+        let response = match request.uri().path() {
+            "/a.m3u8" => status_response(
+                statuses.lock().unwrap().pop().unwrap(),
+                "#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\nv.m3u8?q=720\n",
+            ),
+            _ => ok_response(playlist(&["1.ts"])),
+        };
+        async move { response }
+    })
+    .await;
+    let prober = TestProber::new(hls_check(false), addr);
+    for expected in ["succeeded", "succeeded", "succeeded", "status: 503 for `/a.m3u8`"] {
+        assert_eq!(prober.probe_result().await, expected);
     }
 }

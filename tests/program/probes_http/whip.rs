@@ -169,7 +169,7 @@ async fn every_probe_of_every_nameserver_has_its_own_stream_name() {
         let resource = HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None };
         let prober = TestProber::new(CheckKind::Whip(WhipCheck { resource, post: true, token: None }), addr);
         for _probe in 0..2 {
-            assert_eq!(prober.probe_result().await, format!("status: 403 for `{path}` (expected 201)"));
+            assert_eq!(prober.probe_result().await, "status: 403 for `/whip?…` (expected 201)");
         }
     }
     let queries = queries.lock().unwrap();

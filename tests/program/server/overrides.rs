@@ -588,7 +588,7 @@ fn invalid_commands_are_reported_and_change_nothing() {
     assert_error(&["clear", "sin"], "no overrides are set");
     let (code, usage) = run_failing(&["drain", "sin"]);
     assert_eq!(code, Some(2));
-    assert!(usage.contains("--why <REASON>"), "{usage}");
+    assert!(usage.contains("--reason <REASON>"), "{usage}");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     server.cli_stdout(&["drain", "sin/sin-1", "--why", "a test"]);
     assert_error(&["clear", "sin"], "no override found for `sin`; overrides exist for `sin/sin-1`");

@@ -1,13 +1,14 @@
 //! Sums the counters of all worker threads and writes them as metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::counter_ids::{CounterLabels, CounterRegistry, STEERED_COUNTERS, ZONE_COUNTERS};
 use super::counters::{COUNTED_TYPES, QueryCounters, QueryEvent, RCODE_NAMES};
+use crate::authority::plan::{Plan, PoolKind};
 use crate::base::metrics::{Exposition, MetricKind, sum_counters};
 use crate::steering::choose::ChoiceReason;
-use crate::steering::failover_load::AnswersByCluster;
+use crate::steering::failover_load::AnswersByPool;
 use crate::topology::cluster::{AnswerCounterId, IpFamily};
 
 /// The counters of all threads that serve one transport and address family. Never empty.
@@ -102,11 +103,26 @@ impl QueryTotals {
         sums
     }
 
-    pub fn answers_by_cluster(&self, registry: &CounterRegistry) -> AnswersByCluster {
-        let mut answers = AnswersByCluster::new();
+    pub fn answers_by_pool(&self, plan: &Plan) -> AnswersByPool {
+        // The first row has the counters that services share. Other rows may repeat them.
+        let routes = plan.routes.iter().filter(|route| route.is_steering() && route.counter_offset > 0);
+        let rows: BTreeMap<u32, Option<&PoolKind>> = routes
+            .map(|route| (route.counter_offset, Some(plan.pool_kind(route))))
+            .chain([(0, None)])
+            .collect();
+        let mut pools = HashMap::new();
+        for (offset, kind) in rows {
+            for (cluster, id) in plan.inventory.clusters.iter().zip(&plan.counter_ids[offset as usize..]) {
+                pools
+                    .entry(*id)
+                    .or_insert_with(|| (cluster, kind.and_then(|kind| kind.effective_check(cluster))));
+            }
+        }
+        let mut answers = AnswersByPool::new();
         for (id, reason, count) in self.steered_counts() {
-            if let Some(labels) = registry.labels(id) {
-                answers.entry(labels.cluster.into()).or_default().add(reason, count);
+            if let Some((cluster, check)) = pools.get(&id) {
+                let check = check.map(|check| Arc::clone(&plan.checks[usize::from(check.0)].key));
+                answers.entry((Arc::clone(&cluster.key), check)).or_default().add(reason, count);
             }
         }
         answers

@@ -132,15 +132,15 @@ impl Publisher {
             return;
         }
         let plan = &*snapshot.plan;
-        let failovers = find_diversions(snapshot).into_iter().filter(|diversion| {
-            let counted = self.failover_load.is_noticeable(&plan.inventory.cluster(diversion.to).key);
-            diversion.is_failover && counted.unwrap_or(diversion.is_noticeable_by_address)
-        });
+        let failovers = find_diversions(snapshot).into_iter().filter(|diversion| diversion.is_failover);
         let receivers: BTreeSet<(ClusterId, AdmissionKey)> = failovers
             .filter_map(|failover| {
                 let kind = &plan.pool_kinds[usize::from(failover.kind)];
                 let check = kind.effective_check(plan.inventory.cluster(failover.to))?;
-                Some((failover.to, AdmissionKey::new(plan, check, kind)))
+                let key = AdmissionKey::new(plan, check, kind);
+                let counted =
+                    self.failover_load.is_noticeable(&plan.inventory.cluster(failover.to).key, &key.check);
+                counted.unwrap_or(failover.is_noticeable_by_address).then_some((failover.to, key))
             })
             .collect();
         for id in plan.inventory.ids() {

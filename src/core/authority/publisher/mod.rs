@@ -53,7 +53,7 @@ use crate::health::scheduler::{HealthReport, IsolationLevel, ProbeList};
 use crate::health::state_table::HealthTable;
 use crate::health::target::{ProbeSpec, ProbeTarget, TargetId};
 use crate::health::target_status::StoredVerdict;
-use crate::steering::failover_load::{AnswersByCluster, FailoverLoad};
+use crate::steering::failover_load::{AnswersByPool, FailoverLoad};
 use crate::steering::rerank::RankAdjustments;
 use crate::topology::cluster::{ClusterId, OverrideKind};
 use crate::topology::membership::Memberships;
@@ -97,7 +97,7 @@ pub enum PublisherEvent {
     /// The ranked lists of this plan were reranked by path quality and load.
     Reranked(Arc<Plan>, Arc<RankAdjustments>),
     /// The current totals of this server's answers.
-    AnswersCounted(AnswersByCluster),
+    AnswersCounted(AnswersByPool),
     /// The DNSSEC keys for the zones of this plan changed.
     KeysChanged(Arc<Plan>, Arc<SigningState>),
     Tick,

@@ -272,6 +272,34 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
 }
 
+/// Returns whether the pool or service of an [outage alert](super::outage_text) has healthy nodes in rotation.
+pub fn is_back_in_rotation(snapshot: &Snapshot, key: &AlertKey) -> bool {
+    let (plan, label) = (&*snapshot.plan, |label| key.label(label).map_or("", |value| &**value));
+    let has_family =
+        |kind: u16| plan.pool_kinds[usize::from(kind)].family.label() == label(AlertLabel::Family);
+    if key.kind == AlertKind::AllDown {
+        let has_service = |group: &ServiceGroup| {
+            group
+                .services
+                .iter()
+                .any(|id| plan.services[id.0 as usize].owner.to_string() == label(AlertLabel::Service))
+        };
+        let mut groups = plan.groups.iter().zip(&snapshot.all_down);
+        return groups.any(|(group, is_down)| !is_down && has_family(group.kind) && has_service(group));
+    }
+    let Some(id) = plan.inventory.find_id(label(AlertLabel::Cluster)) else { return false };
+    plan.pool_kinds.iter().zip(&snapshot.pools[usize::from(id.0)].pools).zip(0..).any(
+        |((kind, pool), index)| {
+            let check = kind.effective_check(plan.inventory.cluster(id));
+            pool.pool.status == PoolStatus::Up
+                && pool.failback_pending.is_none()
+                && has_family(index)
+                && check
+                    .is_some_and(|check| *plan.checks[usize::from(check.0)].key == *label(AlertLabel::Check))
+        },
+    )
+}
+
 /// A cluster that has no usable addresses, or fewer nodes than it needs.
 struct ClusterOutage {
     kind: AlertKind,
@@ -480,7 +508,7 @@ fn node_condition(
         _ => "",
     };
     let drill =
-        if pool.failing_layers(member).any(|state| state.health.is_drilled()) { DRILL_PREFIX } else { "" };
+        if pool.failing_layers(member).all(|state| state.health.is_drilled()) { DRILL_PREFIX } else { "" };
     let names_note = match analyzer.names_losing_cluster(pool.id, member.node) {
         None => String::new(),
         Some(names) => {

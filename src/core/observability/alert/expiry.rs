@@ -90,7 +90,12 @@ fn certificate_conditions(
     let (within, critical_within) =
         certificate.profile.alert_periods(spec.check.kind.tls().and_then(|tls| tls.expires_within));
     let status = describe_expiry(remaining);
-    let subject = if certificate.profile.is_intermediate { "an intermediate" } else { "the" };
+    let subject = match certificate.profile {
+        profile if profile.is_intermediate => "an intermediate",
+        // A failed handshake does not show which certificate of the chain has expired.
+        profile if profile.lifetime_secs.is_none() && remaining.is_zero() => "an intermediate or the",
+        _ => "the",
+    };
     let summary = sanitize_line(&format!(
         "{subject} TLS certificate of node {} ({}) in cluster {} {status} (health check \"{}\")",
         key.node,

@@ -30,8 +30,19 @@ pub(crate) fn may_be_isolated(snapshot: &Snapshot) -> bool {
         || detect_isolated_family(snapshot).is_some()
 }
 
+/// Returns whether there are addresses that this server cannot probe, and all of them follow the other family.
+pub(super) fn is_covered_by_other_family(snapshot: &Snapshot) -> bool {
+    let mut unprobeable = all_targets(snapshot).filter(|state| state.local.is_unprobeable()).peekable();
+    snapshot.connectivity_loss.is_some()
+        && unprobeable.peek().is_some()
+        && unprobeable.all(|state| state.health.follows_other_family)
+}
+
 fn describe_isolation(snapshot: &Snapshot) -> String {
-    let effect = "DNS responses use the last known health status";
+    let effect = match is_covered_by_other_family(snapshot) {
+        true => "these addresses follow their nodes' results in the other address family",
+        false => "DNS responses use the last known health status",
+    };
     if let Some(reason) = &snapshot.connectivity_loss {
         return format!("{reason}; {effect}");
     }

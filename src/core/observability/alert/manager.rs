@@ -26,7 +26,7 @@ use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
     cluster_and_node, format_summary,
 };
-use super::outage_text::OutageEnd;
+use super::outage_text::{DRILL_PREFIX, OutageEnd};
 use super::timing::AlertTiming;
 
 /// A larger step between two calls means that the clock was changed or the machine was suspended. Such a step
@@ -47,8 +47,8 @@ pub struct AlertManager {
     /// No notification is due before this time, unless the conditions or the timing change.
     quiet_until: Duration,
     revision: u64,
-    /// The keys of the clusters that are in rotation, if known.
-    serving_clusters: Option<BTreeSet<Arc<str>>>,
+    /// The outages that have cleared without a recovery.
+    unrecovered: BTreeSet<AlertKey>,
 }
 
 #[derive(Clone, Debug)]
@@ -125,9 +125,13 @@ impl AlertManager {
         AlertManager { timing, ..AlertManager::default() }
     }
 
-    /// A resolution says that a cluster is back only if it is one of these.
-    pub fn set_serving_clusters(&mut self, clusters: BTreeSet<Arc<str>>) {
-        self.serving_clusters = Some(clusters);
+    /// Call this before [`AlertManager::tick`]. A resolution says that a cluster or service is back only if it is.
+    pub fn check_recoveries(&mut self, is_back: impl Fn(&AlertKey) -> bool) {
+        let cleared = self.alerts.iter().filter(|(_, alert)| {
+            alert.condition.facts.is_some()
+                && matches!(alert.phase, AlertPhase::Reported { cleared_at: Some(_), .. })
+        });
+        self.unrecovered = cleared.map(|(key, _)| key).filter(|key| !is_back(key)).cloned().collect();
     }
 
     pub fn set_timing(&mut self, timing: AlertTiming) {
@@ -173,6 +177,7 @@ impl AlertManager {
         self.batches = None;
         self.update_count += 1;
         let last_update = self.update_count;
+        let mut no_longer_drills = BTreeSet::new();
         for condition in active {
             let Some(alert) = self.alerts.get_mut(&condition.identity) else {
                 let phase = AlertPhase::Pending { hold_start: now };
@@ -187,7 +192,14 @@ impl AlertManager {
                     *hold_start = self.last_tick.max(*hold_start);
                 }
                 AlertPhase::Pending { .. } => {}
-                AlertPhase::Reported { cleared_at, .. } => *cleared_at = None,
+                AlertPhase::Reported { cleared_at, group, .. } => {
+                    *cleared_at = None;
+                    if alert.condition.summary.starts_with(DRILL_PREFIX)
+                        && !condition.summary.starts_with(DRILL_PREFIX)
+                    {
+                        no_longer_drills.insert(Arc::clone(group));
+                    }
+                }
             }
             alert.condition = AlertCondition { since: alert.condition.since, ..condition };
             alert.last_update = last_update;
@@ -196,7 +208,11 @@ impl AlertManager {
             let is_active = alert.last_update == last_update;
             match &mut alert.phase {
                 AlertPhase::Pending { .. } => is_active,
-                AlertPhase::Reported { cleared_at, .. } => {
+                AlertPhase::Reported { cleared_at, group, reported_at } => {
+                    if no_longer_drills.contains(group) {
+                        // A reminder tells the receivers now that the problem is real.
+                        *reported_at = now.saturating_sub(self.timing.repeat);
+                    }
                     if !is_active {
                         cleared_at.get_or_insert(now);
                     }
@@ -445,8 +461,7 @@ impl AlertManager {
             && let (Some(facts), AlertPhase::Reported { cleared_at: Some(cleared_at), .. }) =
                 (&mut condition.facts, phase)
         {
-            let serving = self.serving_clusters.as_ref().zip(key.label(AlertLabel::Cluster));
-            let is_back = serving.is_none_or(|(serving, cluster)| serving.contains(cluster));
+            let is_back = !self.unrecovered.contains(key);
             Arc::make_mut(facts).end =
                 Some(OutageEnd { duration: cleared_at.saturating_sub(condition.since), is_back });
         }

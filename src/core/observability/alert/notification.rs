@@ -126,7 +126,10 @@ pub(super) fn format_summary(
     counts: Option<AffectedCount>,
 ) -> String {
     let sentences = merge_alerts(conditions.iter().map(|condition| condition.text()));
-    let first = sentences.first().map_or(kind.name(), |(_, sentence)| sentence);
+    let first = sentences
+        .iter()
+        .min_by_key(|(_, sentence)| sentence.starts_with(DRILL_PREFIX))
+        .map_or(kind.name(), |(_, sentence)| sentence);
     let sentence = match (conditions, scope, counts) {
         ([_], _, None | Some(AffectedCount { affected: 0, .. })) => first.to_owned(),
         ([_], _, Some(AffectedCount { affected: 1, .. })) if event != AlertEvent::Resolved => {
@@ -190,7 +193,7 @@ impl CountPhrases {
     /// The default wording is for clusters that are down.
     fn for_kind(kind: AlertKind) -> CountPhrases {
         let [plural_noun, firing_state, resolved_state] = match kind {
-            AlertKind::CertificateLastDays => ["nodes", "within 2 days of certificate expiry", "renewed"],
+            AlertKind::CertificateLastDays => ["nodes", "very close to certificate expiry", "renewed"],
             AlertKind::CertificateExpiring => ["nodes", "close to certificate expiry", "renewed"],
             AlertKind::ClusterShort => ["clusters", "below the minimum number of healthy nodes", "recovered"],
             AlertKind::NodeDown => ["nodes", "down", "recovered"],

@@ -34,6 +34,7 @@ pub struct OutageFacts {
     /// The clusters that take over according to the rankings, each with its percentage of the clients.
     pub destinations: Vec<(Arc<str>, u32)>,
     pub traffic: Option<OutageTraffic>,
+    /// Whether a drill is failing any of the addresses.
     pub is_drill: bool,
     /// Set once the alert has resolved.
     pub end: Option<OutageEnd>,
@@ -101,6 +102,10 @@ impl OutageFacts {
         Outage { families, facts: BTreeMap::from([(check_of(key), vec![self])]) }.describe()
     }
 
+    fn is_only_drill(&self) -> bool {
+        self.is_drill && self.cause.is_none()
+    }
+
     /// Alerts share a sentence only if these facts are equal. It lists the others.
     fn common_part(&self) -> impl Ord + Copy {
         (
@@ -112,6 +117,11 @@ impl OutageFacts {
             self.end.map(|end| end.is_back),
         )
     }
+}
+
+fn format_checks(checks: &[&str]) -> Option<String> {
+    let plural = if checks.len() > 1 { "s" } else { "" };
+    (!checks.is_empty()).then(|| format!("health check{plural} \"{}\"", checks.join("\", \"")))
 }
 
 fn family_of(key: &AlertKey) -> Option<IpFamily> {
@@ -155,10 +165,12 @@ impl Outage<'_> {
     fn describe(&self) -> String {
         let Some(common) = self.all_facts().next() else { return String::new() };
         let families = self.families.iter().map(|family| family.name()).collect::<Vec<_>>().join(" and ");
-        let (drill, subject) = (if common.is_drill { DRILL_PREFIX } else { "" }, &common.subject);
+        let (drill, subject) = (if common.is_only_drill() { DRILL_PREFIX } else { "" }, &common.subject);
         let subject_is = format!("{drill}{subject} {}", if common.is_plural { "are" } else { "is" });
         if let Some(end) = self.all_facts().filter_map(|facts| facts.end).max_by_key(|end| end.duration) {
-            let duration = format_time_span(end.duration);
+            let checks: Vec<&str> = self.facts.keys().copied().filter(|check| !check.is_empty()).collect();
+            let checks = format_checks(&checks).map(|checks| format!(" ({checks})")).unwrap_or_default();
+            let duration = format_time_span(end.duration) + &checks;
             return match end.is_back {
                 true => format!("{subject_is} back up for {families} after {duration}"),
                 false => format!(
@@ -189,7 +201,9 @@ impl Outage<'_> {
                 measured.as_ref().map(|clause| format!(", {clause}")).unwrap_or_default()
             )
         });
-        [Some(problem), self.describe_effect(common), traffic]
+        let also_drill =
+            (common.is_drill && !common.is_only_drill()).then(|| "a drill is also running".to_owned());
+        [Some(problem), self.describe_effect(common), traffic, also_drill]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()
@@ -210,9 +224,7 @@ impl Outage<'_> {
                 .extend(Some(*check).filter(|check| !check.is_empty()));
         }
         let describe = |(causes, checks): (String, Vec<&str>)| {
-            let plural = if checks.len() > 1 { "s" } else { "" };
-            let checks =
-                (!checks.is_empty()).then(|| format!("health check{plural} \"{}\"", checks.join("\", \"")));
+            let checks = format_checks(&checks);
             checks
                 .into_iter()
                 .chain(Some(causes).filter(|causes| !causes.is_empty()))

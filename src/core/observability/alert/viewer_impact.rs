@@ -321,6 +321,9 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             AlertKind::ClusterHeldBack | AlertKind::ClusterLimited => ViewerImpact::Rerouted,
             AlertKind::ClusterFlapping => ViewerImpact::Flapping,
             AlertKind::CapacityShort | AlertKind::ClusterOverloaded => ViewerImpact::OverloadedNodes,
+            AlertKind::VantageInDoubt if super::isolation::is_covered_by_other_family(self.snapshot) => {
+                ViewerImpact::SlowFailover
+            }
             AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,
             AlertKind::ProbesBehind | AlertKind::CheckBlind => ViewerImpact::SlowFailover,
             AlertKind::ZoneUntrusted => ViewerImpact::DnssecBogus,

@@ -184,7 +184,12 @@ fn up_override_lifts_the_limit() {
 
 #[test]
 fn limit_survives_a_short_drain_while_the_failover_lasts() {
-    let cases = [("drain", 5, true, [38, 38]), ("hold-down", 5, true, [38, 38]), ("drain", 5, false, [38, 64]), ("drain", 601, true, [64, 64])];
+    let cases = [
+        ("drain", 5, true, [38, 38]),
+        ("hold-down", 5, true, [38, 38]),
+        ("drain", 5, false, [38, 64]),
+        ("drain", 601, true, [64, 64]),
+    ];
     for (action, secs, does_failover_last, expected) in cases {
         let mut sim = limited_server(&init_files(&REFERENCE));
         run_with_latency(&mut sim, 5, 10);

@@ -18,7 +18,7 @@ use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, VotesByClu
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
 use steerdns_core::health::shared_details::{ClusterDetails, DetailsByCluster};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
-use steerdns_core::steering::failover_load::AnswersByCluster;
+use steerdns_core::steering::failover_load::AnswersByPool;
 use steerdns_core::topology::cluster::OverrideKind;
 
 use crate::support::dns_client::TestQuery;
@@ -94,7 +94,7 @@ struct Nameserver {
     scheduler: ProbeScheduler,
     snapshot: Snapshot,
     probes: Vec<(Instant, ProbeId, ProbeResult)>,
-    answers: AnswersByCluster,
+    answers: AnswersByPool,
 }
 
 /// What viewers experienced since the start, or since [`OverloadSimulation::reset_outcome`].
@@ -217,7 +217,7 @@ impl OverloadSimulation {
             scheduler: ProbeScheduler::new(now),
             snapshot: Snapshot::default(),
             probes: Vec::new(),
-            answers: AnswersByCluster::new(),
+            answers: AnswersByPool::new(),
         });
         let mut sim = OverloadSimulation {
             now,
@@ -422,7 +422,11 @@ impl OverloadSimulation {
                 let response = viewer.query.resolve(&server.snapshot, &mut self.worker, self.now);
                 let decision = response.info.unwrap().decision.unwrap();
                 let key = &server.snapshot.plan.inventory.cluster(decision.cluster).key;
-                server.answers.entry(Arc::clone(key)).or_default().add(decision.reason, 1);
+                server
+                    .answers
+                    .entry((Arc::clone(key), Some("play".into())))
+                    .or_default()
+                    .add(decision.reason, 1);
                 viewer.cached = response.addresses().into_iter().map(|ip| self.find_node(ip)).collect();
                 viewer.expires_at = self.now + Duration::from_secs(response.message.answers[0].ttl.into());
             }

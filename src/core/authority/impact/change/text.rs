@@ -26,7 +26,7 @@ impl ChangeReport {
             let are = if self.gone.len() == 1 { "is" } else { "are" };
             parts.push(format!("{} {are} NO LONGER SERVED", abbreviate_names(&self.gone, "name")));
         }
-        let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0);
+        let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && !group.is_backup);
         if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
             parts.push(format!("{share} of the clients of {} get NO USABLE ANSWER", group.format_names()));
