@@ -27,6 +27,7 @@
 //! unused            unused checks and policies, unreachable clusters, duplicate addresses
 //! locations         coordinates that are at sea or swapped
 //! https_ports       HTTPS records of services that are checked over plain HTTP
+//! nameservers       nameservers that have a placeholder address
 //! zonemd            zone digests that cannot match
 //! ```
 
@@ -72,6 +73,7 @@ mod external_targets;
 mod https_ports;
 mod ids;
 mod locations;
+mod nameservers;
 mod parsed_config;
 mod policies;
 mod probes;
@@ -171,6 +173,7 @@ pub(crate) fn validate_config(
     let dynamic = dynamic::resolve_dynamic_zones(&config, &inventory, &keys, &secondaries, diagnostics);
     replicas::check_dynamic_replication(&config, &secondaries, diagnostics);
     dnssec::check_signed_zones(&config, diagnostics);
+    nameservers::check_nameserver_addresses(&config, diagnostics);
     zonemd::check_zone_digests(&config, diagnostics);
     if has_errors(diagnostics) {
         return None;

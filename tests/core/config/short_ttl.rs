@@ -234,6 +234,24 @@ fn every_check_is_valid_with_and_without_a_fleet() {
 }
 
 #[test]
+fn placeholder_nameserver_addresses_get_a_note_if_resolvers_may_query_the_server() {
+    let count_notes = |listen: &str, second_record: &str| {
+        let mut files = init_files("http");
+        replace_text(&mut files, "steerdns.toml", "127.0.0.1:5300", listen);
+        replace_text(&mut files, "zones/live.example.com.zone", "A     203.0.113.53", second_record);
+        files.append("zones/live.example.com.zone", "www A 192.0.2.80\n");
+        severities(&files).iter().filter(|severity| **severity == Severity::Note).count()
+    };
+    for listen in ["18.9.0.53:53", "18.9.0.53:5300", "10.0.0.53:53", "0.0.0.0:53", "[::]:53"] {
+        assert_eq!(count_notes(listen, "AAAA 2001:db8::53"), 2, "{listen}");
+        assert_eq!(count_notes(listen, "A 18.9.0.53"), 1, "{listen}");
+    }
+    for listen in ["127.0.0.1:53", "192.0.2.53:53", "[2001:db8::53]:53", "0.0.0.0:5300"] {
+        assert_eq!(count_notes(listen, "A 203.0.113.53"), 0, "{listen}");
+    }
+}
+
+#[test]
 fn check_that_is_too_slow_without_voting_is_rejected_with_the_derived_settings() {
     let mut files = init_files("http");
     let settings = ["interval = \"500ms\"", "timeout = \"2.2s\""];
