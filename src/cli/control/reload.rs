@@ -10,7 +10,7 @@ use steerdns_io::admin::requests::ReloadRequest;
 /// Reload the configuration of the running server.
 ///
 /// If the configuration has errors, prints them and exits with status 1. The server keeps running the last
-/// known good configuration.
+/// known good configuration. With `[git]`, also exits with status 1 if the fetch fails.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReloadArgs {
     /// Reason to record in the audit log

@@ -242,17 +242,17 @@ impl GitSync {
         let _ = self.advance_to(&newest);
     }
 
-    /// Describes the result of the last git fetch for an operator: which commit is active or pinned, or why
-    /// the fetch failed. Returns `Err` if the newest commit was rejected.
+    /// Describes the result of the last git fetch for an operator: which commit is active or pinned. Returns
+    /// `Err` if the fetch failed or the newest commit was rejected.
     fn describe_status(&self) -> Result<String, AdminError> {
         let GitSyncState { active_commit: active, fetch_failure, rejected, pin, .. } = &self.status;
         let active_id = short_commit_id(active);
         match (fetch_failure, rejected, pin) {
+            (Some(fetch_failure), ..) => Err(AdminError::unavailable(format!(
+                "cannot fetch the Git repository, so commit {active_id} is still active: {}",
+                fetch_failure.message
+            ))),
             (_, _, Some(_)) => Ok(format!("commit {active_id} is pinned")),
-            // The reload of this machine's files succeeded all the same.
-            (Some(fetch_failure), ..) => {
-                Ok(format!("cannot fetch the Git repository: {}", fetch_failure.message))
-            }
             (_, Some(rejected), _) => Err(AdminError {
                 kind: self.rejection_kind,
                 message: format!(

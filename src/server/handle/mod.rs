@@ -38,8 +38,8 @@ pub struct ServerHandle {
 }
 
 /// How long a reload waits for the repository's newest commit, so that a network outage does not block the
-/// operator.
-const RELOAD_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// operator. The reload then fails, so this must be enough to fetch and load a large commit.
+const RELOAD_FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The error returned for `--last-good` when zones come from a git repository.
 const LAST_GOOD_UNAVAILABLE: &str = "`--last-good` is not available when zones come from a Git repository; run \
@@ -47,7 +47,8 @@ const LAST_GOOD_UNAVAILABLE: &str = "`--last-good` is not available when zones c
 
 impl ServerHandle {
     /// Reloads the configuration, then fetches the git repository if there is one. Returns `Err` if the
-    /// configuration or the newest commit is rejected, in which case the previous one stays active.
+    /// configuration or the newest commit is rejected, in which case the previous one stays active, or if the
+    /// fetch fails or times out.
     pub async fn reload(&self, request: &ReloadRequest, audit: AuditContext) -> Result<String, AdminError> {
         let requested_at = Instant::now();
         let confirmation = match (request.accept_losses, request.last_good) {
@@ -74,9 +75,16 @@ impl ServerHandle {
             git_sync.send(GitSyncCommand::Fetch(requested_at, confirmation, reply));
             let fetched = match tokio::time::timeout(RELOAD_FETCH_TIMEOUT, fetched).await {
                 Ok(fetched) => fetched.unwrap_or_else(|_| Err(shutting_down())),
-                Err(_) => Ok("the Git fetch has not finished yet".into()),
+                Err(_) => Err(AdminError::unavailable(
+                    "the Git fetch has not finished yet; run `steerdns status` to see the active commit",
+                )),
             };
-            result = fetched.map(|fetched| format!("{message}\n{fetched}"));
+            result = match fetched {
+                Ok(fetched) => Ok(format!("{message}\n{fetched}")),
+                Err(error) => {
+                    Err(AdminError { kind: error.kind, message: format!("local files {message}\n{error}") })
+                }
+            };
         }
         self.context.audit_log.record_change("reload", audit, result).await
     }

@@ -200,7 +200,10 @@ fn a_restart_needs_no_network() {
             .starts_with(&format!("cannot fetch the Git repository (still running commit {}): ", &one[..12])),
         "{summary}"
     );
-    assert!(server.run_cli(&["reload"]).status.success());
+    // A reload fails, but still applies the local files.
+    let reload = server.run_cli(&["reload"]);
+    assert_eq!(reload.status.code(), Some(1), "{}", combined_output(&reload));
+    assert!(combined_output(&reload).contains("local files reloaded"), "{}", combined_output(&reload));
     fs::rename(fixture.path("gone"), fixture.path("upstream")).unwrap();
     let two = commit_marker(&fixture, &repository, "two");
     wait_for_commit(&server, &two, "two");
@@ -255,7 +258,7 @@ fn an_unresponsive_repository_blocks_nothing() {
     let server = fixture.start_server();
     let (_connection, _) = silent.accept().unwrap();
     assert_eq!(query_marker(&server), "one");
-    assert!(server.run_cli(&["reload"]).status.success());
+    assert_eq!(server.run_cli(&["reload"]).status.code(), Some(1), "no commit was deployed");
     // There is never more than one git process, and none after shutdown.
     let address = silent.local_addr().unwrap().to_string();
     let count_git_processes = || {
