@@ -51,7 +51,7 @@ impl MemoryFiles {
     }
 
     /// Loads and compiles `steerdns.toml` and every file that it references. `countries.mmdb` is the small
-    /// test database. The error lists the diagnostics.
+    /// test database. With `[git]`, the files are also the working copy. The error lists the diagnostics.
     pub fn load(&self) -> Result<LoadedConfig, String> {
         let read_file = |path: &Path| match self.0.get(&normalize_path(path)) {
             Some(text) => Ok(text.clone().into_bytes()),
@@ -60,7 +60,11 @@ impl MemoryFiles {
         };
         let file_system =
             FileSystem { read_file: &read_file, list_dir: &|directory| self.list_dir(directory) };
-        let loaded = ConfigLoader::from_file_system(file_system, Path::new("steerdns.toml")).load();
+        let loaded = ConfigLoader {
+            find_active_copy: &|_| Some(PathBuf::new()),
+            ..ConfigLoader::from_file_system(file_system, Path::new("steerdns.toml"))
+        }
+        .load();
         loaded
             .map_err(|diagnostics: Vec<Diagnostic>| render_diagnostics(&diagnostics, DiagnosticFormat::Short))
     }

@@ -17,7 +17,7 @@ use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns_io::load::lint_permissions::lint_secret_permissions;
-use steerdns_io::load::{ConfigLoader, LoadedConfig};
+use steerdns_io::load::{ConfigLoader, LoadedConfig, check_before_first_fetch};
 use steerdns_net::tls_cert::CertResolver;
 use steerdns_server::listeners::xdp::check_xdp_support;
 
@@ -87,35 +87,14 @@ impl DiagnosticFormatArg {
 
 impl CheckArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let loaded =
-            ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&self.config.path()) }
-                .load();
-        let diagnostics = match &loaded {
-            Ok(loaded) => {
-                let tls = check_certificate(&loaded.server).into_iter().collect::<Vec<_>>();
-                let secrets = lint_secret_permissions(&loaded.server);
-                let xdp = check_xdp(&loaded.server).into_iter().collect::<Vec<_>>();
-                let geoip = lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, unix_now());
-                &[
-                    &loaded.diagnostics[..],
-                    &loaded.expectations.failures,
-                    &tls,
-                    &secrets,
-                    &check_rtt_table_age(loaded),
-                    &xdp,
-                    &geoip,
-                ]
-                .concat()
-            }
-            Err(diagnostics) => diagnostics,
-        };
+        let (diagnostics, summary) = self.validate();
         let mut text = render::render_diagnostics(
-            diagnostics,
+            &diagnostics,
             self.format.to_render_format(std::io::stdout().is_terminal()),
         );
         let has_severity =
             |lowest: Severity| diagnostics.iter().any(|diagnostic| diagnostic.severity >= lowest);
-        let (result, exit_code) = if loaded.is_err() || has_severity(Severity::Error) {
+        let (result, exit_code) = if summary.is_none() || has_severity(Severity::Error) {
             ("Configuration is invalid", ExitCode::FAILURE)
         } else if has_severity(StrictLevel::failing_severity(self.strict)) {
             ("Configuration failed strict validation", ExitCode::FAILURE)
@@ -123,18 +102,45 @@ impl CheckArgs {
             ("Configuration is valid", ExitCode::SUCCESS)
         };
         if self.format == DiagnosticFormatArg::Full {
-            if let Ok(loaded) = &loaded {
-                text += &format!("{}\n", format_summary(loaded));
-            }
+            text += summary.as_deref().unwrap_or_default();
             text += result;
             if !diagnostics.is_empty() {
-                text += &format!(" ({})", render::format_counts(diagnostics));
+                text += &format!(" ({})", render::format_counts(&diagnostics));
             }
             text.push('\n');
         }
         print_stdout(text);
         exit_code
     }
+
+    /// Returns all diagnostics, and the lines that summarize the configuration unless it failed to load.
+    fn validate(&self) -> (Vec<Diagnostic>, Option<String>) {
+        let path = self.config.path();
+        if self.tree.is_none()
+            && let Some((server, mut diagnostics)) = check_before_first_fetch(&path)
+        {
+            diagnostics.extend(check_machine(&server));
+            return (diagnostics, Some(String::new()));
+        }
+        let loader = ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&path) };
+        let loaded = match loader.load() {
+            Ok(loaded) => loaded,
+            Err(diagnostics) => return (diagnostics, None),
+        };
+        let mut diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
+        diagnostics.extend(check_machine(&loaded.server));
+        diagnostics.extend(check_rtt_table_age(&loaded));
+        diagnostics.extend(lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, unix_now()));
+        (diagnostics, Some(format!("{}\n", format_summary(&loaded))))
+    }
+}
+
+/// Checks what steerdns.toml requires of this machine: a certificate, private secret files and XDP support.
+fn check_machine(server: &ServerConfig) -> Vec<Diagnostic> {
+    let mut diagnostics = lint_secret_permissions(server);
+    diagnostics.extend(check_certificate(server));
+    diagnostics.extend(check_xdp(server));
+    diagnostics
 }
 
 fn check_certificate(server: &ServerConfig) -> Option<Diagnostic> {

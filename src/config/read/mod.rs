@@ -95,10 +95,29 @@ pub fn read_config_with_parsers(
     (validated, reader.diagnostics)
 }
 
+/// Reads only steerdns.toml and the secrets that it refers to, which is all that can be validated before the
+/// Git repository has been fetched. The result is `None` if steerdns.toml is unreadable.
+pub fn read_server_files(config_path: &Path, fs: FileSystem<'_>) -> (Option<ServerConfig>, Vec<Diagnostic>) {
+    let parse_zone: &ParseZoneFn<'_> = &|_, _, _| (Vec::new(), Vec::new());
+    let mut reader = ConfigReader {
+        working_copy: WorkingCopy::Directory(Path::new("")),
+        checkout_dir: None,
+        fs,
+        lint_fs: fs,
+        parse_clusters: &clusters::parse_clusters_config,
+        parse_zone,
+        diagnostics: Vec::new(),
+    };
+    let Some(source) = reader.read_server_toml(config_path) else { return (None, reader.diagnostics) };
+    let server = server::parse_server_config(&source, &mut reader.diagnostics);
+    reader.read_referenced_files(&server, &clusters::missing_clusters_config(server.edition), &[]);
+    (Some(server), reader.diagnostics)
+}
+
 const NO_CONFIG_HINT: &str = "use `--config FILE` to specify another path, or run `steerdns demo` to try \
                               steerdns without a configuration file";
-const NO_COMMIT_HINT: &str = "run `steerdns serve` to fetch the repository, or use \
-                              `steerdns check --tree DIR` to check a working copy";
+pub const NO_COMMIT_HINT: &str = "start the server or run `steerdns replace` to fetch the repository, or use \
+                                  `steerdns check --tree DIR` to check a working copy";
 
 /// Reads and parses the configuration files, collecting diagnostics.
 struct ConfigReader<'a> {

@@ -43,7 +43,7 @@ use self::lint_no_effect::lint_ineffective_settings;
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_table_paths};
 use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
-use steerdns_config::read::FileSystem;
+use steerdns_config::read::{FileSystem, NO_COMMIT_HINT, read_server_files};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 use steerdns_config::tables::rtt;
@@ -426,6 +426,20 @@ impl<'a> ConfigLoader<'a> {
 /// configuration load.
 fn resolve_active_copy(git: &GitConfig) -> Option<PathBuf> {
     fs::canonicalize(git.directory.join(CURRENT_LINK)).ok()
+}
+
+/// Validates the local files of a server whose Git repository has not been fetched yet, and adds a note that
+/// says so. Returns `None` for any other configuration, including one whose state directory is unreadable.
+pub fn check_before_first_fetch(config_path: &Path) -> Option<(ServerConfig, Vec<Diagnostic>)> {
+    let (server, mut diagnostics) = read_server_files(config_path, local_file_system());
+    let server = server?;
+    let git = server.git.as_ref()?;
+    if !matches!(git.value.directory.join(CURRENT_LINK).try_exists(), Ok(false)) {
+        return None;
+    }
+    let message = "the Git repository has not been fetched yet, so its zones were not checked";
+    diagnostics.push(Diagnostic::note(git.span.clone(), message).with_hint(NO_COMMIT_HINT));
+    Some((server, diagnostics))
 }
 
 /// All files that a server needs except GeoIP databases, including those that only git and the listeners

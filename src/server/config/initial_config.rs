@@ -11,6 +11,7 @@
 use std::cell::LazyCell;
 use std::fmt::Display;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::git_pin::restore_commits;
@@ -127,25 +128,29 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
 }
 
 /// Loads the configuration for the new process of a handover. Fails wherever a reload would, instead of
-/// falling back, because the old process keeps serving. Unlike [`load_initial_config`], this leaves the Git
-/// checkout alone.
+/// falling back, because the old process keeps serving. Fetches the Git repository only if no commit is active.
 pub(crate) fn load_without_fallback(
     config_path: &Path,
     loader: &ConfigLoadFn,
 ) -> Result<InitialConfig, StartError> {
     tune_allocator();
-    let mut load_result = loader(None);
-    load_result.result = load_result
-        .result
-        .and_then(LoadedConfig::require_expectations_met)
-        .and_then(|loaded| reject_emptied_files(config_path, loaded))
-        .and_then(check_stored_record_limits)
-        .and_then(|loaded| {
-            let mut errors = find_unsigned_too_early(&loaded);
-            errors.extend(find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| removals));
-            if errors.is_empty() { Ok(loaded) } else { Err(errors) }
-        });
-    InitialConfig::from_load(load_result)
+    let (path, loader) = (config_path.to_owned(), Arc::clone(loader));
+    // A first commit that fails these checks must not become active, or the next attempt would not fetch its fix.
+    let strict_loader: ConfigLoadFn = Arc::new(move |tree: Option<&Path>| {
+        let TrackedLoad { result, stamps } = loader(tree);
+        TrackedLoad { result: result.and_then(|loaded| check_as_reload(&path, loaded)), stamps }
+    });
+    ensure_git_checkout(config_path, &strict_loader)?;
+    InitialConfig::from_load(strict_loader(None))
+}
+
+/// Rejects a configuration that an unconfirmed reload would reject.
+fn check_as_reload(config_path: &Path, loaded: LoadedConfig) -> Result<LoadedConfig, Vec<Diagnostic>> {
+    let loaded = reject_emptied_files(config_path, loaded.require_expectations_met()?)?;
+    let loaded = check_stored_record_limits(loaded)?;
+    let mut errors = find_unsigned_too_early(&loaded);
+    errors.extend(find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| removals));
+    if errors.is_empty() { Ok(loaded) } else { Err(errors) }
 }
 
 /// Returns an error for each zone that `loaded` no longer signs although resolvers may still trust its DS

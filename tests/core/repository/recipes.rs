@@ -82,8 +82,8 @@ fn recipes_load_on_top_of_the_files_from_init() {
                     add_referenced_files(&mut files, path, &recipe);
                 }
             }
-            // The reader supplies the certificates, databases and Git repository that a recipe names.
-            let is_missing = |line: &str| line.contains("cannot read") || line.contains("not been fetched");
+            // The reader supplies the certificates and databases that a recipe names.
+            let is_missing = |line: &str| line.contains("cannot read");
             let errors = files.load().err().unwrap_or_default();
             let errors = errors.lines().filter(|line| line.contains("error:") && !is_missing(line));
             failures.extend(errors.map(|error| format!("{location}: {error}")));

@@ -217,13 +217,25 @@ fn first_startup_without_a_fetchable_commit_fails_with_a_clear_error() {
     let message = combined_output(&try_start());
     let prefix = "steerdns: no commit is checked out yet; cannot fetch the Git repository: ";
     assert!(message.contains(prefix) && message.contains("refs/heads/main"), "{message}");
-    let check = combined_output(&run_steerdns(&["check"], &fixture.config_path()));
-    assert!(check.contains("has not been fetched yet"), "{check}");
     fixture.write_file(ZONE_FILE, "bad");
     repository.commit_all("bad");
     let message = combined_output(&try_start());
     assert!(message.contains("live.example.com.zone:1"), "{message}");
     assert!(!fixture.path("state/git/current").exists());
+}
+
+#[test]
+fn check_validates_only_the_local_files_before_the_first_fetch() {
+    let (fixture, _repository) = git_fixture();
+    let check = |flag: &str| run_steerdns(&["check", flag], &fixture.config_path());
+    let output = check("--strict");
+    let message = combined_output(&output);
+    assert!(output.status.success() && message.contains("has not been fetched yet"), "{message}");
+    assert_eq!(check("--strict=new").status.code(), Some(1));
+    for invalid in ["brunch = \"main\"\n", "[key.ci]\nsecret_file = \"missing.key\"\n"] {
+        write_git_config(&fixture, "upstream", invalid);
+        assert_eq!(check("--format=short").status.code(), Some(1), "{invalid}");
+    }
 }
 
 #[test]

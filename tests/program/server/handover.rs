@@ -11,11 +11,13 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 
+use super::commits::query_commit;
 use super::series::has_recorded;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{
     SERVER_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_verdicts, resolve_play, wait_for_verdict,
 };
+use crate::support::git::TestRepository;
 use crate::support::packet_server::RawResponse;
 use crate::support::ports::free_port;
 use crate::support::report_skipped;
@@ -359,6 +361,33 @@ fn handover_is_rejected_where_the_exit_of_the_old_process_would_end_the_service(
     let fixture = create_fixture();
     let server = ServerProcess::start_with_wrapper(&container, &fixture.config_path(), &[]);
     assert!(fail_to_replace(&server, &[], EXIT_UNSUPPORTED).contains("PID 1"));
+}
+
+#[test]
+fn handover_fetches_a_newly_configured_repository_until_a_commit_is_accepted() {
+    let fixture = create_fixture();
+    let server = start_server(&fixture, &[]);
+    fs::create_dir(fixture.path("upstream")).unwrap();
+    for name in ["zones", "own.csv", "countries.mmdb"] {
+        fs::rename(fixture.path(name), fixture.path(&format!("upstream/{name}"))).unwrap();
+    }
+    let repository = TestRepository::new(&fixture.path("upstream"));
+    let config = fs::read_to_string(fixture.config_path()).unwrap();
+    fixture.write_file("steerdns.toml", &format!("{config}\n[git]\nrepository = \"upstream\"\n"));
+    assert!(fail_to_replace(&server, &[], 1).contains("cannot fetch the Git repository"));
+
+    let expectations = "upstream/zones/live.example.com.expect.toml";
+    fixture.write_file(
+        expectations,
+        "[[expect]]\nname = \"play\"\nclient = { country = [\"SG\"] }\ngets = [\"fra\"]\n",
+    );
+    repository.commit_all("fails an expectation");
+    assert!(fail_to_replace(&server, &[], 1).contains("cannot activate commit"));
+
+    fs::remove_file(fixture.path(expectations)).unwrap();
+    let fixed = repository.commit_all("fixed");
+    let _new_process = replace(&server);
+    assert_eq!(query_commit(&server), fixed);
 }
 
 #[test]
