@@ -25,6 +25,7 @@ use crate::document::{
 };
 use crate::schema;
 use crate::server::fleet::{RawVantage, parse_vantage};
+use crate::text::geo_codes::parse_country;
 use crate::text::wording::format_value;
 use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_count;
@@ -33,7 +34,7 @@ use steerdns_core::health::quorum::MAX_VANTAGES;
 use steerdns_core::topology::cluster::{
     CLUSTERS_MAX, FAMILY_ADDRESSES_MAX, FailbackMode, IpFamily, Node, StaticOverride,
 };
-use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::location::{Country, GeoPoint};
 use steerdns_core::topology::geo::places;
 
 /// Maximum number of checks; keeps check IDs small.
@@ -62,6 +63,7 @@ pub struct RawCluster {
     pub location: Option<GeoPoint>,
     /// The span of `place`.
     pub location_span: Option<SourceSpan>,
+    pub country: Option<Country>,
     /// The host name of an external target, such as a CDN, which replaces nodes.
     pub target: Option<Name>,
     pub region: Option<Arc<str>>,
@@ -174,6 +176,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
     let location = location.and_then(|value| parse_location(&value));
     // A missing location has already been reported; use a placeholder.
     let location = if target.is_some() { location } else { location.or(GeoPoint::new(0.0, 0.0)) };
+    let country = table.take("country").and_then(|value| parse_country(&value));
     let region = table.take("region").and_then(|value| value.parse_label());
     let has_capacity = table.peek("capacity").is_some();
     let capacity = table.take("capacity").and_then(|value| value.parse_integer());
@@ -259,6 +262,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
         key,
         location,
         location_span,
+        country,
         target: name,
         region: region.map(|region| region.value),
         capacity,

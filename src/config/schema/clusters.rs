@@ -60,6 +60,12 @@ static CLUSTER: TableSchema = TableSchema::new(&[
          location. See [GeoIP](geoip.md).",
     ),
     optional_key(
+        "country",
+        Text("code", "SG"),
+        "",
+        "Two-letter country code, for a cluster near a border. Defaults to the country of `place`.",
+    ),
+    optional_key(
         "target",
         Text("hostname", "play.cdn-a.example.net"),
         "",

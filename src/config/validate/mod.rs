@@ -383,7 +383,7 @@ fn build_inventory(
             min_nodes: raw.min_nodes.value,
             slow_start: raw.slow_start,
             has_admission_control: raw.has_admission_control,
-            country: None,
+            country: raw.country,
             failback: raw.failback,
             static_override: raw.static_override.clone(),
             nodes: raw.nodes.iter().map(|node| node.node.clone()).collect(),

@@ -85,7 +85,7 @@ pub struct Cluster {
     /// The cluster's coordinates. Optional only for an external target, which then ranks behind clusters that
     /// have a location.
     pub location: Option<GeoPoint>,
-    /// The country that a geofeed states for the nodes, if `location` is near a border.
+    /// The `country` key, or else the country that a geofeed states for the nodes if `location` is near a border.
     pub country: Option<Country>,
     /// For an external target such as a CDN, the hostname outside our zones that clients connect to. `None`
     /// if clients connect to the node addresses.

@@ -1,7 +1,7 @@
 //! Determines the country of clusters near a border, and reports those whose country is ambiguous.
 //!
-//! Only a geofeed changes the country. GeoIP databases often place a hosting provider's block in its home country,
-//! so they only confirm or question what the coordinates suggest.
+//! Only the `country` key or a geofeed changes the country. GeoIP databases often place a hosting provider's block
+//! in its home country, so they only confirm or question what the coordinates suggest.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,18 +15,17 @@ use steerdns_core::topology::cluster::{Cluster, Inventory};
 use steerdns_core::topology::geo::backbone::border_detour_km;
 use steerdns_core::topology::geo::location::Country;
 use steerdns_core::topology::geo::location_table::LocationTable;
-use steerdns_core::topology::geo::site_country::{likely_country, plausible_countries, possible_countries};
+use steerdns_core::topology::geo::site_country::{
+    likely_country, neighboring_countries, plausible_countries, possible_countries,
+};
 
 /// A wrong country is worth a note if it adds about 20 ms.
 const MIN_DETOUR_KM: f64 = 1600.0;
 
 pub(super) fn assign_countries(inventory: &mut Inventory, geo_data: &GeoData) {
-    let lookup = |address: IpAddr| {
-        let geofeeds: Vec<_> =
-            geo_data.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
-        LocationTable::from_sources([], &geofeeds).lookup(address).country
-    };
-    for cluster in inventory.clusters.iter_mut().filter(|_| !geo_data.geofeeds.is_empty()) {
+    let lookup = |address: IpAddr| geofeed_country(geo_data, address);
+    let has_geofeeds = !geo_data.geofeeds.is_empty();
+    for cluster in inventory.clusters.iter_mut().filter(|cluster| has_geofeeds && cluster.country.is_none()) {
         let Some(possible) = cluster.location.map(possible_countries).filter(|possible| possible.len() > 1)
         else {
             continue;
@@ -39,6 +38,7 @@ pub(super) fn assign_countries(inventory: &mut Inventory, geo_data: &GeoData) {
 pub(super) fn lint_countries(
     plan: &Plan,
     spans: &DefinitionSpans,
+    geo_data: &GeoData,
     locations: &LocationTable,
     diagnostics: &mut Vec<Diagnostic>,
 ) {
@@ -54,21 +54,36 @@ pub(super) fn lint_countries(
             continue;
         };
         let assumed = likely_country(point);
-        let located = &node_countries(cluster, |address| locations.lookup(address).country)
-            & &possible_countries(point);
-        let candidates = if located.is_empty() { plausible_countries(point) } else { located };
-        let others = candidates
-            .iter()
-            .filter(|other| **other != assumed && border_detour_km(point, **other, assumed) >= MIN_DETOUR_KM);
-        let others = others.map(Country::code).collect::<Vec<_>>().join(" or ");
+        let locate = |address: IpAddr| locations.lookup(address).country;
+        // Geofeeds take precedence in `locations`, which is much faster to search.
+        let ignored = node_countries(cluster, |address| {
+            locate(address).filter(|country| *country != assumed && !geo_data.geofeeds.is_empty())?;
+            geofeed_country(geo_data, address).filter(|country| *country != assumed)
+        });
+        let (finding, others) = if ignored.is_empty() {
+            let located = &node_countries(cluster, locate) & &possible_countries(point);
+            let mut others = if located.is_empty() { plausible_countries(point) } else { located };
+            others.extend(neighboring_countries(point));
+            others.retain(|other| {
+                *other != assumed && border_detour_km(point, *other, assumed) >= MIN_DETOUR_KM
+            });
+            ("but may be in", others)
+        } else {
+            ("ignoring a geofeed that places its nodes in", ignored)
+        };
         if !others.is_empty() {
+            let others = others.iter().map(Country::code).collect::<Vec<_>>().join(" or ");
             let message =
-                format!("cluster `{}` is assumed to be in {assumed}, but may be in {others}", cluster.key);
-            let hint = "a wrong country sends nearby clients elsewhere; state the country of the cluster's addresses \
-                        in a geofeed, or set `place` to a city in the same country";
+                format!("cluster `{}` is assumed to be in {assumed}, {finding} {others}", cluster.key);
+            let hint = "set `country` on the cluster, because a wrong country sends nearby clients elsewhere";
             diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
         }
     }
+}
+
+fn geofeed_country(geo_data: &GeoData, address: IpAddr) -> Option<Country> {
+    let geofeeds: Vec<_> = geo_data.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
+    LocationTable::from_sources([], &geofeeds).lookup(address).country
 }
 
 /// Each of an inventory's `networks` counts with its first address.

@@ -307,7 +307,7 @@ impl<'a> ConfigLoader<'a> {
             let is_by_country = geo_data.builtin == Some(BuiltinTable::Countries);
             let geoip_source =
                 if is_by_country { GeolocationBasis::Registries } else { GeolocationBasis::Databases };
-            cluster_countries::lint_countries(&plan, &spans, locations, &mut diagnostics);
+            cluster_countries::lint_countries(&plan, &spans, &geo_data, locations, &mut diagnostics);
             lint_location::lint_cluster_locations(
                 &plan.inventory,
                 &spans,

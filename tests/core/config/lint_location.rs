@@ -59,16 +59,25 @@ fn us_registered_addresses_may_be_anywhere_but_a_missing_minus_sign_gets_a_note(
 #[test]
 fn country_near_a_border_is_known_stated_or_reported() {
     let (attari, stated) = ("[31.60, 74.60]", "192.0.2.0/28,IN,,,\n");
+    let (ambiguous, ignored) = ("but may be in", "ignoring a geofeed");
     let cases = [
-        ("[22.27, 113.58]", "", "CN", false),
-        ("[22.49, 114.14]", "", "HK", false),
-        ("[31.63, 74.87]", "", "IN", false),
-        ("[29.53, 35.01]", "", "JO", false),
-        (attari, "", "PK", true),
-        (attari, stated, "IN", false),
-        ("\"Lahore\"", stated, "PK", false),
+        ("[22.27, 113.58]", "", "CN", None),
+        ("[22.49, 114.14]", "", "HK", None),
+        ("[31.63, 74.87]", "", "IN", None),
+        ("[29.53, 35.01]", "", "JO", None),
+        ("\"Hong Kong\"", "", "HK", None),
+        ("[11.65, 92.70]", "", "IN", None),
+        // The outskirts of Fanling and of Kinmen.
+        ("[22.48, 114.15]", "", "HK", Some(ambiguous)),
+        ("[24.45, 118.35]", "", "TW", Some(ambiguous)),
+        ("[24.45, 118.35]", "192.0.2.0/28,TW,,,\n", "TW", None),
+        (attari, "", "PK", Some(ambiguous)),
+        (attari, stated, "IN", None),
+        ("\"Lahore\"", stated, "PK", Some(ignored)),
+        ("[31.60, 74.60]\ncountry = \"IN\"", "", "IN", None),
+        ("[31.60, 74.60]\ncountry = \"PK\"", stated, "PK", None),
     ];
-    for (location, geofeed, country, is_reported) in cases {
+    for (location, geofeed, country, note) in cases {
         let mut files = config_files(location, "192.0.2.11", geofeed);
         files.insert(
             "small/live.example.com.toml",
@@ -78,6 +87,7 @@ fn country_near_a_border_is_known_stated_or_reported() {
         let cluster = &loaded.plan.inventory.clusters[0];
         assert_eq!(cluster.country.unwrap_or(likely_country(cluster.location.unwrap())).code(), country);
         let notes = render_diagnostics(&loaded.diagnostics, DiagnosticFormat::Short);
-        assert_eq!(notes.contains("but may be in"), is_reported, "{location}: {notes}");
+        let found = [ambiguous, ignored].into_iter().find(|text| notes.contains(*text));
+        assert_eq!(found, note, "{location}: {notes}");
     }
 }

@@ -10,12 +10,7 @@ use super::plausibility::LandPoints;
 use super::vector::UnitVector;
 
 /// Towns at borders that traffic rarely crosses directly, in addition to the cities that `place` accepts.
-pub(crate) const BORDER_TOWNS: &str = "\
-    CN 22.27 113.58 Zhuhai|CN 22.53 113.93 Nanshan|CN 22.56 114.24 Yantian|CN 22.55 114.13 Luohu|\
-    HK 22.49 114.14 Fanling|HK 22.45 114.03 Yuen Long|HK 22.39 113.98 Tuen Mun|MO 22.15 113.56 Taipa|\
-    IN 31.63 74.87 Amritsar|IN 32.73 74.86 Jammu|PK 32.49 74.53 Sialkot|IN 23.83 91.28 Agartala|\
-    JO 29.53 35.01 Aqaba|IL 29.56 34.95 Eilat|SG 1.44 103.79 Woodlands|ID 1.13 104.05 Batam|\
-    MX 32.51 -117.04 Tijuana|US 32.72 -117.16 San Diego|MX 31.69 -106.42 Ciudad Juárez|US 31.76 -106.49 El Paso";
+pub(crate) const BORDER_TOWNS: &str = include_str!("../../data/border_towns.txt");
 /// A site within this distance of a known city is most likely in that city's country.
 const CITY_RADIUS_KM: f64 = 50.0;
 /// Within this distance, only a city across the border makes the country ambiguous.
@@ -31,7 +26,8 @@ static CITIES: LazyLock<CountryPoints> = LazyLock::new(|| {
         let country = Country::parse(fields.next()?)?;
         Some((GeoPoint::new(fields.next()?.parse().ok()?, fields.next()?.parse().ok()?)?, country))
     };
-    let towns = BORDER_TOWNS.split('|').map(|town| parse(town).expect("the border towns are valid"));
+    let lines = BORDER_TOWNS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let towns = lines.map(|town| parse(town).expect("geoip/border_towns.txt is valid"));
     to_vectors(all_cities().map(|city| (city.point(), city.country())).chain(towns))
 });
 static LAND: LazyLock<CountryPoints> =
@@ -47,7 +43,7 @@ pub fn likely_country(point: GeoPoint) -> Country {
 /// Returns the countries that are near enough for other evidence to place the site there. The coordinates of a
 /// known city leave no choice.
 pub fn possible_countries(point: GeoPoint) -> BTreeSet<Country> {
-    let radius_km = if find_nearest(&CITIES, point).0 < 0.5 { 0.0 } else { LAND_RADIUS_KM };
+    let radius_km = if is_known_city(point) { 0.0 } else { LAND_RADIUS_KM };
     countries_within(&LAND, point, radius_km)
         .chain(countries_within(&CITIES, point, radius_km))
         .chain([likely_country(point)])
@@ -62,6 +58,16 @@ pub fn plausible_countries(point: GeoPoint) -> BTreeSet<Country> {
         }
         _ => possible_countries(point),
     }
+}
+
+/// Returns the countries of the towns and cities close to a site, unless the site is itself one of them.
+pub fn neighboring_countries(point: GeoPoint) -> BTreeSet<Country> {
+    let radius_km = if is_known_city(point) { 0.0 } else { SUBURB_RADIUS_KM };
+    countries_within(&CITIES, point, radius_km).collect()
+}
+
+fn is_known_city(point: GeoPoint) -> bool {
+    find_nearest(&CITIES, point).0 < 0.5
 }
 
 fn to_vectors(points: impl Iterator<Item = (GeoPoint, Country)>) -> CountryPoints {
