@@ -93,7 +93,6 @@ fn check_detection_bound(
         format_duration(total),
         format_breakdown(&worst_case, check, gossip_delay),
     );
-    let exceeds_ttl = format!("{summary}, which exceeds the TTL of {}", format_duration(ttl));
     let enough = format_whole_seconds(total);
     Some(match detect_within {
         Some(limit) => {
@@ -109,16 +108,21 @@ fn check_detection_bound(
             Diagnostic::error(limit.span.clone(), message).with_hint(hint)
         }
         None if worst_case.total() <= ttl => {
-            let message = format!("{exceeds_ttl} only because the fleet needs time to agree on a failure");
-            Diagnostic::note(ttl_secs.span.clone(), message).with_hint(format!(
-                "optionally, raise `ttl` to at least \"{enough}\" to allow time for the fleet to agree on a \
-                 failure"
-            ))
+            let message = format!(
+                "in a fleet, health check `{}` can take {} to detect a failure for service {}, whose TTL is {}",
+                check.key,
+                format_duration(total),
+                format_service_name(service.raw),
+                format_duration(ttl)
+            );
+            Diagnostic::note(ttl_secs.span.clone(), message)
+                .with_hint(format!("optionally, set `ttl = \"{enough}\"`"))
         }
         None => {
             let settings =
                 suggest_check_settings(check, ttl).map(|settings| settings + ", ").unwrap_or_default();
-            Diagnostic::error(ttl_secs.span.clone(), exceeds_ttl).with_hint(format!(
+            let message = format!("{summary}, which exceeds the TTL of {}", format_duration(ttl));
+            Diagnostic::error(ttl_secs.span.clone(), message).with_hint(format!(
                 "{settings}raise `ttl` to at least \"{enough}\", or accept the delay with `detect_within = \
                  \"{enough}\"`"
             ))

@@ -411,7 +411,7 @@ struct ReloadRemovals<'l> {
     destructive: Option<&'l LargeRemoval>,
 }
 
-/// Logs what a successful reload changes, and returns that text as the reply. Settings that differ from
+/// Logs what a successful reload changes, and returns that text and the notes as the reply. Settings that differ from
 /// `startup_config` and require a restart are listed, and recorded in `stats`.
 fn report_reload(
     loaded: &LoadedConfig,
@@ -457,21 +457,24 @@ fn report_reload(
         message += &format!("\n{}", destructive.format_warning());
     }
     let diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
-    if !diagnostics.is_empty() {
-        message = format!(
-            "{message}\n{}",
-            render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short).trim_end()
-        );
-    }
+    let append_diagnostics = |diagnostics: &[Diagnostic]| {
+        let rendered = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
+        format!("{message}\n{rendered}").trim_end().to_owned()
+    };
     let has_removals = !removed_zones.is_empty()
         || !removals.services.is_empty()
         || !removals.records.is_empty()
         || !removals.overrides.is_empty()
         || removals.destructive.is_some();
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
-    let payload = EventPayload::Reload { commit, removed_zones, report: message.clone(), has_removals };
-    stats.events().publish(unix_now(), &payload);
-    message
+    let report = append_diagnostics(&without_notes(&diagnostics));
+    stats.events().publish(unix_now(), &EventPayload::Reload { commit, removed_zones, report, has_removals });
+    append_diagnostics(&diagnostics)
+}
+
+/// Events omit notes, which would repeat with every reload.
+fn without_notes(diagnostics: &[Diagnostic]) -> Vec<Diagnostic> {
+    diagnostics.iter().filter(|diagnostic| diagnostic.severity > Severity::Note).cloned().collect()
 }
 
 fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
@@ -492,8 +495,8 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
 /// reply.
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.metrics.record_reload(false, Instant::now());
-    let diagnostics = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
-    let occasion = RejectionOccasion::Reload { diagnostics: diagnostics.trim_end().into() };
+    let logged = render::render_diagnostics(&without_notes(diagnostics), render::DiagnosticFormat::Short);
+    let occasion = RejectionOccasion::Reload { diagnostics: logged.trim_end().into() };
     stats.events().publish(unix_now(), &EventPayload::Rejected { commit: None, occasion });
-    diagnostics
+    render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short)
 }

@@ -234,6 +234,17 @@ fn every_check_is_valid_with_and_without_a_fleet() {
 }
 
 #[test]
+fn ttl_of_seven_seconds_covers_the_detection_time_of_a_fleet() {
+    let mut files = init_files("http");
+    files.append("steerdns.toml", FLEET);
+    let note = files.load().unwrap().diagnostics.remove(0);
+    assert!(note.message.len() < 150, "{}", note.message);
+    assert!(note.hint.unwrap().contains("ttl = \"7s\""));
+    replace_text(&mut files, SERVICES_FILE, "[service.play]", "[service.play]\nttl = \"7s\"");
+    assert!(severities(&files).is_empty());
+}
+
+#[test]
 fn placeholder_nameserver_addresses_get_a_note_if_resolvers_may_query_the_server() {
     let count_notes = |listen: &str, second_record: &str| {
         let mut files = init_files("http");

@@ -274,3 +274,15 @@ fn pipes_and_devices_are_rejected_without_blocking_the_reload() {
     fixture.write_file("zones/clusters.toml", &clusters);
     assert!(server.run_cli(&["reload"]).status.success());
 }
+
+#[test]
+fn notes_are_in_the_reply_to_a_reload_but_not_in_its_event() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let digest = "0".repeat(96);
+    fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}@ ZONEMD 1 1 1 {digest}\n"));
+    let log_start = server.log_line_count();
+    assert!(server.cli_stdout(&["reload"]).contains("note: "));
+    let logged = server.wait_for_log(log_start, "reloaded");
+    assert!(!logged.contains("note: "), "{logged}");
+}
