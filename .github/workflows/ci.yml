@@ -23,6 +23,14 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - name: Compare the tag with the version in Cargo.toml
+        if: github.ref_type == 'tag'
+        run: |
+          version=$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' Cargo.toml)
+          if [ "${GITHUB_REF_NAME#v}" != "$version" ]; then
+            echo "error: tag $GITHUB_REF_NAME differs from version $version in Cargo.toml" >&2
+            exit 1
+          fi
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

@@ -32,6 +32,21 @@ fn workflow_and_its_script_pass_the_linters() {
 }
 
 #[test]
+fn release_workflow_rejects_a_tag_that_differs_from_the_version() {
+    let workflow = include_str!("../../../.github/workflows/ci.yml");
+    let step = workflow.split("\n      - ").find(|step| step.starts_with("name: Compare the tag")).unwrap();
+    let script = step.split_once("run: |").unwrap().1;
+    let is_accepted = |tag: &str| {
+        let mut bash = Command::new("bash");
+        bash.args(["-e", "-c", script]).current_dir(MANIFEST_DIR).env("GITHUB_REF_NAME", tag);
+        bash.output().unwrap().status.success()
+    };
+    let version = env!("CARGO_PKG_VERSION");
+    assert!(is_accepted(version) && is_accepted(&format!("v{version}")));
+    assert!(!is_accepted(&format!("v{version}1")));
+}
+
+#[test]
 fn the_jobs_review_pull_requests_and_keep_one_comment() {
     // check-jsonschema is installed together with the modules that the script imports.
     if !are_installed(&[CHECK_JSONSCHEMA, "/bin/busybox", "/usr/bin/curl", "/usr/bin/jq"]) {
