@@ -1,4 +1,4 @@
-# Manages a record in a dynamic zone with Terraform or OpenTofu. See docs/zones.md.
+# Manages a record in a dynamic zone with Terraform or OpenTofu. See docs/dynamic-updates.md.
 #
 # Set the TF_VAR_tsig_secret environment variable to the TSIG key's secret. The provider does not sign an update when it
 # retries, so steerdns rejects the retry. To avoid retries, keep the `transport` and `timeout` settings.

@@ -195,7 +195,7 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
             }
             _ => {
                 "steerdns generates its own DNSSEC records; before you change the delegation, see \
-                 docs/zones.md for how to migrate a signed zone"
+                 docs/dnssec.md for how to migrate a signed zone"
             }
         };
         let message = format!("the {type_name} record for `{}` is not imported", zone.origin);

@@ -61,7 +61,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "0s",
         "Time for which the server keeps answering queries after SIGTERM or SIGINT while `/readyz` fails, \
          so that routers and load balancers can stop sending it traffic. See \
-         [Anycast and load balancers](fleet.md#anycast-and-load-balancers).",
+         [Anycast and load balancers](anycast.md).",
     ),
     optional_key(
         "log",
@@ -89,7 +89,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         ValueType::Table(&PROXY_PROTOCOL),
         "",
         "Settings for load balancers that forward DNS over UDP and TCP with the PROXY protocol. See \
-         [Load balancers](fleet.md#load-balancers-and-the-proxy-protocol).",
+         [Load balancers](anycast.md#load-balancers-and-the-proxy-protocol).",
     ),
     optional_key(
         "https",

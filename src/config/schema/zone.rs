@@ -38,13 +38,13 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         "dnssec",
         ValueType::Table(&DNSSEC),
         "",
-        "Settings for signing the zone. See [DNSSEC](zones.md#dnssec).",
+        "Settings for signing the zone. See [DNSSEC](dnssec.md).",
     ),
     optional_key(
         "challenge",
         Map("play", &ValueType::Table(&CHALLENGE)),
         "",
-        "Names for which ACME clients can publish DNS-01 challenges. See [Dynamic updates](zones.md#dynamic-updates).",
+        "Names for which ACME clients can publish DNS-01 challenges. See [Dynamic updates](dynamic-updates.md).",
     ),
     optional_key(
         "transfer",
@@ -57,7 +57,7 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[
         ValueType::Table(&DYNAMIC),
         "",
         "Settings for accepting dynamic updates (RFC 2136) in this zone. See [Dynamic \
-         updates](zones.md#dynamic-updates).",
+         updates](dynamic-updates.md).",
     ),
 ]);
 

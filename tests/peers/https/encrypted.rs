@@ -19,7 +19,7 @@ use crate::support::server_process::{ServerProcess, wait_until};
 const MANUAL_PAGES: &str = concat!(
     include_str!("../../../docs/streaming.md"),
     include_str!("../../../docs/security.md"),
-    include_str!("../../../docs/fleet.md"),
+    include_str!("../../../docs/anycast.md"),
 );
 const NGINX: &str = "/usr/sbin/nginx";
 const CHROMIUM: &str = "/usr/bin/chromium";
@@ -127,7 +127,7 @@ fn unbound_queries_over_tls_and_dig_over_https() {
     }
 }
 
-/// Uses the nginx configuration from docs/fleet.md, on a free port and without TLS.
+/// Uses the nginx configuration from docs/anycast.md, on a free port and without TLS.
 #[test]
 fn nginx_forwards_the_client_address() {
     if !are_installed(&[NGINX]) {

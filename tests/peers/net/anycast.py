@@ -1,4 +1,4 @@
-"""A nameserver that is set up as docs/fleet.md says announces its addresses to a router, and withdraws them.
+"""A nameserver that is set up as docs/anycast.md says announces its addresses to a router, and withdraws them.
 
 usage: unshare --map-root-user --net --pid --kill-child --mount-proc python3 anycast.py STEERDNS BIRD
 
@@ -50,7 +50,7 @@ def wait_until(description: str, is_done: Callable[[], bool]) -> None:
 
 def printed_block(start: str) -> str:
     """Returns the code block of the manual's page that starts with this text."""
-    blocks = re.findall(r"```\w+\n(.*?) *```", (ROOT / "docs/fleet.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```\w+\n(.*?) *```", (ROOT / "docs/anycast.md").read_text(), re.DOTALL)
     (block,) = (block for block in map(textwrap.dedent, blocks) if block.startswith(start))
     return block
 

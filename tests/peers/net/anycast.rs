@@ -1,4 +1,4 @@
-//! Tests docs/fleet.md and packaging/anycast with BIRD. The scenario is in `anycast.py`.
+//! Tests docs/anycast.md and packaging/anycast with BIRD. The scenario is in `anycast.py`.
 
 use std::process::Command;
 

@@ -19,9 +19,9 @@ use steerdns_core::dns::wire::name::Name;
 
 const DYNAMIC_UPDATE_HINT: &str = "in this zone, steerdns accepts dynamic updates only for ACME challenges; to change \
              other records, edit the zone file or move the records to a dynamic zone (see \
-             docs/zones.md)";
+             docs/dynamic-updates.md)";
 const SIGNED_ZONE_HINT: &str = "the zone is imported unsigned; before you change the delegation, follow the \
-             migration steps for signed zones in docs/zones.md";
+             migration steps for signed zones in docs/dnssec.md";
 /// Zone, view and `options` settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 9] = [
     ("primaries", unsupported_settings::SECONDARY_HINT),

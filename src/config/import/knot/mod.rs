@@ -44,7 +44,7 @@ const JOURNAL_HINT: &str =
     "the zone file may be missing changes from the journal; run `knotc -f zone-flush`, then import again";
 /// The hint for a zone with an access list, which can allow transfers or updates.
 const ACL_HINT: &str = "configure the secondaries in steerdns.toml (see docs/zones.md); for dynamic updates, see \
-                        docs/zones.md";
+                        docs/dynamic-updates.md";
 /// Zone settings that are not imported, each with a hint.
 const UNSUPPORTED_SETTINGS: [(&str, &str); 3] = [
     ("master", unsupported_settings::SECONDARY_HINT),
@@ -146,7 +146,7 @@ pub(super) fn import_file(
             diagnostics.push(signing.reject(
                 message,
                 "before you change the delegation, import the keys with `steerdns key import` and set \
-                 `sign = true` in `[dnssec]`; see docs/zones.md",
+                 `sign = true` in `[dnssec]`; see docs/dnssec.md",
             ));
         }
         model.zones.push(zone);
