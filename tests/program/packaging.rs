@@ -70,7 +70,7 @@ fn every_packaged_example_answers_immediately_and_becomes_healthy() {
 }
 
 /// Runs the packaged example in `directory` once, with `first_node` as the address of its first node. Then
-/// replaces it with the zone tv.example.org as docs/production.md says, and returns the restarted server.
+/// replaces it with the zone tv.example.org, and returns the restarted server.
 fn replace_example(directory: &Path, first_node: &str) -> ServerProcess {
     let config = install_example("etc/steerdns.toml", 5300, &["etc/zones"], directory);
     let clusters = directory.join("zones/clusters.toml");

@@ -1,5 +1,5 @@
-//! Runs the quick start guides, the routing guide and the production checklist verbatim, and compares the
-//! output of each command with the page.
+//! Runs the quick start guides and the routing guide verbatim, and compares the output of each command with
+//! the page.
 #![cfg(unix)]
 
 use crate::support::report_missing;
@@ -10,10 +10,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::mock_webhook::MockWebhook;
-use crate::support::netns::{NetworkMode, run_checked, run_in_namespaces};
 use crate::support::ports::free_port;
-use crate::support::server_process::wait_until;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
@@ -174,70 +171,6 @@ fn routing_examples_work_as_printed() {
     run_guide("docs/routing.md");
 }
 
-/// Follows the checklist on the files of the Debian package, in a network namespace that has the page's
-/// addresses. Only the paths, the group, the zone and the receivers' hosts are replaced.
-#[test]
-fn production_checklist_leads_from_the_package_to_a_delivered_page() {
-    run_in_namespaces(|mode| {
-        if mode == NetworkMode::Loopback || !has_programs(&["dig", "python3"]) {
-            return;
-        }
-        for address in ["192.0.2.53", "192.0.2.11", "192.0.2.12", "203.0.113.11", "203.0.113.12"] {
-            run_checked(&["ip", "address", "add", address, "dev", "lo"]);
-        }
-        let (root, pager, chat) =
-            (tempfile::tempdir().unwrap(), MockWebhook::start(&[]), MockWebhook::start(&[]));
-        let config_dir = root.path().join("etc");
-        let relocate = |text: String| {
-            text.replace("/var/backups", root.path().to_str().unwrap())
-                .replace("/var/lib/steerdns", "/etc/steerdns/state")
-                .replace("/etc/steerdns", config_dir.to_str().unwrap())
-        };
-        let example = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/etc");
-        run_checked(&["cp", "--recursive", example, config_dir.to_str().unwrap()]);
-        fs::write(config_dir.join("steerdns.toml"), relocate(read_repo_file("packaging/etc/steerdns.toml")))
-            .unwrap();
-
-        let mut shell = BashSession::start(&config_dir);
-        let unit = relocate(read_repo_file("packaging/debian/steerdns.service"));
-        let serve = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/")).unwrap();
-        shell.run_command(&format!("serve() {{ exec {serve}; }}\n{SYSTEM_COMMANDS}"));
-        shell.run_command("touch ../healthz; python3 -m http.server --directory .. 80 >/dev/null 2>&1 &");
-        shell.run_command("start_service");
-        wait_until("the example has been saved", || config_dir.join("state/last-good.tar").exists());
-
-        let guide = relocate(read_repo_file("docs/production.md"))
-            .replace("-g steerdns", "-g 0")
-            .replace("live.example.com", "tv.example.org")
-            .replace("https://events.pagerduty.com", &format!("http://{}", pager.address))
-            .replace("https://hooks.slack.com", &format!("http://{}", chat.address));
-        run_steps(&mut shell, &config_dir, parse_steps(&guide));
-
-        // `alert test` sent the first two requests. The server itself sent the third.
-        let page = pager.wait_for_requests(3).remove(2).body;
-        assert_eq!([&page["routing_key"], &page["event_action"]], ["ROUTING-KEY", "trigger"], "{page}");
-        assert_eq!(page["payload"]["severity"], "critical", "{page}");
-        assert!(page["dedup_key"].as_str().unwrap().contains("ClusterDown/sin"), "{page}");
-        assert!(chat.wait_for_requests(3)[2].head.starts_with("POST /services/WEBHOOK-SECRET "));
-    });
-}
-
-/// Shell functions that stand in for sudo and systemd. They run the function `serve` as the service.
-const SYSTEM_COMMANDS: &str = r#"
-sudo() { "$@"; }
-start_service() {
-    : >serve.log
-    serve >>serve.log 2>&1 &
-    service=$!
-    until grep -q 'answering on' serve.log; do kill -0 $service || return; sleep 0.1; done
-}
-systemctl() {
-    [ "$*" = "restart steerdns" ] || { echo "unexpected: systemctl $*"; return 1; }
-    kill $service
-    wait $service
-    start_service
-}"#;
-
 fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
 }
@@ -277,9 +210,8 @@ fn run_steps(shell: &mut BashSession, home: &Path, steps: Vec<GuideStep>) {
             }
             GuideStep::RunCommand(command, expected) => {
                 // Read-only commands are retried; all others run once.
-                let is_read_only = ["dig ", "cat ", "steerdns status ", "sudo steerdns status "]
-                    .iter()
-                    .any(|prefix| command.starts_with(prefix));
+                let is_read_only =
+                    ["dig ", "cat ", "steerdns status "].iter().any(|prefix| command.starts_with(prefix));
                 let deadline = Instant::now() + TIMEOUT;
                 let mut actual = shell.run_command(&command);
                 while is_read_only && !output_matches(&expected, &actual) && Instant::now() < deadline {

@@ -72,7 +72,7 @@ pub enum EventPayload {
         commit: Option<String>,
         #[serde(rename = "gone")]
         removed_zones: Vec<String>,
-        /// The reply to the operator.
+        /// The reply to the operator, without notes.
         #[serde(skip)]
         report: String,
         #[serde(skip)]

@@ -3,3 +3,4 @@
 mod cargo_install;
 mod ci_workflows;
 mod packaging;
+mod production;
