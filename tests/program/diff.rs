@@ -202,10 +202,10 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
         output.status.success() && markdown.starts_with("### ") && markdown.contains("| jkt | sin |"),
         "{markdown}"
     );
-    // Reduce Frankfurt's capacity, so that the failure of a neighbor would overload it.
+    // Reduce the capacity of Paris, so that the failure of a neighbor would overload it.
     run_git(dir, &["checkout", "--quiet", "."]);
-    let fra = "region = \"europe\"\ncapacity = 60_000";
-    replace_in_file(dir, CLUSTERS_FILE, fra, "region = \"europe\"\ncapacity = 6_000");
+    let cdg = "region = \"europe\"\ncapacity = 30_000";
+    replace_in_file(dir, CLUSTERS_FILE, cdg, "region = \"europe\"\ncapacity = 3_000");
     replace_in_file(
         dir,
         SERVICES_FILE,
@@ -215,7 +215,7 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     let output = run_diff(dir, &["--fail-if-broken"]);
     assert_eq!(output.status.code(), Some(1));
     let report = stdout_text(&output);
-    assert!(report.contains("down, cluster fra is at ") && report.contains(" of its capacity ("), "{report}");
+    assert!(report.contains("down, cluster cdg is at ") && report.contains(" of its capacity ("), "{report}");
     assert!(report.contains("failure detection for ingest.live.example.com. takes "), "{report}");
     assert!(report.contains("longer than its TTL of 2s"), "{report}");
     // A problem that already existed is not reported.

@@ -53,7 +53,7 @@ impl MockNode {
         Ok(MockNode { addresses, state, load_percent })
     }
 
-    /// The node reports its load in the ORCA header of its health page.
+    /// The node reports its load in the ORCA header of its health page, unless it is zero.
     pub(crate) fn set_load(&self, load: f64) {
         self.load_percent.store((100.0 * load).round() as u32, Ordering::Relaxed);
     }
@@ -125,6 +125,7 @@ async fn serve_http(mut stream: TcpStream, load_percent: u32) -> io::Result<()> 
     // `handle_connection` has consumed the first byte.
     match read_request_head(&mut stream).await?.starts_with("ET /live/") {
         true => send_response(stream, "video/mp4", VIDEO_SEGMENT).await,
+        false if load_percent == 0 => send_response(stream, "text/plain", b"ok\n").await,
         false => {
             let load = f64::from(load_percent) / 100.0;
             let response = format!(

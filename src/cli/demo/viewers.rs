@@ -72,8 +72,9 @@ pub(super) async fn send_queries(
         ticks.tick().await;
         let subnet = index * STRIDE % answers.len();
         let answer = timeout(QUERY_TIMEOUT, resolve(&socket, &mut queries[subnet], id)).await;
-        answers[subnet] = answer.ok().flatten();
-        if index % 50 == 0 {
+        answers[subnet] = answer.ok().flatten().or(answers[subnet]);
+        // A load that rises from zero during the first round would look like a flash crowd.
+        if index % 50 == 0 && answers.iter().all(Option::is_some) {
             report_loads(&answers, &snapshots, &nodes);
         }
     }

@@ -357,6 +357,9 @@ fn status_check_exits_like_a_monitoring_plugin() {
     assert_eq!(output.status.code(), Some(2));
     assert!(serde_json::from_str::<Value>(&stdout(&output)).unwrap()["wrong"].is_array());
     assert_eq!(server.run_cli(&["status"]).status.code(), Some(0), "the flag is opt-in");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+    command.args(["status", "--check", "--config"]).arg(&config).env("STEERDNS_FORMAT", "text");
+    assert!(stdout(&command.output().unwrap()).starts_with("STEERDNS CRITICAL - "));
 }
 
 #[test]

@@ -114,6 +114,7 @@ impl OutageFacts {
             self.effect,
             &self.traffic,
             self.is_drill,
+            self.is_only_drill(),
             self.end.map(|end| end.is_back),
         )
     }
