@@ -264,11 +264,11 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
         ),
         (
             &[(SERVICES_FILE, Some(without_play)), (EXPECTATIONS_FILE, None)],
-            "play.live.example.com. is NO LONGER SERVED",
+            "play-backup.live.example.com. and 1 other name are NO LONGER SERVED",
         ),
         (
             &[(SERVICES_FILE, Some(services_with("ipv6 = \"off\"")))],
-            "ingest.live.example.com. AAAA and 1 other name are NO LONGER SERVED",
+            "ingest-backup.live.example.com. AAAA and 3 other names are NO LONGER SERVED",
         ),
         (&[(OTHER_ZONE_FILE, None)], "zone other.example.com. is NO LONGER SERVED"),
         (&[(EXPECTATIONS_FILE, None)], "no clients move to another cluster; 2 guarantees BROKEN"),

@@ -169,7 +169,7 @@ fn joining_a_fleet_only_adds_a_note_about_the_voting_time() {
     fs::write(dir.path().join("steerdns.toml"), read_file(dir.path(), "steerdns.toml") + fleet).unwrap();
     let diagnostics = check_diagnostics(dir.path());
     assert!(
-        matches!(&diagnostics[..], [note] if note.contains("note: ") && note.contains("exceeds the TTL of 5s")),
+        matches!(&diagnostics[..], [note] if note.contains("note: ") && note.contains("whose TTL is 5s")),
         "{diagnostics:?}"
     );
 }

@@ -16,7 +16,7 @@ use steerdns_core::topology::geo::backbone::border_detour_km;
 use steerdns_core::topology::geo::location::Country;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::geo::site_country::{
-    likely_country, neighboring_countries, plausible_countries, possible_countries,
+    is_near, likely_country, neighboring_countries, plausible_countries, possible_countries,
 };
 
 /// A wrong country is worth a note if it adds about 20 ms.
@@ -48,11 +48,21 @@ pub(super) fn lint_countries(
         .filter(|policy| policy.distance == DistanceModel::Backbone && policy.clusters.len() > 1);
     for id in policies.flat_map(|policy| &policy.clusters).collect::<BTreeSet<_>>() {
         let cluster = plan.inventory.cluster(*id);
-        let (Some(point), None, Some(Some(span))) =
-            (cluster.location, cluster.country, spans.locations.get(usize::from(id.0)))
+        let (Some(point), Some(Some(span))) = (cluster.location, spans.locations.get(usize::from(id.0)))
         else {
             continue;
         };
+        if let Some(stated) = cluster.country {
+            if !is_near(point, stated) {
+                let message = format!(
+                    "the `country` of cluster `{}` is {stated}, which is far from its `place`",
+                    cluster.key
+                );
+                let hint = format!("`place` is in {}", likely_country(point));
+                diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
+            }
+            continue;
+        }
         let assumed = likely_country(point);
         let locate = |address: IpAddr| locations.lookup(address).country;
         // Geofeeds take precedence in `locations`, which is much faster to search.

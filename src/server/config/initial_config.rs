@@ -140,7 +140,13 @@ pub(crate) fn load_without_fallback(
         let TrackedLoad { result, stamps } = loader(tree);
         TrackedLoad { result: result.and_then(|loaded| check_as_reload(&path, loaded)), stamps }
     });
-    ensure_git_checkout(config_path, &strict_loader)?;
+    ensure_git_checkout(config_path, &strict_loader).map_err(|StartError(mut message)| {
+        // `reload` cannot confirm a commit before the first fetch.
+        if message.contains("--accept-losses") {
+            message.push_str("\nthe first commit cannot be confirmed: push one that matches the running zones, and make the change afterward");
+        }
+        StartError(message)
+    })?;
     InitialConfig::from_load(strict_loader(None))
 }
 

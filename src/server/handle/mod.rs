@@ -81,9 +81,10 @@ impl ServerHandle {
             };
             result = match fetched {
                 Ok(fetched) => Ok(format!("{message}\n{fetched}")),
-                Err(error) => {
-                    Err(AdminError { kind: error.kind, message: format!("local files {message}\n{error}") })
-                }
+                Err(error) => Err(AdminError {
+                    kind: error.kind,
+                    message: format!("{}\nlocal files {message}", error.message.trim_end()),
+                }),
             };
         }
         self.context.audit_log.record_change("reload", audit, result).await

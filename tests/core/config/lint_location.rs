@@ -59,12 +59,14 @@ fn us_registered_addresses_may_be_anywhere_but_a_missing_minus_sign_gets_a_note(
 #[test]
 fn country_near_a_border_is_known_stated_or_reported() {
     let (attari, stated) = ("[31.60, 74.60]", "192.0.2.0/28,IN,,,\n");
-    let (ambiguous, ignored) = ("but may be in", "ignoring a geofeed");
+    let (ambiguous, ignored, far) = ("but may be in", "ignoring a geofeed", "far from its `place`");
     let cases = [
-        ("[22.27, 113.58]", "", "CN", None),
-        ("[22.49, 114.14]", "", "HK", None),
+        ("[22.27, 113.58]", "", "CN", Some(ambiguous)),
+        ("[22.49, 114.14]", "", "HK", Some(ambiguous)),
         ("[31.63, 74.87]", "", "IN", None),
-        ("[29.53, 35.01]", "", "JO", None),
+        ("[29.53, 35.01]", "", "JO", Some(ambiguous)),
+        ("[24.44, 118.33]", "192.0.2.0/28,CN,,,\n", "CN", None),
+        ("\"Shanghai\"\ncountry = \"CH\"", "", "CH", Some(far)),
         ("\"Hong Kong\"", "", "HK", None),
         ("[11.65, 92.70]", "", "IN", None),
         // The outskirts of Fanling and of Kinmen.
@@ -87,7 +89,7 @@ fn country_near_a_border_is_known_stated_or_reported() {
         let cluster = &loaded.plan.inventory.clusters[0];
         assert_eq!(cluster.country.unwrap_or(likely_country(cluster.location.unwrap())).code(), country);
         let notes = render_diagnostics(&loaded.diagnostics, DiagnosticFormat::Short);
-        let found = [ambiguous, ignored].into_iter().find(|text| notes.contains(*text));
+        let found = [ambiguous, ignored, far].into_iter().find(|text| notes.contains(*text));
         assert_eq!(found, note, "{location}: {notes}");
     }
 }

@@ -20,6 +20,7 @@ const LAND_RADIUS_KM: f64 = 160.0;
 
 type CountryPoints = Vec<(UnitVector, Country)>;
 
+/// The cities that `place` accepts, followed by the border towns.
 static CITIES: LazyLock<CountryPoints> = LazyLock::new(|| {
     let parse = |town: &str| {
         let mut fields = town.split(' ');
@@ -66,8 +67,17 @@ pub fn neighboring_countries(point: GeoPoint) -> BTreeSet<Country> {
     countries_within(&CITIES, point, radius_km).collect()
 }
 
+/// Returns whether a site at `point` can be in `country`.
+pub fn is_near(point: GeoPoint, country: Country) -> bool {
+    let mut nearby =
+        [&LAND, &CITIES].into_iter().flat_map(|points| countries_within(points, point, LAND_RADIUS_KM));
+    nearby.any(|other| other == country) || likely_country(point) == country
+}
+
+/// Border towns do not count, because `place` cannot name them.
 fn is_known_city(point: GeoPoint) -> bool {
-    find_nearest(&CITIES, point).0 < 0.5
+    let position = UnitVector::from_point(point);
+    CITIES.iter().take(all_cities().count()).any(|(city, _)| position.distance_km(*city) < 0.5)
 }
 
 fn to_vectors(points: impl Iterator<Item = (GeoPoint, Country)>) -> CountryPoints {
