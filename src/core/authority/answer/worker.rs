@@ -248,7 +248,7 @@ pub struct SteeringDecision {
 }
 
 impl SteeringDecision {
-    /// Counts every answer for a backup name as such, even if it is the service's own answer.
+    /// Counts every answer for a backup name as a backup answer, even if it equals the service's own.
     pub(super) fn for_any_route(
         plan: &Plan,
         route: &ServiceRoute,

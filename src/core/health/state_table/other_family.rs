@@ -18,8 +18,8 @@ impl HealthTable {
         entry.is_unprobeable
     }
 
-    /// Call this after counting the votes on the cluster's other targets. Returns `false` if there is no result to
-    /// follow.
+    /// Call this after counting the votes on the cluster's other targets. Returns `false` if the node's status in the
+    /// other family is unknown.
     pub(crate) fn follow_other_family(&mut self, id: TargetId) -> bool {
         let known = self.other_family_entries(id).filter(|other| !other.is_unprobeable);
         let best = known.max_by_key(|other| other.member_verdict().verdict != Verdict::Down);
