@@ -165,9 +165,14 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     let (_, output) = host.run_in("elsewhere", &["drill", "--real", "--kill", "sin-1"]);
     assert!(output.contains("cannot prompt for confirmation"), "{output}");
 
+    let is_load_known = |output: &str| {
+        let status: Value = serde_json::from_str(output).unwrap();
+        status["clusters"][0]["load"]["known"] == true
+    };
+    wait_for_output("Singapore reports its load", || host.run_ok(&["status"]), is_load_known);
     // All commands accept a node name without its cluster.
     let reply = host.run_ok(&["drain", "sin-1", "--why", "new disk"]);
-    let expected = "sin/sin-1 (1 node): drain until cleared\nclients move to the remaining nodes of sin\n";
+    let expected = "sin/sin-1 (1 node): drain until cleared\nclients move to the remaining nodes of sin (projected utilization ";
     assert!(reply.starts_with(expected), "{reply}");
     assert!(host.run_ok(&["overrides"]).starts_with("sin/sin-1  drain  until cleared, 1 node, set by ana"));
     // On a busy machine, nodes become suspect for a moment, and each time is an event.

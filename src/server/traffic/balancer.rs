@@ -17,6 +17,7 @@ use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::steering::balance::balancer::LearnedDemand;
+use steerdns_core::steering::balance::output::ClusterBalance;
 use steerdns_io::state::{demand, path_baselines};
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,6 +27,8 @@ const FIRST_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often learned loads are persisted. They are only valid for a few minutes.
 const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// How far a cluster's load in the snapshot may be from the current one, as a fraction of its capacity.
+const LOAD_TOLERANCE: f64 = 0.02;
 
 /// Creates the quality monitor, seeded with the baseline latencies from the state directory.
 pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> SharedQuality {
@@ -98,7 +101,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
         let has_changed = rerankings.groups != last.groups
             || rerankings.penalties != last.penalties
             || rerankings.vantage_penalties != last.vantage_penalties
-            || has_shortage_changed(rerankings.shortage, last.shortage);
+            || has_shortage_changed(rerankings.shortage, last.shortage)
+            || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);
         learned_loads = collect_learned_demand(&plan, &rerankings);
         let rerankings = Arc::new(rerankings);
         stats.state.set_balance(&plan, &rerankings, measurements.paths);
@@ -159,6 +163,19 @@ fn has_shortage_changed(current: f64, previous: f64) -> bool {
     (current > 0.0) != (previous > 0.0) || (current - previous).abs() > 0.05 * previous
 }
 
+/// Returns whether the loads in the snapshot are outdated. Drains, alerts and the test for spare capacity read
+/// them there, even while no client is moved.
+fn have_loads_changed(current: &[ClusterBalance], published: &[ClusterBalance]) -> bool {
+    let is_close = |(current, published): (&ClusterBalance, &ClusterBalance)| {
+        let difference =
+            (current.assigned - published.assigned).abs() + (current.capacity - published.capacity).abs();
+        (current.is_load_known, current.role) == (published.is_load_known, published.role)
+            && difference <= LOAD_TOLERANCE * current.capacity
+    };
+    current.iter().chain(published).any(|cluster| cluster.is_load_known)
+        && !(current.len() == published.len() && current.iter().zip(published).all(is_close))
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::watch;
@@ -171,6 +188,7 @@ mod tests {
     use crate::stats::ServerStats;
     use steerdns_core::authority::plan::ServiceGroup;
     use steerdns_core::authority::snapshot::SnapshotCell;
+    use steerdns_core::steering::balance::output::BalanceRole;
     use steerdns_core::steering::rerank::RankAdjustments;
 
     #[tokio::test]
@@ -223,6 +241,26 @@ mod tests {
         assert_eq!(*rerankings, RankAdjustments::default());
         shutdown_tx.send(true).unwrap();
         running.await.unwrap();
+    }
+
+    #[test]
+    fn reported_loads_are_published_when_they_appear_change_or_expire() {
+        let known = ClusterBalance {
+            home_demand: 50.0,
+            assigned: 50.0,
+            capacity: 100.0,
+            price_ms: 0.0,
+            shed_slots: 0,
+            taken_slots: 0,
+            is_load_known: true,
+            role: BalanceRole::HomeOnly,
+        };
+        let unknown = ClusterBalance { is_load_known: false, ..known };
+        assert!(have_loads_changed(&[known], &[]) && have_loads_changed(&[unknown], &[known]));
+        assert!(have_loads_changed(&[ClusterBalance { assigned: 55.0, ..known }], &[known]));
+        assert!(have_loads_changed(&[ClusterBalance { capacity: 0.0, ..known }], &[known]));
+        assert!(!have_loads_changed(&[ClusterBalance { assigned: 51.0, ..known }], &[known]));
+        assert!(!have_loads_changed(&[unknown], &[]));
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! Tests nodes that fail some probes and pass others: which nodes serve instead, and which alerts fire.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::health::quorum::ClusterVotes;
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind};
+use steerdns_core::steering::balance::output::{BalanceRole, ClusterBalance};
+use steerdns_core::steering::rerank::RankAdjustments;
 
 use crate::alerts::alert_conditions::{active_conditions, config_files};
 use crate::support::sim_server::SimServer;
@@ -79,6 +83,29 @@ fn mostly_failing_cluster_fails_over_only_to_a_healthy_cluster() {
     assert_eq!(slot_counts(&sim), [(vec![64, 64], true), (vec![64], true)], "no cluster is better");
     sim.bring_down(&fra);
     assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last working nodes stay in rotation");
+}
+
+#[test]
+fn mostly_failing_cluster_does_not_flap_when_the_others_are_nearly_full() {
+    let mut sim = server_with_partial_failures(&[("sin/sin-1", 3), ("sin/sin-2", 3)]);
+    let is_in_rotation_at = |total_load: f64| {
+        let balance = ClusterBalance {
+            home_demand: total_load / 2.0,
+            assigned: total_load / 2.0,
+            capacity: 100.0,
+            price_ms: 0.0,
+            shed_slots: 0,
+            taken_slots: 0,
+            is_load_known: true,
+            role: BalanceRole::HomeOnly,
+        };
+        let adjustments =
+            RankAdjustments { cluster_balances: vec![balance; 2], ..RankAdjustments::default() };
+        sim.handle_event(PublisherEvent::Reranked(Arc::clone(&sim.snapshot.plan), Arc::new(adjustments)));
+        slot_counts(&sim)[0].1
+    };
+    let loads = [88.0, 92.0, 105.0, 98.0, 92.0, 88.0, 92.0];
+    assert_eq!(loads.map(is_in_rotation_at), [false, false, true, true, true, false, false]);
 }
 
 #[test]

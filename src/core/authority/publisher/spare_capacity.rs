@@ -10,6 +10,9 @@ use crate::topology::cluster::{ClusterId, Inventory};
 
 /// All clients must fit within this fraction of the other clusters' capacity.
 const UTILIZATION_MAX: f64 = 0.9;
+/// The limit once they have taken over. It is higher, so that noisy load reports do not move clients back and
+/// forth.
+const UTILIZATION_MAX_AFTER_TAKEOVER: f64 = 1.0;
 
 /// The state and load of all clusters, for checking spare capacity.
 #[derive(Clone, Copy)]
@@ -41,7 +44,10 @@ impl SpareCapacity<'_> {
             return !others.is_empty();
         }
         let capacity: f64 = others.iter().filter_map(|index| Some(shares.get(*index)?.capacity)).sum();
-        shares.iter().map(|share| share.assigned).sum::<f64>() <= UTILIZATION_MAX * capacity
+        let pool = self.pools.get(id).and_then(|pools| pools.pools.get(kind));
+        let has_taken_over = pool.is_some_and(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0);
+        let limit = if has_taken_over { UTILIZATION_MAX_AFTER_TAKEOVER } else { UTILIZATION_MAX };
+        shares.iter().map(|share| share.assigned).sum::<f64>() <= limit * capacity
     }
 }
 
