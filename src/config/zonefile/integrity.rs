@@ -12,7 +12,7 @@ use crate::zonefile::rdata::type_mnemonic;
 use steerdns_core::dns::wire::name::{Name, name_and_ancestors};
 use steerdns_core::dns::zone::precompiled::BODY_LEN_MAX;
 use steerdns_core::dns::zone::record::{Record, rtype};
-use steerdns_core::dns::zone::record_index::{OwnerIndex, RrSetIndex, find_duplicates};
+use steerdns_core::dns::zone::record_index::{RecordGroups, RrSetIndex, find_duplicates};
 
 /// Removes duplicates, gives each RRset a single TTL, and reports and removes records that are invalid in any
 /// zone.
@@ -25,14 +25,13 @@ pub(super) fn check_zone_integrity(
     collector: &mut DiagnosticCollector<'_>,
 ) {
     let is_complete = !collector.has_errors();
-    remove_duplicates(zone, collector);
-    let rrsets = RrSetIndex::new(&zone.records).into_groups();
+    let RecordGroups { owners, rrsets } = remove_duplicates(zone, collector);
     check_rrset_sizes(zone, &rrsets, collector);
     unify_rrset_ttls(zone, &rrsets, collector);
     lint_cloudflare_ttls(zone, collector);
     let mut invalid = InvalidRecords { collector, indices: HashSet::new() };
     check_apex(zone, source, is_complete, &mut invalid);
-    let owners = index_and_check_owners(zone, &mut invalid);
+    let owners = index_and_check_owners(zone, &owners, &mut invalid);
     check_occluded_records(zone, &owners, &mut invalid);
     drop(owners);
     let InvalidRecords { indices, .. } = invalid;
@@ -66,9 +65,11 @@ struct OwnerRecords {
     other: Option<usize>,
 }
 
-/// Removes duplicate records with a warning. The remaining record gets the lowest TTL.
-fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>) {
-    let duplicates = find_duplicates(&zone.records);
+/// Removes duplicate records with a warning. The remaining record gets the lowest TTL. Returns the groups of
+/// the remaining records.
+fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_>) -> RecordGroups {
+    let groups = RrSetIndex::new(&zone.records).into_groups();
+    let duplicates = find_duplicates(&zone.records, &groups.rrsets);
     for &(index, original) in &duplicates {
         let record = &zone.records[index];
         let message = format!("duplicate {} record for `{}`", type_mnemonic(record.rtype), record.owner);
@@ -78,7 +79,7 @@ fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_
         collector.report(diagnostic.with_related(zone.spans[original].clone(), "first defined here"));
     }
     if duplicates.is_empty() {
-        return;
+        return groups;
     }
     for &(index, original) in &duplicates {
         zone.records[original].ttl_secs = zone.records[original].ttl_secs.min(zone.records[index].ttl_secs);
@@ -86,6 +87,7 @@ fn remove_duplicates(zone: &mut ZoneFile, collector: &mut DiagnosticCollector<'_
     let duplicates: HashSet<usize> = duplicates.into_iter().map(|(index, _)| index).collect();
     remove_indices(&mut zone.records, &duplicates);
     remove_indices(&mut zone.spans, &duplicates);
+    RrSetIndex::new(&zone.records).into_groups()
 }
 
 /// Removes the items at `indices`, which are positions before any removal. Preserves the order of the rest.
@@ -244,12 +246,12 @@ fn check_apex(
 /// records that conflict with other records.
 fn index_and_check_owners<'a>(
     zone: &'a ZoneFile,
+    owner_groups: &[u32],
     invalid: &mut InvalidRecords<'_, '_>,
 ) -> HashMap<&'a [u8], OwnerRecords> {
-    let by_owner = OwnerIndex::new(&zone.records);
     let mut owners: HashMap<&[u8], OwnerRecords> = HashMap::new();
     for (index, record) in zone.records.iter().enumerate() {
-        let first = by_owner.group_of(index);
+        let first = owner_groups[index] as usize;
         // A CNAME restricts nothing if it is its owner's only record.
         let is_beside_cname =
             index != first && [record.rtype, zone.records[first].rtype].contains(&rtype::CNAME);

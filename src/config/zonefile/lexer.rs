@@ -214,7 +214,8 @@ impl<'a> ZoneLexer<'a> {
         while let Some(&byte) = self.text.as_bytes().get(self.pos) {
             match byte {
                 b' ' | b'\t' | b'\r' | b'\n' | b';' | b'(' | b')' | b'"' => break,
-                _ => self.consume_byte_or_escape(byte)?,
+                b'\\' | 0 => self.consume_escape(byte)?,
+                _ => self.pos += 1,
             }
         }
         Ok(())
@@ -235,25 +236,26 @@ impl<'a> ZoneLexer<'a> {
                             "add a closing `\"` on the same line, or use `\\\"` for a literal quote",
                         ));
                 }
-                Some(&byte) => self.consume_byte_or_escape(byte)?,
+                Some(&byte @ (b'\\' | 0)) => self.consume_escape(byte)?,
+                Some(_) => self.pos += 1,
             }
         }
     }
 
-    /// Advances past `byte`, the current byte of a token, or past the escape sequence that it starts.
-    fn consume_byte_or_escape(&mut self, byte: u8) -> Result<(), ZoneSyntaxError> {
+    /// Advances past the escape sequence that `byte` starts, or rejects it if it is NUL.
+    fn consume_escape(&mut self, byte: u8) -> Result<(), ZoneSyntaxError> {
         let rest = &self.text.as_bytes()[self.pos + 1..];
         match byte {
             0 => Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "unexpected NUL byte")
                 .with_hint("check that this is a text file, or escape the byte as `\\000`")),
-            b'\\' if matches!(rest.first(), None | Some(b'\r' | b'\n')) => {
+            _ if matches!(rest.first(), None | Some(b'\r' | b'\n')) => {
                 Err(ZoneSyntaxError::new(self.pos..self.pos + 1, "unexpected `\\` at the end of the line")
                     .with_hint(
                         "use parentheses to continue a record on the next line, or `\\\\` for a \
                          literal backslash",
                     ))
             }
-            b'\\' => {
+            _ => {
                 let Some((_, remainder)) = parse_escape(rest) else {
                     let digits = rest.iter().take(3).take_while(|digit| digit.is_ascii_digit()).count();
                     return Err(ZoneSyntaxError::new(
@@ -263,10 +265,6 @@ impl<'a> ZoneLexer<'a> {
                     ));
                 };
                 self.pos += 1 + rest.len() - remainder.len();
-                Ok(())
-            }
-            _ => {
-                self.pos += 1;
                 Ok(())
             }
         }

@@ -376,6 +376,10 @@ impl NameTree {
         let mut own: Vec<(u32, u32)> = Vec::with_capacity(data.records.len());
         for (record, position) in data.records.iter().zip(0..) {
             let owner = record.owner.as_wire();
+            if let Some(&(previous, _)) = own.last().filter(|(node, _)| self.names.get(*node) == owner) {
+                own.push((previous, position));
+                continue;
+            }
             match self.find_zone(owner) {
                 Some(owning_zone) if owning_zone == zone => {
                     own.push((self.ensure_node(owner, zone)?, position))
