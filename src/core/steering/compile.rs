@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! location ranges + policy prefixes -> client profiles -> classes -> ranked lists
-//!                                   \-> a list per address -> a list per /24 or /56 -> prefix map
+//!                                   \-> a list per address -> a list per /24 or /56 -> runs
 //! ```
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::address_weights::{list_weights, located_ranges};
+use super::address_weights::{list_weights, located_ranges, prefix_key_range};
 use super::client_classes::{ClientProfiles, RankedList, RankedProfiles, SegmentMap};
 use super::exact_prefixes::{ExactLists, ExactRuns};
 use super::prefix_match::{PrefixMatchTable, policy_prefixes};
@@ -23,6 +23,7 @@ use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
 use crate::topology::geo::location::Prefix;
 use crate::topology::geo::location_table::LocationTable;
 use crate::topology::geo::prefix_map::PrefixMap;
+use crate::topology::geo::prefix_map::runs::RunList;
 
 /// A policy compiled for one set of candidates: the ranked list of every client. Does not depend on health.
 #[derive(Clone, Debug)]
@@ -53,6 +54,20 @@ pub struct PolicyMap {
     pub granularity: ClassGranularity,
     /// Rules of the policy that apply to no client.
     pub unused_rules: UnusedRules,
+}
+
+/// A [`PolicyMap`] before [`share_tries`](super::map_sharing::share_tries) gives it its final prefix maps.
+#[derive(Debug)]
+pub struct PendingMap {
+    pub(super) map: PolicyMap,
+    /// The runs of each family, if the map was just compiled. Its prefix maps are then placeholders.
+    pub(super) runs: Option<[RunList; 2]>,
+}
+
+impl From<PolicyMap> for PendingMap {
+    fn from(map: PolicyMap) -> PendingMap {
+        PendingMap { map, runs: None }
+    }
 }
 
 /// The minimum IPv6 scope, regardless of the policy's spread. 6to4 (2002::/16) is steered by its embedded
@@ -164,7 +179,7 @@ pub(crate) fn compile_policy(
     candidates: &[ClusterId],
     inventory: &Inventory,
     locations: &LocationTable,
-) -> PolicyMap {
+) -> PendingMap {
     let ranker = ClusterRanker::new(policy, candidates, inventory);
     let prefix_matches = PrefixMatchTable::new(policy);
     let profiles = ClientProfiles::new(locations, &prefix_matches);
@@ -185,22 +200,22 @@ pub(crate) fn compile_policy(
     let (list_weights, spread) = ([weights_v4, weights_v6], policy.spread);
     let vantages = if policy.vantages.is_empty() { Arc::default() } else { vantages.into() };
     let shares = if policy.shares.is_empty() { Arc::default() } else { shares.into() };
-    let mut map = PolicyMap {
+    let (runs, placeholder) = ([v4, v6], PrefixMap::new_zeroed());
+    let map = PolicyMap {
         lists,
         vantages,
         shares,
         split: None,
-        v4,
-        v6,
+        v4: placeholder.clone(),
+        v6: placeholder,
+        long_prefixes: collect_long_prefixes(policy, &runs, &exact),
         exact,
         list_weights,
         spread,
-        long_prefixes: Vec::new(),
         granularity,
         unused_rules,
     };
-    map.long_prefixes = collect_long_prefixes(policy, &map);
-    map
+    PendingMap { map, runs: Some(runs) }
 }
 
 struct FamilyMapBuilder<'a> {
@@ -212,9 +227,9 @@ struct FamilyMapBuilder<'a> {
 }
 
 impl FamilyMapBuilder<'_> {
-    /// Returns the map from each /24 or /56 to its list, the exact lists in subnets that contain longer
+    /// Returns the list of each /24 or /56, the exact lists in subnets that contain longer
     /// policy prefixes, and each list's fraction of the clients.
-    fn build<const SHIFT: u32>(&self) -> (PrefixMap, ExactRuns, Arc<[f64]>) {
+    fn build<const SHIFT: u32>(&self) -> (RunList, ExactRuns, Arc<[f64]>) {
         let mut subnets = SubnetListBuilder::<SHIFT>::new(self.policy);
         let family = SubnetListBuilder::<SHIFT>::FAMILY;
         let mut current_run: Option<(u128, u32)> = None;
@@ -229,14 +244,14 @@ impl FamilyMapBuilder<'_> {
         });
         let (start, list) = current_run.expect("the routing map has a segment that starts at address 0");
         subnets.add_range(start, last_address(family), list);
-        let (map, exact) = subnets.finish();
+        let (runs, exact) = subnets.finish();
         let weights =
-            list_weights(self.list_count, family, map.runs(), &located_ranges(family, self.locations));
-        (map, exact, weights.into())
+            list_weights(self.list_count, family, runs.iter(), &located_ranges(family, self.locations));
+        (runs, exact, weights.into())
     }
 }
 
-fn collect_long_prefixes(policy: &Policy, map: &PolicyMap) -> Vec<LongPrefix> {
+fn collect_long_prefixes(policy: &Policy, runs: &[RunList; 2], exact: &ExactLists) -> Vec<LongPrefix> {
     let mut long_prefixes: Vec<Prefix> = policy_prefixes(policy)
         .map(|entry| entry.0)
         .filter(|prefix| prefix.prefix_len() > max_scope_len(*prefix))
@@ -245,7 +260,9 @@ fn collect_long_prefixes(policy: &Policy, map: &PolicyMap) -> Vec<LongPrefix> {
     long_prefixes.dedup();
     let described = long_prefixes.into_iter().map(|prefix| {
         let subnet = Prefix::new_masked(prefix.address(), max_scope_len(prefix));
-        let applies_to_subnet = map.list_for_resolver(prefix.address()) == map.lookup(prefix.address()).list;
+        let (key, _) = prefix_key_range(subnet.address(), subnet.prefix_len());
+        let subnet_list = runs[IpFamily::from_address(subnet.address()) as usize].value_at(key);
+        let applies_to_subnet = exact.lookup(prefix.address()).is_none_or(|list| list == subnet_list);
         LongPrefix { prefix, subnet, applies_to_subnet }
     });
     described.collect()
@@ -263,6 +280,7 @@ mod tests {
 
     use super::*;
     use crate::steering::distance::DistanceModel;
+    use crate::steering::map_sharing::tests::build_tries;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
     use crate::steering::rank::rank_clusters;
     use crate::steering::rank::tests::{cluster_id, location_at, test_inventory};
@@ -301,7 +319,7 @@ mod tests {
     }
 
     fn compile_for_test(policy: &Policy, locations: &LocationTable) -> PolicyMap {
-        compile_policy(policy, &policy.clusters, &test_inventory(), locations)
+        build_tries(compile_policy(policy, &policy.clusters, &test_inventory(), locations))
     }
 
     fn first_cluster(map: &PolicyMap, list: u32) -> ClusterId {
@@ -564,7 +582,7 @@ mod tests {
     #[test]
     fn without_candidates_there_is_one_empty_list() {
         let locations = location_table(&[("0.0.0.0", 1)], &[("::", 0)]);
-        let map = compile_policy(&test_policy(6), &[], &test_inventory(), &locations);
+        let map = build_tries(compile_policy(&test_policy(6), &[], &test_inventory(), &locations));
         assert!(map.lists.iter().all(|list| list.clusters.is_empty()));
         assert_eq!(map.lookup(ip("192.0.2.1")).scope_len, 16);
     }

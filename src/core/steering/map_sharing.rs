@@ -10,7 +10,7 @@ use std::hash::{Hash, Hasher};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::client_classes::RankedList;
-use super::compile::{PolicyMap, compile_policy};
+use super::compile::{PendingMap, PolicyMap, compile_policy};
 use super::distance::DistanceModel;
 use super::rules::{Policy, RttSource, RuleOrder};
 use crate::base::parallel::join;
@@ -96,11 +96,9 @@ impl PolicyMapInput<'_> {
     }
 
     /// Compiles a map that names each cluster by its index among the candidates: see [`to_shareable`].
-    pub fn compile_shareable(&self, locations: &LocationTable) -> PolicyMap {
-        to_shareable(
-            &compile_policy(self.policy, self.candidates, self.inventory, locations),
-            self.candidates,
-        )
+    pub fn compile_shareable(&self, locations: &LocationTable) -> PendingMap {
+        let compiled = compile_policy(self.policy, self.candidates, self.inventory, locations);
+        PendingMap { map: to_shareable(&compiled.map, self.candidates), ..compiled }
     }
 
     /// Converts a [shareable](to_shareable) map into this policy's own: substitutes its cluster IDs and
@@ -112,15 +110,18 @@ impl PolicyMapInput<'_> {
     }
 }
 
-/// Collects `maps`, and makes them share one address trie per family. Each map's own tries are freed before the
-/// next map is taken. Returns `None` if a map is `None`.
-pub(crate) fn share_tries(maps: impl Iterator<Item = Option<PolicyMap>>) -> Option<Vec<PolicyMap>> {
+/// Collects `maps`, and makes them share one address trie per family. Each map's own tries or runs are freed
+/// before the next map is taken. Returns `None` if a map is `None`.
+pub(crate) fn share_tries(maps: impl Iterator<Item = Option<PendingMap>>) -> Option<Vec<PolicyMap>> {
     let (mut v4, mut v6) = (PrefixMapMerger::default(), PrefixMapMerger::default());
     let (placeholder, mut collected) = (PrefixMap::new_zeroed(), Vec::new());
     for map in maps {
-        let map = map?;
+        let PendingMap { map, runs } = map?;
         collected.push(PolicyMap { v4: placeholder.clone(), v6: placeholder.clone(), ..map });
-        join(|| v4.add(map.v4), || v6.add(map.v6));
+        match runs {
+            Some([runs_v4, runs_v6]) => join(|| v4.add_runs(runs_v4), || v6.add_runs(runs_v6)),
+            None => join(|| v4.add(map.v4), || v6.add(map.v6)),
+        };
     }
     let (v4, v6) = join(|| v4.finish(), || v6.finish());
     let prefix_maps = v4.into_iter().zip(v6);
@@ -152,7 +153,7 @@ fn remap_clusters(map: &PolicyMap, new_id: impl Fn(ClusterId) -> ClusterId) -> P
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::steering::codec::{decode_policy_maps, encode_policy_maps};
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
@@ -162,6 +163,10 @@ mod tests {
     use crate::topology::geo::codec::collect_bytes;
     use crate::topology::geo::location::{Continent, Country, Prefix};
     use crate::topology::geo::location_table::LocationRange;
+
+    pub(in crate::steering) fn build_tries(map: PendingMap) -> PolicyMap {
+        share_tries([Some(map)].into_iter()).unwrap().remove(0)
+    }
 
     /// Returns the six test clusters, `sin jkt … gru`, plus six more at the same sites.
     fn doubled_inventory() -> Inventory {
@@ -221,8 +226,8 @@ mod tests {
         });
         assert_eq!(ours.fingerprint(1), theirs.fingerprint(1));
         assert_ne!(ours.fingerprint(1), ours.fingerprint(2));
-        let shared = ours.instantiate(&theirs.compile_shareable(&locations));
-        let separate = compile_policy(ours.policy, ours.candidates, &inventory, &locations);
+        let shared = ours.instantiate(&build_tries(theirs.compile_shareable(&locations)));
+        let separate = build_tries(compile_policy(ours.policy, ours.candidates, &inventory, &locations));
         let assert_same = |a: &PolicyMap, b: &PolicyMap| {
             assert_eq!(a.lists, b.lists);
             assert!(a.v4.prefixes().eq(b.v4.prefixes()) && a.v6.prefixes().eq(b.v6.prefixes()));

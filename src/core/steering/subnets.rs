@@ -5,7 +5,7 @@ use super::exact_prefixes::ExactRuns;
 use super::prefix_match::{policy_prefixes, prefix_bounds};
 use super::rules::Policy;
 use crate::topology::cluster::IpFamily;
-use crate::topology::geo::prefix_map::{PrefixMap, PrefixMapBuilder};
+use crate::topology::geo::prefix_map::runs::RunList;
 use crate::topology::geo::subnet_locations::{SUBNET_LEN_V4, SUBNET_LEN_V6};
 
 /// The longest IPv4 scope prefix, and the longest client subnet that RFC 7871 §11.1 recommends.
@@ -22,7 +22,7 @@ pub(super) const SUBNET_SHIFT_V6: u32 = 128 - SCOPE_MAX_V6 as u32;
 pub(super) struct SubnetListBuilder<const SHIFT: u32> {
     /// The prefix length of a subnet.
     prefix_len: u8,
-    map: PrefixMapBuilder,
+    runs: RunList,
     /// The ranges of the subnet in progress: first address, last address, list.
     pending_ranges: Vec<(u128, u128, u32)>,
     /// The subnets that contain a longer policy prefix, sorted.
@@ -48,7 +48,7 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         split_subnets.dedup();
         SubnetListBuilder {
             prefix_len,
-            map: PrefixMapBuilder::new(prefix_len),
+            runs: RunList::default(),
             pending_ranges: Vec::new(),
             split_subnets,
             exact: ExactRuns::default(),
@@ -104,11 +104,11 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
     }
 
     fn push_run(&mut self, subnet: u64, list: u32) {
-        self.map.push(subnet << (64 - self.prefix_len), list);
+        self.runs.push(subnet << (64 - self.prefix_len), list);
     }
 
-    /// Returns the map from subnets to lists, and the exact lists within split subnets.
-    pub(super) fn finish(self) -> (PrefixMap, ExactRuns) {
-        (self.map.finish(), self.exact)
+    /// Returns the lists of the subnets, and the exact lists within split subnets.
+    pub(super) fn finish(self) -> (RunList, ExactRuns) {
+        (self.runs, self.exact)
     }
 }

@@ -135,7 +135,7 @@ mod tests {
                 share: None,
             })
             .collect();
-        compile_policy(&policy, &policy.clusters, &test_inventory(), &test_locations()).unused_rules
+        compile_policy(&policy, &policy.clusters, &test_inventory(), &test_locations()).map.unused_rules
     }
 
     #[test]

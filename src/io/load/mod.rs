@@ -252,7 +252,7 @@ impl<'a> ConfigLoader<'a> {
             let read_locations =
                 || (map_cache::read_cached_locations(&server.state, fingerprint), compile_start.elapsed());
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
-                cached_maps.remove(&fingerprint).or_else(|| {
+                cached_maps.remove(&fingerprint).map(Into::into).or_else(|| {
                     Some(spec.compile_shareable(locations.get_or_init(read_locations).0.as_ref()?))
                 })
             };
@@ -285,7 +285,11 @@ impl<'a> ConfigLoader<'a> {
             };
             let compile_start = Instant::now();
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
-                Some(cached_maps.remove(&fingerprint).unwrap_or_else(|| spec.compile_shareable(&locations)))
+                Some(
+                    cached_maps
+                        .remove(&fingerprint)
+                        .map_or_else(|| spec.compile_shareable(&locations), Into::into),
+                )
             };
             (
                 build_maps(&wanted, &parts, fingerprint, get_or_compile).unwrap_or_default(),
@@ -603,7 +607,7 @@ fn compile_zones(wanted: &[MapSpec], parts: &mut PlanInput) -> Result<UnmappedPl
 fn without_geo_data(plan: UnmappedPlan, wanted: &[MapSpec], parts: &PlanInput) -> Option<Plan> {
     let everywhere = PrefixMap::new_zeroed();
     let one_list = |_, spec: PolicyMapInput<'_>| {
-        Some(PolicyMap::single_cluster(ClusterId(0), spec.policy.spread, &everywhere))
+        Some(PolicyMap::single_cluster(ClusterId(0), spec.policy.spread, &everywhere).into())
     };
     Some(plan.with_maps(build_maps(wanted, parts, 0, one_list)?))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::input::PlanInput;
 use super::{PoolKind, RouteRole, RoutingMap, ServiceRoute};
 use crate::steering::client::{LocatedNetworks, overlaps_unroutable};
-use crate::steering::compile::PolicyMap;
+use crate::steering::compile::{PendingMap, PolicyMap};
 use crate::steering::map_sharing::{PolicyMapInput, share_tries};
 use crate::steering::node_assignment::AnswerSize;
 use crate::steering::rules::{Policy, PolicyId, RttSource};
@@ -71,7 +71,7 @@ pub fn build_maps(
     specs: &[MapSpec],
     input: &PlanInput,
     geo_fingerprint: u64,
-    mut get_or_compile: impl FnMut(u128, PolicyMapInput<'_>) -> Option<PolicyMap>,
+    mut get_or_compile: impl FnMut(u128, PolicyMapInput<'_>) -> Option<PendingMap>,
 ) -> Option<Vec<Arc<RoutingMap>>> {
     let everywhere = PrefixMap::new_zeroed();
     let geofeed_prefixes: Vec<Prefix> =

@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 
 use super::PrefixMap;
 use super::partition::AddressPartition;
+use super::runs::RunList;
 use super::view::{SharedTrie, TrieView};
 use crate::topology::geo::codec::{BinaryReader, BinaryWriter};
 
@@ -33,6 +34,20 @@ impl PrefixMapMerger {
         }
     }
 
+    /// Builds a trie for `runs` only if they cannot join an open group.
+    pub(crate) fn add_runs(&mut self, runs: RunList) {
+        let member = GroupMember {
+            index: self.map_count,
+            prefix_count: runs.count_prefixes(),
+            values: Box::default(),
+        };
+        if self.open.as_mut().is_some_and(|open| open.try_add(runs.iter(), &[member])) {
+            self.map_count += 1;
+        } else {
+            self.add(PrefixMap::new(runs.iter(), PREFIX_LEN_MAX));
+        }
+    }
+
     /// Returns the maps in the order in which they were added. A single map gets a trie of its own.
     pub(crate) fn finish(mut self) -> Vec<PrefixMap> {
         let batches = group_by_trie(std::mem::take(&mut self.views));
@@ -53,9 +68,10 @@ impl PrefixMapMerger {
         // A group is only opened when a second one arrives, so that a single map keeps its trie.
         if self.open.is_none() {
             let mut open = OpenGroup { partition: AddressPartition::new(), members: Vec::new() };
-            self.open = self.groups.pop_if(|last| open.try_add(last)).map(|_| open);
+            self.open =
+                self.groups.pop_if(|last| open.try_add(last.trie.runs(), &last.members)).map(|_| open);
         }
-        if !self.open.as_mut().is_some_and(|open| open.try_add(&group)) {
+        if !self.open.as_mut().is_some_and(|open| open.try_add(group.trie.runs(), &group.members)) {
             self.groups.extend(self.open.take().map(OpenGroup::finish));
             self.groups.push(group);
         }
@@ -159,13 +175,13 @@ struct OpenGroup {
 }
 
 impl OpenGroup {
-    /// Adds the members of `group`, unless that needs too many classes. Returns whether it did.
-    fn try_add(&mut self, group: &MapGroup) -> bool {
-        let Some(pairs) = self.partition.refine(group.trie.runs()) else { return false };
+    /// Adds `members`, whose classes are in `runs`, unless that needs too many classes. Returns whether it did.
+    fn try_add(&mut self, runs: impl Iterator<Item = (u64, u32)>, members: &[GroupMember]) -> bool {
+        let Some(pairs) = self.partition.refine(runs) else { return false };
         for member in self.members.iter_mut().filter(|member| member.values.len() < pairs.len()) {
             *member = member.reindex(pairs.iter().map(|pair| pair[0]));
         }
-        let added = group.members.iter().map(|member| member.reindex(pairs.iter().map(|pair| pair[1])));
+        let added = members.iter().map(|member| member.reindex(pairs.iter().map(|pair| pair[1])));
         self.members.extend(added);
         true
     }
@@ -227,6 +243,17 @@ mod tests {
         merger.finish()
     }
 
+    fn merge_as_runs(maps: &[PrefixMap]) -> Vec<PrefixMap> {
+        let mut merger = PrefixMapMerger::default();
+        for map in maps {
+            let mut runs = RunList::default();
+            map.prefixes().for_each(|prefix| runs.push(prefix.key, prefix.value));
+            assert_eq!(runs.count_prefixes(), map.prefix_count());
+            merger.add_runs(runs);
+        }
+        merger.finish()
+    }
+
     fn trie_count(maps: &[PrefixMap]) -> usize {
         group_by_trie(maps.iter().cloned().enumerate()).len()
     }
@@ -273,6 +300,7 @@ mod tests {
             let merged = merge(&separate);
             assert_equivalent(&merged, &separate);
             prop_assert_eq!(trie_count(&merged), 1);
+            assert_equivalent(&merge_as_runs(&separate), &separate);
 
             let bytes = collect_bytes(|sink| {
                 BinaryWriter::stream(sink, |writer| encode_maps(merged.iter().cloned(), writer));
@@ -304,8 +332,9 @@ mod tests {
         let map =
             |value: fn(u32) -> u32| PrefixMap::new((0..40_000).map(|n| (u64::from(n) << 40, value(n))), 24);
         let separate = [map(|n| n % 200), map(|n| n % 2), map(|n| n / 200), map(|n| n / 400)];
-        let merged = merge(&separate);
-        assert_equivalent(&merged, &separate);
-        assert_eq!(trie_count(&merged), 2);
+        for merged in [merge(&separate), merge_as_runs(&separate)] {
+            assert_equivalent(&merged, &separate);
+            assert_eq!(trie_count(&merged), 2);
+        }
     }
 }

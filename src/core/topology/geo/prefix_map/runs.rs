@@ -1,4 +1,4 @@
-//! Iterates over the runs of prefix maps, which is much faster than looking up one prefix after another.
+//! The runs of prefix maps. Iterating over them is much faster than looking up one prefix after another.
 //!
 //! A *run* consists of consecutive addresses with the same value. It is given by the leading 64 bits of its
 //! first address, and ends where the next run starts.
@@ -9,6 +9,45 @@ impl PrefixMap {
     /// Iterates over the start and value of all runs. Adjacent runs have different values.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, u32)> {
         RunIter { map: self, next_root_key: Some(0), path: Vec::new(), previous: None }
+    }
+}
+
+/// The runs of a map whose trie has not been built.
+#[derive(Debug, Default)]
+pub(crate) struct RunList {
+    starts: Vec<u64>,
+    values: Vec<u32>,
+}
+
+impl RunList {
+    /// Adds the next of the runs that [`PrefixMap::new`] describes.
+    #[inline]
+    pub(crate) fn push(&mut self, start: u64, value: u32) {
+        if self.values.last() != Some(&value) {
+            self.starts.push(start);
+            self.values.push(value);
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u32)> {
+        self.starts.iter().copied().zip(self.values.iter().copied())
+    }
+
+    pub(crate) fn value_at(&self, key: u64) -> u32 {
+        self.values[self.starts.partition_point(|start| *start <= key) - 1]
+    }
+
+    /// Returns the map's [`prefix_count`](PrefixMap::prefix_count).
+    pub(super) fn count_prefixes(&self) -> usize {
+        let lasts = self.starts.iter().skip(1).map(|next| next - 1).chain([u64::MAX]);
+        let count = |(first, last): (&u64, u64)| {
+            // Split the run in the middle of the smallest network that contains it. Each part needs one prefix
+            // per bit of its size, unless both halves are full.
+            let half_mask = u64::MAX >> 1 >> (first ^ last).leading_zeros();
+            let (left, right) = ((!first & half_mask) + 1, (last & half_mask) + 1);
+            (left.count_ones() + right.count_ones()) as usize - usize::from(left & right > half_mask)
+        };
+        self.starts.iter().zip(lasts).map(count).sum()
     }
 }
 
