@@ -1,5 +1,5 @@
 //! Simulates a fleet in virtual time, and measures how fast state reaches all nameservers and how much
-//! bandwidth that uses. To reproduce the figures in docs/performance.md, "Fleet convergence", run:
+//! bandwidth that uses. To reproduce the figures in benches/README.md, "Fleet convergence", run:
 //! `STEERDNS_LONG=1 cargo test --test core fleet::gossip -- --nocapture`
 
 use std::collections::HashMap;

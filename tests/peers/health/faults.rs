@@ -1,5 +1,5 @@
 //! Measures how long each kind of probe takes to detect faults and recoveries of real media servers, and
-//! checks that packet loss does not mark nodes down. The results are in docs/performance.md.
+//! checks that packet loss does not mark nodes down. The results are in benches/README.md.
 //!
 //! Requires nginx with its RTMP module, node-media-server, srt-live-transmit, coturn and ffmpeg. Packet loss
 //! also requires network namespaces (root, or unprivileged user namespaces). `STEERDNS_LONG=1` runs longer;
