@@ -122,19 +122,15 @@ async fn handle_connection(mut stream: TcpStream, load_percent: u32) -> io::Resu
 /// Responds with a video segment under `/live`, and `ok` otherwise. The caller has already consumed the first
 /// byte.
 async fn serve_http(mut stream: TcpStream, load_percent: u32) -> io::Result<()> {
-    // `handle_connection` has consumed the first byte.
-    match read_request_head(&mut stream).await?.starts_with("ET /live/") {
-        true => send_response(stream, "video/mp4", VIDEO_SEGMENT).await,
-        false if load_percent == 0 => send_response(stream, "text/plain", b"ok\n").await,
-        false => {
-            let load = f64::from(load_percent) / 100.0;
-            let response = format!(
-                "HTTP/1.1 200 OK\r\nEndpoint-Load-Metrics: TEXT application_utilization={load}\r\nContent-Length: 3\r\n\
-                 Access-Control-Allow-Origin: *\r\nConnection: close\r\n\r\nok\n"
-            );
-            stream.write_all(response.as_bytes()).await
-        }
+    if read_request_head(&mut stream).await?.starts_with("ET /live/") {
+        return send_response(stream, "Content-Type: video/mp4", VIDEO_SEGMENT).await;
     }
+    let mut headers = "Content-Type: text/plain".to_owned();
+    if load_percent > 0 {
+        let load = f64::from(load_percent) / 100.0;
+        headers += &format!("\r\nEndpoint-Load-Metrics: TEXT application_utilization={load}");
+    }
+    send_response(stream, &headers, b"ok\n").await
 }
 
 pub(crate) async fn read_request_head(stream: &mut TcpStream) -> io::Result<String> {
@@ -150,10 +146,10 @@ pub(crate) async fn read_request_head(stream: &mut TcpStream) -> io::Result<Stri
     Ok(String::from_utf8_lossy(&head).into_owned())
 }
 
-/// Sends a `200` response that pages from any origin may read.
-pub(crate) async fn send_response(mut stream: TcpStream, content_type: &str, body: &[u8]) -> io::Result<()> {
+/// Sends a `200` response that pages from any origin may read. `headers` has no final line break.
+pub(crate) async fn send_response(mut stream: TcpStream, headers: &str, body: &[u8]) -> io::Result<()> {
     let head = format!(
-        "HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nAccess-Control-Allow-Origin: *\r\nConnection: close\r\n\r\n",
+        "HTTP/1.1 200 OK\r\n{headers}\r\nContent-Length: {}\r\nAccess-Control-Allow-Origin: *\r\nConnection: close\r\n\r\n",
         body.len()
     );
     stream.write_all(&[head.as_bytes(), body].concat()).await

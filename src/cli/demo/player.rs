@@ -27,7 +27,7 @@ pub(crate) async fn serve_player(
 /// Responds to one HTTP request with the HTML `page`, whatever its path.
 async fn handle_connection(mut stream: TcpStream, page: String) -> std::io::Result<()> {
     read_request_head(&mut stream).await?;
-    send_response(stream, "text/html; charset=utf-8", page.as_bytes()).await
+    send_response(stream, "Content-Type: text/html; charset=utf-8", page.as_bytes()).await
 }
 
 fn render_page(snapshot_cell: &SnapshotCell, steering: SocketAddr) -> String {

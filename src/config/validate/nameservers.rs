@@ -5,8 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::parsed_config::ParsedConfig;
 use crate::diagnostic::Diagnostic;
+use steerdns_core::dns::dynamic::rrset_write::parse_address;
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::dns::zone::record::{Record, rtype};
+use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::steering::client::unroutable_prefix_len;
 
 const DNS_PORT: u16 = 53;
@@ -24,7 +25,7 @@ pub(super) fn check_nameserver_addresses(config: &ParsedConfig, diagnostics: &mu
         nameservers.extend(records.filter_map(|record| Name::from_wire(&record.rdata)));
     }
     for (record, span) in config.zones.iter().flat_map(|zone| zone.records.iter().zip(&zone.record_spans)) {
-        if let Some(address) = record_address(record)
+        if let Some(address) = parse_address(record.rtype, &record.rdata)
             && is_documentation(address)
             && nameservers.contains(&record.owner)
         {
@@ -41,14 +42,6 @@ fn is_production_listener(listen: &SocketAddr) -> bool {
     let address = listen.ip().to_canonical();
     unroutable_prefix_len(address).is_none()
         || (listen.port() == DNS_PORT && !address.is_loopback() && !is_documentation(address))
-}
-
-fn record_address(record: &Record) -> Option<IpAddr> {
-    match record.rtype {
-        rtype::A => <[u8; 4]>::try_from(&record.rdata[..]).ok().map(IpAddr::from),
-        rtype::AAAA => <[u8; 16]>::try_from(&record.rdata[..]).ok().map(IpAddr::from),
-        _ => None,
-    }
 }
 
 /// RFC 5737, RFC 3849 and RFC 9637.

@@ -25,13 +25,13 @@ pub(super) fn check_zone_integrity(
     collector: &mut DiagnosticCollector<'_>,
 ) {
     let is_complete = !collector.has_errors();
-    let RecordGroups { owners, rrsets } = remove_duplicates(zone, collector);
+    let RecordGroups { owners: owner_groups, rrsets } = remove_duplicates(zone, collector);
     check_rrset_sizes(zone, &rrsets, collector);
     unify_rrset_ttls(zone, &rrsets, collector);
     lint_cloudflare_ttls(zone, collector);
     let mut invalid = InvalidRecords { collector, indices: HashSet::new() };
     check_apex(zone, source, is_complete, &mut invalid);
-    let owners = index_and_check_owners(zone, &owners, &mut invalid);
+    let owners = index_and_check_owners(zone, &owner_groups, &mut invalid);
     check_occluded_records(zone, &owners, &mut invalid);
     drop(owners);
     let InvalidRecords { indices, .. } = invalid;

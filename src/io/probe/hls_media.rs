@@ -31,6 +31,7 @@ pub(super) async fn check_segments(
     let due = playable_segments(text).filter(|(index, _)| media.sequence.saturating_add(*index) >= first);
     let uris = due.map(|(_, uri)| uri).chain(initialization_uri(text));
     let paths: Vec<Option<String>> = uris.map(|uri| origin.resolve_uri(uri, path).ok()).collect();
+    // There are at most four paths: three segments and the initialization section.
     let request = |index: usize| {
         let path = paths.get(index).cloned();
         async move {

@@ -27,21 +27,14 @@ pub(super) fn most_urgent_certificate(
         Some(CertificateValidity { remaining: cert_expiry::remaining_validity(der, now)?, profile })
     };
     let unix_time = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).ok()?);
+    let verifies_with = |keep: &dyn Fn(&CertificateValidity) -> bool| {
+        let kept = intermediates.iter().filter(|der| read(der, true).is_some_and(|other| keep(&other)));
+        verifier.accepts(leaf, &kept.cloned().collect::<Vec<_>>(), unix_time)
+    };
+    // An intermediate is needed if the chain verifies until it expires, but not afterward.
     let is_needed = |validity: &CertificateValidity| {
-        let outlasts = |der: &&CertificateDer<'_>| {
-            read(der, true).is_some_and(|other| other.remaining > validity.remaining)
-        };
-        let later: Vec<_> = intermediates.iter().filter(outlasts).cloned().collect();
-        !verifier.accepts(leaf, &later, unix_time) && {
-            let is_valid = |der: &&CertificateDer<'_>| {
-                read(der, true).is_some_and(|other| other.remaining >= validity.remaining)
-            };
-            verifier.accepts(
-                leaf,
-                &intermediates.iter().filter(is_valid).cloned().collect::<Vec<_>>(),
-                unix_time,
-            )
-        }
+        !verifies_with(&|other| other.remaining > validity.remaining)
+            && verifies_with(&|other| other.remaining >= validity.remaining)
     };
     let mut most_urgent = read(leaf, false)?;
     for validity in intermediates.iter().filter_map(|der| read(der, true)) {

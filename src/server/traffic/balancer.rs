@@ -163,7 +163,7 @@ fn has_shortage_changed(current: f64, previous: f64) -> bool {
     (current > 0.0) != (previous > 0.0) || (current - previous).abs() > 0.05 * previous
 }
 
-/// Returns whether the loads in the snapshot are outdated. Drains, alerts and the test for spare capacity read
+/// Returns whether the loads in the snapshot are outdated. Drains, alerts and failover decisions read
 /// them there, even while no client is moved.
 fn have_loads_changed(current: &[ClusterBalance], published: &[ClusterBalance]) -> bool {
     let is_close = |(current, published): (&ClusterBalance, &ClusterBalance)| {

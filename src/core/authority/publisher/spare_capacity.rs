@@ -10,8 +10,8 @@ use crate::topology::cluster::{ClusterId, Inventory};
 
 /// All clients must fit within this fraction of the other clusters' capacity.
 const UTILIZATION_MAX: f64 = 0.9;
-/// The limit once they have taken over. It is higher, so that noisy load reports do not move clients back and
-/// forth.
+/// The limit once the other clusters have taken over. It is higher, so that noisy load reports do not move
+/// clients back and forth.
 const UTILIZATION_MAX_AFTER_TAKEOVER: f64 = 1.0;
 
 /// The state and load of all clusters, for checking spare capacity.

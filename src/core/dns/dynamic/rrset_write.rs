@@ -153,7 +153,7 @@ impl RrsetWrite {
 }
 
 /// Parses the RDATA of an A or AAAA record. Returns `None` for other types.
-pub(crate) fn parse_address(rtype: u16, rdata: &[u8]) -> Option<IpAddr> {
+pub fn parse_address(rtype: u16, rdata: &[u8]) -> Option<IpAddr> {
     match rtype {
         rtype::A => <[u8; 4]>::try_from(rdata).ok().map(IpAddr::from),
         rtype::AAAA => <[u8; 16]>::try_from(rdata).ok().map(IpAddr::from),

@@ -376,6 +376,7 @@ impl NameTree {
         let mut own: Vec<(u32, u32)> = Vec::with_capacity(data.records.len());
         for (record, position) in data.records.iter().zip(0..) {
             let owner = record.owner.as_wire();
+            // Records of one owner are usually adjacent, which saves the lookups.
             if let Some(&(previous, _)) = own.last().filter(|(node, _)| self.names.get(*node) == owner) {
                 own.push((previous, position));
                 continue;

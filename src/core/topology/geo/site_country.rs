@@ -20,7 +20,7 @@ const LAND_RADIUS_KM: f64 = 160.0;
 
 type CountryPoints = Vec<(UnitVector, Country)>;
 
-/// The cities that `place` accepts, followed by the border towns.
+/// The cities that `place` accepts, and the border towns.
 static CITIES: LazyLock<CountryPoints> = LazyLock::new(|| {
     let parse = |town: &str| {
         let mut fields = town.split(' ');
@@ -77,7 +77,7 @@ pub fn is_near(point: GeoPoint, country: Country) -> bool {
 /// Border towns do not count, because `place` cannot name them.
 fn is_known_city(point: GeoPoint) -> bool {
     let position = UnitVector::from_point(point);
-    CITIES.iter().take(all_cities().count()).any(|(city, _)| position.distance_km(*city) < 0.5)
+    all_cities().any(|city| position.distance_km(UnitVector::from_point(city.point())) < 0.5)
 }
 
 fn to_vectors(points: impl Iterator<Item = (GeoPoint, Country)>) -> CountryPoints {
