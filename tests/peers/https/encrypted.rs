@@ -235,6 +235,18 @@ fn players_resume_without_a_reload_after_an_ingest_failover() {
     run_player_script("players_ingest.js");
 }
 
+#[test]
+fn players_prefer_the_primary_hostname_and_return_from_the_backup() {
+    run_player_script("players_redundant.js");
+}
+
+#[test]
+fn flv_player_fails_over_and_backs_off() {
+    if find_node_module("mpegts.js").is_some() && find_node_module("node-media-server").is_some() {
+        run_player_script("players_flv.js");
+    }
+}
+
 /// Runs a script from this directory in which browser players play a live stream.
 fn run_player_script(script: &str) {
     let directory = tempfile::tempdir().unwrap();

@@ -13,6 +13,8 @@ const TIMEOUT_MS = 120000;
 // The simulated round-trip time between the browser and every server.
 const RTT_MS = 60;
 const ZONE = "live.example.com";
+const PLAYER_SCRIPT = path.join(__dirname, "../../../packaging/player/steerdns-player.js");
+const CONCURRENT_SCENARIOS = 3;
 const TYPES = { ".html": "text/html", ".js": "text/javascript", ".m3u8": "application/vnd.apple.mpegurl", ".mpd": "application/dash+xml" };
 const scripts = {
   "hls.js": "hls.js/dist/hls.js",
@@ -196,7 +198,7 @@ const isMediaSourceUnopened = (page) => page.evaluate(() => window.attachment?.h
 // Starts a player on a page, with `token` in its manifest URLs. If `options` is null, the player does not use the player script.
 async function startPlayer(page, name, token = "", options = { segmentSeconds: 2 }) {
   fs.copyFileSync(path.join(process.env.NODE_PATH, scripts[name]), workPath(`player${token}.js`));
-  fs.copyFileSync(path.join(__dirname, "../../../packaging/player/steerdns-player.js"), workPath(`failover${token}.js`));
+  fs.copyFileSync(PLAYER_SCRIPT, workPath(`failover${token}.js`));
   const scriptTags = `<script>(${observeMediaSource})()</script><script src="/player${token}.js"></script><script src="/failover${token}.js"></script>`;
   fs.writeFileSync(workPath(`page${token}.html`), `<!doctype html>${scriptTags}<video muted autoplay></video>`);
   await page.goto(`http://play.${ZONE}/page${token}.html?token=${token}`);
@@ -205,4 +207,63 @@ async function startPlayer(page, name, token = "", options = { segmentSeconds: 2
 
 const playbackTime = (page) => page.evaluate(() => document.querySelector("video").currentTime);
 
-module.exports = { ZONE, isMediaSourceUnopened, playbackTime, startPlayer, launchBrowser, startCluster, players, startServer, createStream, waitUntil };
+/**
+ * Returns a page on which the path `/` of any host loads the named player and the player script, and runs `code`. The global
+ * `scriptClockOffsetMs` advances only the player script's clock. An exception in the page fails the test.
+ * @param {import("playwright-core").Browser} browser
+ * @param {string} name
+ * @param {string} code
+ */
+async function createPage(browser, name, code) {
+  const library = { ...scripts, "mpegts.js": "mpegts.js/dist/mpegts.js" }[name];
+  const source = [
+    `(${observeMediaSource})(); window.scriptClockOffsetMs = 0`,
+    library ? fs.readFileSync(path.join(process.env.NODE_PATH, library), "utf8") : "",
+    `((performance) => { ${fs.readFileSync(PLAYER_SCRIPT, "utf8")} })({ now: () => performance.now() + scriptClockOffsetMs })`,
+    `{ ${code} }`,
+  ].join("\n;");
+  const html = '<!doctype html><meta charset="utf-8"><video id="video" muted autoplay></video><script src="page.js"></script>';
+  const page = await browser.newPage({ viewport: { width: 320, height: 240 } });
+  page.on("pageerror", (error) => (console.error(error), process.exit(1)));
+  await page.route(/\/$/, (route) => route.fulfill({ contentType: "text/html", body: html }));
+  await page.route(/page\.js$/, (route) => route.fulfill({ contentType: "text/javascript", body: source }));
+  return page;
+}
+
+/**
+ * Waits until the video has played `seconds` more of one source. Seeks do not count.
+ * @param {import("playwright-core").Page} page
+ * @param {number} seconds
+ */
+async function waitForPlayback(page, seconds) {
+  await page.waitForFunction((state) => {
+    const { played } = document.querySelector("video");
+    const total = Array.from(played, (_, index) => played.end(index) - played.start(index)).reduce((sum, length) => sum + length, 0);
+    state.start = Math.min(state.start, total);
+    return total - state.start >= state.seconds;
+  }, { seconds, start: Infinity }, { polling: 100, timeout: TIMEOUT_MS });
+}
+
+/**
+ * Runs all scenarios, or those whose name contains SCENARIO, and closes the browser.
+ * @param {import("playwright-core").Browser} browser
+ * @param {Record<string, (browser: Pick<import("playwright-core").Browser, "newPage">) => Promise<void>>} scenarios
+ */
+async function runScenarios(browser, scenarios) {
+  const queue = Object.entries(scenarios).filter(([name]) => name.includes(process.env.SCENARIO ?? "")).values();
+  const runQueue = async () => {
+    for (const [name, scenario] of queue) {
+      const pages = [];
+      const newPage = async (options) => (pages.push(await browser.newPage(options)), pages.at(-1));
+      await scenario({ newPage }).catch((cause) => Promise.reject(new Error(`failed: ${name}`, { cause })));
+      await Promise.all(pages.map((page) => page.close()));
+      console.log(`passed: ${name}`);
+    }
+  };
+  await Promise.all(Array.from({ length: CONCURRENT_SCENARIOS }, runQueue)).finally(() => browser.close());
+}
+
+module.exports = {
+  ZONE, createPage, createStream, docsSnippet, isMediaSourceUnopened, launchBrowser, playbackTime, players, runScenarios, startCluster, startPlayer,
+  startServer, waitForPlayback, waitUntil,
+};

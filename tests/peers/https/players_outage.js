@@ -8,6 +8,11 @@ const { ZONE, playbackTime, startPlayer, launchBrowser, startCluster, players, s
 // The steering manifests that each player received, and the requests that the proxy rejected.
 const manifestLog = players.map(() => []);
 const rejected = [];
+// During the outage, a steering manifest takes longer than the player script's pause between two pathways.
+const OUTAGE_DELAY_MS = 1100;
+// Slightly less than the player script's timeout.
+const TIMED_OUT_MS = 1500;
+let manifestDelayMs = 0;
 
 const listen = async (handler) => {
   const server = http.createServer((request, response) => handler(request, response).catch(() => response.destroy()));
@@ -24,8 +29,11 @@ const startProxy = (steerdns) => listen(async (request, response) => {
     return response.writeHead(403).end();
   }
   const receivedAt = Date.now();
+  await new Promise((resolve) => setTimeout(resolve, manifestDelayMs));
   const upstream = await fetch(steerdns + request.url.slice("/dns".length), { headers: { "X-Forwarded-For": "192.0.2.9" } });
   const manifest = await upstream.json();
+  // A player may repeat a request that timed out on a busy machine.
+  if (response.destroyed && Date.now() - receivedAt > TIMED_OUT_MS) return;
   received.push({ receivedAt, sentAt: Date.now(), ttl: manifest.TTL * 1000 });
   response.writeHead(upstream.status, { "Access-Control-Allow-Origin": "*" }).end(JSON.stringify(manifest));
 });
@@ -65,6 +73,7 @@ async function main() {
       });
       return page;
     }));
+    manifestDelayMs = OUTAGE_DELAY_MS;
     await Promise.all(Object.values(clusters).map((one) => one.dies()));
     await Promise.all(pages.map(async (page, token) => {
       let [last, moved] = [0, Date.now()];
@@ -74,6 +83,7 @@ async function main() {
         return Date.now() - moved > 3000;
       });
     }));
+    manifestDelayMs = 0;
     await clusters.fra.revive();
     await waitUntil("the first cluster is back", async () => (await priority())[0] === "fra");
     const recoveredAt = Date.now();
