@@ -1,6 +1,5 @@
 """Performs one run in its own namespaces. It reads a pickled `Plan` and writes a pickled `Result`."""
 
-import functools
 import json
 import math
 import pickle
@@ -21,13 +20,12 @@ from .observers import NEAREST_NODES, AnswerObserver, LagObserver
 from .playback import Playback
 
 STEERED = (Client.STEERED_SCRIPT, Client.STEERED_STOCK)
-UNSTEERED = (Client.UNSTEERED_SCRIPT, Client.UNSTEERED_STOCK)
 # A run is discarded if the machine stood still for longer.
 MAX_LAG_SECS = 0.5
 # If an answer has one victim and one other node, an attempt to open two pages on the victim succeeds a quarter of the time.
 MAX_PAGE_ATTEMPTS = 30
 # In Chromium 156, about one in thirty new MediaSources never opens.
-PAGE_START_SECS = 30
+PAGE_START_SECS = 15
 CHROMIUM_CACHE_SECS = 60
 # The time for the other clients to start, and for steering to move its players to a node.
 WARM_UP_SECS = 20
@@ -96,10 +94,6 @@ class Trial:
             result.discarded = f"the machine lagged by {lag.max_lag_secs:.1f} s"
         return result
 
-    @functools.cached_property
-    def _browser(self) -> Browser:
-        return Browser(self._plan.directory)
-
     def _find_steered_node(self) -> Host:
         manifest = json.loads(run(["curl", "-sSk", "--noproxy", "*", f"https://dns.{ZONE}/steering/play.{ZONE}"]))
         return next(node for pathway in manifest["PATHWAY-PRIORITY"] for node in NEAREST_NODES if pathway.startswith(node.name))
@@ -111,12 +105,15 @@ class Trial:
         clients.start_encoder(self._stack, deployment, self._plan.server)
         deployment.wait_for_stream(clients.STREAM)
         self._accept_clients_everywhere()
-        self._open_pages(UNSTEERED)
-        self._refuse_clients_elsewhere()
+        pages = self._open_pages()
         # The fault then finds Chromium's DNS cache at a different age in each run.
         ready_at = time.monotonic() + WARM_UP_SECS + self._plan.phase * CHROMIUM_CACHE_SECS if self._pages else 0
+        steered = [page for client, page in pages.items() if client in STEERED]
+        # A steered page may have started on another node, which must not refuse it yet.
+        if not wait_until(lambda: all(map(self._is_on_victim, steered)), START_TIMEOUT_SECS):
+            raise SandboxError("Content Steering did not move the player to the faulty nodes")
+        self._refuse_clients_elsewhere()
         sleep_until(ready_at - WARM_UP_SECS)
-        steered = self._open_pages(STEERED)
         self._playbacks[Client.ENCODER] = clients.observe_encoder(self._stack, deployment)
         for client in wanted:
             if client != Client.ENCODER and client not in PAGE_QUERIES:
@@ -127,26 +124,37 @@ class Trial:
             raise SandboxError(f"clients did not start: {self._list_frozen_since(time.monotonic() - STEADY_SECS)}")
         sleep_until(ready_at)
 
-    def _open_pages(self, pair: tuple[Client, Client]) -> list[Page]:
-        """Opens the planned pages at the same moment, so that their caches and connections have the same age.
+    def _open_pages(self) -> dict[Client, Page]:
+        """Opens all planned pages together, so that they see the same playlist, and their caches and connections have the same age.
 
-        Retries until they play from a victim, because Chromium keeps preferring the first address of its cached answer.
+        Retries until the DNS-only pages play from a victim, because Chromium keeps preferring the first address of its cached answer.
         """
+        planned = [client for client in PAGE_QUERIES if client in self._plan.clients]
+        if not planned:
+            return {}
+        browser = Browser(self._plan.directory)
+        # nginx-rtmp reuses the number of this discontinuity, so stock hls.js would freeze or not depending on how fast it started.
+        playlist = self._deployment.playlist_path(clients.STREAM)
+        if not wait_until(lambda: "#EXT-X-DISCONTINUITY\n" not in playlist.read_text(), START_TIMEOUT_SECS):
+            raise SandboxError("the encoder kept reconnecting before the fault")
         for _ in range(MAX_PAGE_ATTEMPTS):
             with ExitStack() as attempt:
-                stacks = {client: attempt.enter_context(ExitStack()) for client in pair if client in self._plan.clients}
-                pages = {client: self._browser.open_player(stack, client, self._plan.server) for client, stack in stacks.items()}
-                if all(map(self._starts_on_victim, pages.values())):
+                stacks = {client: attempt.enter_context(ExitStack()) for client in planned}
+                pages = {client: browser.open_player(stack, client, self._plan.server) for client, stack in stacks.items()}
+                if self._wait_for_start(pages):
                     for client, page in pages.items():
                         self._client_stacks[client].push(stacks[client].pop_all())
                         self._playbacks[client] = page.playback
                     self._pages += pages.values()
-                    return list(pages.values())
+                    return pages
         raise SandboxError("the browser never played from the faulty nodes")
 
-    def _starts_on_victim(self, page: Page) -> bool:
-        wait_until(lambda: page.address, START_TIMEOUT_SECS)
-        return self._is_on_victim(page) and wait_until(page.playback.is_playing, PAGE_START_SECS)
+    def _wait_for_start(self, pages: dict[Client, Page]) -> bool:
+        """Returns whether all pages play, the DNS-only ones from a victim. Content Steering moves the others there later."""
+        wait_until(lambda: all(page.address for page in pages.values()), START_TIMEOUT_SECS)
+        if not all(client in STEERED or self._is_on_victim(page) for client, page in pages.items()):
+            return False
+        return all(wait_until(page.playback.is_playing, PAGE_START_SECS) for page in pages.values())
 
     def _is_on_victim(self, page: Page) -> bool:
         return any(page.address == node.address for node in self._victims)

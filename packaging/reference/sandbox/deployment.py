@@ -43,9 +43,13 @@ class Deployment:
         self._daemons[RESOLVER] = Daemon(resolver, directory / "resolver.log")
         self.wait_for_stream("monitor")
 
+    def playlist_path(self, stream: str) -> Path:
+        """Returns the path of the media playlist that the origin writes for `stream`."""
+        return self.directory / ORIGIN.name / f"hls/{stream}.m3u8"
+
     def wait_for_stream(self, stream: str) -> None:
         """Waits until the origin has enough segments of `stream` for a player to start."""
-        playlist = self.directory / ORIGIN.name / f"hls/{stream}.m3u8"
+        playlist = self.playlist_path(stream)
         if not wait_until(lambda: playlist.exists() and playlist.read_text().count("#EXTINF") >= STARTUP_SEGMENTS, START_TIMEOUT_SECS):
             raise SandboxError(f"the stream `{stream}` did not reach the origin")
 
