@@ -66,7 +66,7 @@ class Viewer {
     }
     const first = fault?.frozenAt ?? this.firstSegment;
     const entries = Array.from({ length: WINDOW_SEGMENTS }, (_, index) => `#EXTINF:2.0,\n${first + index}.ts\n`);
-    // Segments are often shorter than the target duration.
+    // A longer target duration, so that a busy machine does not make the playlist look frozen.
     return send(`#EXTM3U\n#EXT-X-VERSION:3\n#EXT-X-TARGETDURATION:3\n#EXT-X-MEDIA-SEQUENCE:${first}\n${entries.join("")}`);
   }
 
