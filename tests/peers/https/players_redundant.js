@@ -29,7 +29,7 @@ class Viewer {
   playlist = PLAYLIST;
   isEncoderPaused = false;
   firstSegment = 0;
-  /** @type {Record<string, "blackholed" | "refusing" | "missing" | { frozenAt: number }>} */
+  /** @type {Record<string, "blackholed" | "refusing" | "missing" | "corrupt" | { frozenAt: number }>} */
   faults = {};
   /** @type {string[]} The host of each request for a playlist or segment. */
   requests = [];
@@ -39,7 +39,7 @@ class Viewer {
   /** @type {(browser: Browser, name?: string, code?: string) => Promise<Viewer>} */
   async start(browser, name = "hls.js", code = SCRIPTED_PLAYER) {
     this.page = await createPage(browser, name, `const url = "http://play.${ZONE}/show/all.m3u8"; ${code}`);
-    await this.page.route(/\.(m3u8|ts)$/, (route) => this.respond(route));
+    await this.page.route(/\.(m3u8|ts)(\?|$)/, (route) => this.respond(route));
     setInterval(() => (this.firstSegment += Number(!this.isEncoderPaused)), 2000);
     await this.page.goto(`http://play.${ZONE}/`);
     await waitUntil(`${name} starts`, async () => {
@@ -51,7 +51,7 @@ class Viewer {
 
   /** @param {import("playwright-core").Route} route */
   respond(route) {
-    const { hostname, pathname } = new URL(route.request().url());
+    const { hostname, pathname, searchParams } = new URL(route.request().url());
     const [host] = hostname.split(".");
     const fault = this.faults[host];
     const send = (body, contentType = "application/vnd.apple.mpegurl") => route.fulfill({ body, contentType, headers: { "Access-Control-Allow-Origin": "*" } });
@@ -61,11 +61,13 @@ class Viewer {
     if (fault === "missing" && pathname.startsWith("/show/")) return route.fulfill({ status: 404 });
     if (pathname.endsWith("all.m3u8")) return send(this.playlist);
     if (pathname.endsWith(".ts")) {
+      if (fault === "corrupt") return send("not a segment", "video/mp2t");
       this.segments.push(host);
       return send(fs.readFileSync(path.join(directory, path.basename(pathname))), "video/mp2t");
     }
     const first = fault?.frozenAt ?? this.firstSegment;
-    const entries = Array.from({ length: WINDOW_SEGMENTS }, (_, index) => `#EXTINF:2.0,\n${first + index}.ts\n`);
+    const base = searchParams.has("segments") ? `http://${searchParams.get("segments")}.${ZONE}/show/` : "";
+    const entries = Array.from({ length: WINDOW_SEGMENTS }, (_, index) => `#EXTINF:2.0,\n${base}${first + index}.ts\n`);
     // A longer target duration, so that a busy machine does not make the playlist look frozen.
     return send(`#EXTM3U\n#EXT-X-VERSION:3\n#EXT-X-TARGETDURATION:3\n#EXT-X-MEDIA-SEQUENCE:${first}\n${entries.join("")}`);
   }
@@ -164,6 +166,24 @@ const scenarios = {
       assert.equal(hasTriedStandby, host === PRIMARY);
       await viewer.page.close();
     }
+  },
+
+  async "the script keeps using a playlist's host if only a segment host fails"(browser) {
+    const viewer = new Viewer();
+    viewer.playlist = PLAYLIST.replace(/(#EXT-X-STREAM-INF.*\n.*)\n/, "$1?segments=cdn-a\n$1?segments=cdn-b\n");
+    await viewer.start(browser);
+    viewer.faults["cdn-a"] = "refusing";
+    await viewer.waitForSegments(2);
+    assert.equal(viewer.segments.at(-1), "cdn-b");
+  },
+
+  async "the script returns after hls.js has left a host with corrupt segments"(browser) {
+    const viewer = await new Viewer().start(browser);
+    viewer.faults[PRIMARY] = "corrupt";
+    await viewer.waitForSegments(1, BACKUP);
+    viewer.faults = {};
+    await viewer.advanceScriptClock(10);
+    await viewer.waitForSegments(3, PRIMARY);
   },
 };
 
