@@ -336,7 +336,8 @@ impl RestorePlan {
         conflicts.extend(state_files.filter(|path| path.symlink_metadata().is_ok()));
         // Leftover DNSSEC keys would sign alongside those from the backup.
         let keys = self.state_dir.join(state::KEYS_DIR);
-        conflicts.extend(list_files(&keys).unwrap_or_default().into_iter().map(|name| keys.join(name)));
+        let key_files = list_files(&keys).unwrap_or_default().into_iter().map(|name| keys.join(name));
+        conflicts.extend(key_files.filter(|path| !is_left_by_restore(path)));
         Ok(conflicts)
     }
 
@@ -423,6 +424,11 @@ fn append_audit_entry(mut log: Vec<u8>, audit_entry: &Value) -> Vec<u8> {
     log
 }
 
+fn is_left_by_restore(path: &Path) -> bool {
+    let suffix = format!(".{}", path.extension().unwrap_or_default().display());
+    suffix.starts_with(DISPLACED_SUFFIX) || suffix == TEMP_SUFFIX
+}
+
 /// Returns a suffix with which `conflicts` can be moved aside without overwriting any that an earlier restore
 /// moved.
 fn unused_suffix(conflicts: &BTreeSet<PathBuf>) -> String {
@@ -494,6 +500,22 @@ mod tests {
         fs::rename(path("state"), path("elsewhere")).unwrap();
         symlink(path("elsewhere"), path("state")).unwrap();
         restore().unwrap();
+    }
+
+    #[test]
+    fn restore_displaces_keys_but_not_the_files_of_earlier_restores() {
+        let directory = tempfile::tempdir().unwrap();
+        let [config, backup] = create_test_backup(directory.path());
+        let keys = directory.path().join("state/keys");
+        fs::create_dir(&keys).unwrap();
+        fs::write(keys.join("K.key.restoring"), "").unwrap();
+        for _ in 0..2 {
+            fs::write(keys.join("K.key"), "").unwrap();
+            plan_restore(&backup, &config, &[]).unwrap().execute(true, &json!({})).unwrap();
+        }
+        let mut names = list_files(&keys).unwrap();
+        names.sort();
+        assert_eq!(names, ["K.key.before-restore", "K.key.before-restore-2", "K.key.restoring"]);
     }
 
     #[test]
