@@ -341,6 +341,21 @@ fn broken_inventory_cannot_empty_a_cluster_even_across_reloads_and_restarts() {
 }
 
 #[test]
+fn list_that_is_empty_after_a_restart_removes_only_the_nodes_that_then_fail() {
+    for (probe, expected) in [(pass_checks as fn(&mut _, _), 11), (fail_checks, 1)] {
+        let mut files = config_files(INVENTORY);
+        files.append("small/clusters.toml", "node.a = [\"192.0.2.9\"]\n");
+        let mut sim = start_server(&files);
+        list_hosts(&mut sim, 1..=10);
+        pass_checks(&mut sim, 1..=10);
+        let mut sim = sim.restart_after(SECOND);
+        list_entries(&mut sim, &[]);
+        probe(&mut sim, 1..=10);
+        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.len(), expected);
+    }
+}
+
+#[test]
 fn nodes_in_rotation_keep_their_place_in_a_full_cluster() {
     let mut sim = start_server(&config_files(INVENTORY));
     list_hosts(&mut sim, 1..=100);
