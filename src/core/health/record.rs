@@ -113,6 +113,10 @@ impl LocalResult {
         self.record.status.verdict_for_path_stats()
     }
 
+    pub fn verdict_for_metrics(&self) -> Verdict {
+        self.record.status.verdict
+    }
+
     /// For isolation detection. Returns `None` without a result.
     pub(crate) fn is_failing(&self) -> Option<bool> {
         (self.record.status.verdict != Verdict::Unknown).then_some(self.record.status.verdict != Verdict::Up)

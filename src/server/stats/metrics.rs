@@ -8,7 +8,7 @@ use super::shared_state::BalanceStats;
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::plan::zones::ZoneCounterId;
-use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::health::target::TargetKey;
@@ -232,22 +232,28 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
         .add_sample(&[], balance.reranking.shortage);
 }
 
-/// Writes the status of each health record: 1 if up or suspect, 0 if down, NaN if unknown. Omits nodes from an
-/// inventory that are still booting, so that dashboards and alerting rules do not count them as down.
+/// Omits nodes from an inventory that are still booting, so that dashboards and alerting rules do not count them as
+/// down.
 fn write_verdict_metrics(text: &mut Exposition, snapshot: &Snapshot) {
+    let mut write = |name, help, verdict: fn(&TargetState) -> Verdict| {
+        let mut states = text.family(name, MetricKind::Gauge, help);
+        let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+        for target_state in targets.filter(|state| !state.is_starting) {
+            let up = match verdict(target_state) {
+                Verdict::Up | Verdict::Suspect { .. } => 1.0,
+                Verdict::Down => 0.0,
+                Verdict::Unknown => f64::NAN,
+            };
+            let address = target_state.target.spec.format_address();
+            states.add_sample(&target_labels(&target_state.target.spec.key, &address), up);
+        }
+    };
     let help = "Result of a health check for a node address: 1 if up or suspect, 0 if down, NaN if unknown. \
                 In a fleet, this is the result of the vote.";
-    let mut states = text.family("steerdns_health_up", MetricKind::Gauge, help);
-    let targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
-    for target_state in targets.filter(|state| !state.is_starting) {
-        let up = match target_state.health.status.verdict {
-            Verdict::Up | Verdict::Suspect { .. } => 1.0,
-            Verdict::Down => 0.0,
-            Verdict::Unknown => f64::NAN,
-        };
-        let address = target_state.target.spec.format_address();
-        states.add_sample(&target_labels(&target_state.target.spec.key, &address), up);
-    }
+    write("steerdns_health_up", help, |state| state.health.status.verdict);
+    let help = "Like `steerdns_health_up`, but from this nameserver's own probes. NaN if only other members \
+                probe the address.";
+    write("steerdns_health_local_up", help, |state| state.local.verdict_for_metrics());
 }
 
 fn write_override_metrics(text: &mut Exposition, snapshot: &Snapshot) {

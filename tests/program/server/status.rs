@@ -190,7 +190,7 @@ fn a_node_failure_shows_in_responses_log_status_and_metrics() {
         assert!(0.0 < secs && secs < 5.0, "{histogram}: {secs} s");
     }
     let up = "steerdns_health_up{cluster=\"sin\",node=\"sin-1\",address=\"192.0.2.11\",check=\"edge\"}";
-    assert_eq!(server.metric(up), 0.0);
+    assert_eq!([up, &up.replace("health_up", "health_local_up")].map(|name| server.metric(name)), [0.0; 2]);
     let log = server.log_entries();
     let line = log
         .iter()
