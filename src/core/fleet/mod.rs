@@ -11,7 +11,7 @@
 //! | [`local`] | this server as a member: what it publishes, and what follows from its peers' values |
 //! | [`alerting`], [`eviction`] | one step of each periodic task; they reach the member through [`member_access`] |
 //! | [`notifications`] | which member notifies a receiver, and with which incident key |
-//! | [`members`], [`member_state`] | each peer's verified values, and whether it is alive |
+//! | [`members`], [`member_run`], [`member_state`] | each peer's verified values, whether it is alive, and which of its runs counts |
 //! | [`commands`], [`command_store`] | signed operator commands; the newest for each subject is in effect |
 //! | [`key_election`] | which member generates a zone's first DNSSEC keys |
 //! | [`clock_report`] | lets a restarted member catch up with its earlier logical clock |
@@ -28,6 +28,7 @@ pub mod key_election;
 pub mod lifecycle;
 pub mod local;
 pub mod member_access;
+mod member_run;
 pub mod member_state;
 pub mod members;
 pub mod notifications;

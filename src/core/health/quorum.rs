@@ -30,8 +30,9 @@ use crate::base::time::CurrentTime;
 pub const MAX_VANTAGES: usize = 32;
 /// The maximum number of voting regions. Servers in additional regions vote with the last one.
 const MAX_REGIONS: usize = 64;
-/// How many vantage points of a region probe each target, if the region has more than that.
-pub const PROBERS_PER_REGION: usize = 2;
+/// How many vantage points of a region probe each target, if the region has more than that. A tie means up, so with
+/// two, one that has died or shares the target's site would keep it in rotation.
+pub const PROBERS_PER_REGION: usize = 3;
 /// How long votes may take to reach all nameservers, in addition to the times in
 /// [`DetectionBound`](super::detection_bound::DetectionBound). A target is suspect while vantage points have
 /// disagreed for less than this.
@@ -40,7 +41,7 @@ pub const MAX_VOTE_PROPAGATION: Duration = Duration::from_secs(2);
 /// The status of a target as seen from one vantage point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum VoteStatus {
-    /// No vote: the vantage point does not probe the target, has had no result since startup, or is running a
+    /// No vote: the vantage point does not probe the target, has yet to confirm that it is up, or is running a
     /// drill on it.
     #[default]
     Abstain,
@@ -67,7 +68,13 @@ impl TargetVote {
     /// `is_draining` says whether the node has asked for no new clients.
     pub(crate) fn from_tracker(tracker: &VerdictTracker, is_draining: bool) -> TargetVote {
         let status = match (tracker.verdict(), tracker.is_passing()) {
-            _ if is_drilled(tracker) || tracker.is_unconfirmed() => VoteStatus::Abstain,
+            _ if is_drilled(tracker) => VoteStatus::Abstain,
+            // A restored failure counts at once. It would outlast the first probe anyway, which may take seconds.
+            (verdict, _)
+                if tracker.is_unconfirmed() && (verdict != Verdict::Down || tracker.is_unprobeable()) =>
+            {
+                VoteStatus::Abstain
+            }
             (Verdict::Unknown, _) => VoteStatus::Abstain,
             (Verdict::Up | Verdict::Suspect { .. }, _) => VoteStatus::Up,
             // A held-down vote cannot signal that the node is draining. A drain keeps more clients away than
@@ -176,6 +183,15 @@ impl ClusterVotes {
         let target_hashes = fields.map(parse_hash).collect::<Option<Vec<u64>>>()?;
         let is_complete = target_hashes.is_empty() || target_hashes.len() == votes.len();
         is_complete.then_some(ClusterVotes { targets_fingerprint, votes, target_hashes })
+    }
+
+    pub(crate) fn fill_abstentions(&mut self, other: &ClusterVotes) {
+        let others = other.match_to_targets(self.targets_fingerprint, &self.target_hashes, self.votes.len());
+        for (vote, other) in self.votes.iter_mut().zip(others.as_deref().unwrap_or_default()) {
+            if vote.status == VoteStatus::Abstain {
+                *vote = *other;
+            }
+        }
     }
 
     /// Reorders a peer's votes to match the `count` local targets, given their `fingerprint` and `hashes`, or
@@ -362,7 +378,7 @@ impl ProbeAssignment {
         ProbeAssignment { drilled_nodes, ..self }
     }
 
-    /// If more than two nameservers of a region could probe `key`, two are chosen by hash.
+    /// Chooses [`PROBERS_PER_REGION`] of the nameservers that could probe `key`, by hash.
     pub(crate) fn should_probe(&self, key: &TargetKey) -> bool {
         let node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
         if self.unshared_checks.contains(&key.check) || self.drilled_nodes.contains(&node) {
@@ -397,6 +413,16 @@ pub struct QuorumResult {
     pub is_mostly_failing: bool,
     /// Bit n is set if the region with index n sees the opposite of `is_down`.
     pub dissenting_regions: u64,
+}
+
+impl QuorumResult {
+    pub(crate) const DOWN: QuorumResult = QuorumResult {
+        is_down: true,
+        is_held: true,
+        is_split: false,
+        is_mostly_failing: false,
+        dissenting_regions: 0,
+    };
 }
 
 /// Each vote comes with its region's index. Each region's majority counts once, and a tie means up. Returns
@@ -551,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn two_vantage_points_probe_each_target_and_few_targets_move_when_one_leaves() {
+    fn three_vantage_points_probe_each_target_and_few_targets_move_when_one_leaves() {
         let names: Vec<Arc<str>> = (1..=5).map(|number| format!("ns{number}").into()).collect();
         let assignment = |name: &Arc<str>, probers: &[Arc<str>]| ProbeAssignment {
             name: name.clone(),
@@ -575,9 +601,9 @@ mod tests {
         for node in 0..200 {
             assert!(unshared.should_probe(&key(node)), "every nameserver runs an unshared check");
             let all = assigned(&names, node);
-            assert_eq!(all.len(), 2);
+            assert_eq!(all.len(), 3);
             let remaining = assigned(&names[..4], node);
-            assert_eq!(remaining.len(), 2);
+            assert_eq!(remaining.len(), 3);
             assert!(all.iter().filter(|name| **name != names[4]).all(|name| remaining.contains(name)));
             assert_eq!(assigned(&names[..2], node).len(), 2);
         }

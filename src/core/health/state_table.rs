@@ -47,6 +47,8 @@ struct HealthTableEntry {
     self_report: SelfReport,
     /// The fleet's verdict, which responses use. If `None`, they use this nameserver's own.
     fleet_verdict: Option<FleetVerdict>,
+    /// When the fleet last voted the target from up to down, or a down status was restored.
+    failed_at: Option<Instant>,
     /// Whether no nameserver can probe the target.
     is_unprobeable: bool,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
@@ -66,6 +68,8 @@ struct HealthTableEntry {
 /// target.
 const HANDOFF_GRACE: Duration = Duration::from_secs(30);
 const RESTORED_HANDOFF_GRACE: Duration = Duration::from_secs(5);
+/// How long after a failure the votes from before it may still count: they must arrive, or their member must time out.
+const OUTDATED_VOTE_PERIOD: Duration = Duration::from_secs(7);
 
 #[derive(Clone, Copy, Debug)]
 struct FleetVerdict {
@@ -157,6 +161,7 @@ impl HealthTable {
                         certificate: None,
                         self_report,
                         fleet_verdict: None,
+                        failed_at: None,
                         is_unprobeable: false,
                         followed_status: None,
                         handoff_expiry: None,
@@ -462,6 +467,15 @@ impl HealthTable {
         self.entry(target).member_verdict()
     }
 
+    /// Returns until when one vote is enough to keep the target down. A member that joins or leaves just after a
+    /// failure could otherwise give outdated votes the majority.
+    pub(crate) fn recovery_veto_deadline(&self, target: TargetId, now: Instant) -> Option<Instant> {
+        let entry = self.entry(target);
+        let failed_at = entry.failed_at.max(entry.status.tracker.went_down_at())?;
+        Some(failed_at + OUTDATED_VOTE_PERIOD)
+            .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
+    }
+
     /// If `quorum` is `None`, this nameserver's own verdict applies. `is_draining` is what the peers report.
     ///
     /// Returns when to call this again: disagreement between nameservers makes an address suspect only
@@ -489,6 +503,9 @@ impl HealthTable {
             return expiry;
         };
         let (local, before) = (entry.member_verdict(), previous.map(|previous| previous.member));
+        if is_down && before.unwrap_or(local).is_passing() {
+            entry.failed_at = Some(now);
+        }
         let suspect_until = match entry.status.effective {
             Verdict::Suspect { until }
                 if TargetVote::from_tracker(&entry.status.tracker, false).status == VoteStatus::Up =>
@@ -608,14 +625,19 @@ impl HealthTable {
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
         let to_stored = |entry: &HealthTableEntry| {
             let (spec, has_been_up) = (&entry.target.spec, entry.first_success.has_been_up());
-            // The record of a target that peers probe is stored, so that it keeps its start time across a restart.
-            let delegated = entry.handoff_expiry.and(entry.fleet_verdict).map(|_| {
+            // The fleet's status is stored if peers probe the target or outvote this server. It then applies after a
+            // restart, until their votes arrive.
+            let differs = |fleet: &FleetVerdict| {
+                entry.handoff_expiry.is_some()
+                    || fleet.member.is_passing() != entry.status.tracker.is_passing()
+            };
+            let voted = entry.fleet_verdict.filter(differs).map(|_| {
                 let DatedVerdict { verdict, since, cause } = entry.record.status.clone();
                 TargetVerdict::from_tracker(
                     VerdictTracker::from_verdict(verdict, since, cause).into_unconfirmed(now, None),
                 )
             });
-            let stored = delegated.as_ref().unwrap_or(&entry.status).to_stored(spec, has_been_up, now);
+            let stored = voted.as_ref().unwrap_or(&entry.status).to_stored(spec, has_been_up, now);
             stored.or_else(|| has_been_up.then(|| StoredVerdict::without_result(spec)))
         };
         self.entries.iter().filter_map(to_stored).collect()
@@ -646,6 +668,7 @@ impl HealthTable {
             if let Some(status) = old.and_then(|old| old.to_target_verdict(now))
                 && entry.status.tracker.verdict() == Verdict::Unknown
             {
+                entry.failed_at = (!status.tracker.is_passing()).then_some(now);
                 entry.status = status;
                 entry.use_local_status();
             }

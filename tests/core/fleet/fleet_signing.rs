@@ -131,17 +131,20 @@ fn downgraded_server_no_longer_counts_as_a_voter() {
         };
         let entry = GossipEntry { owner: "ns2".into(), generation, key: key.to_owned(), value };
         assert!(members.receive_entry(&own, &entry, 0, now).is_some());
-        members.track_backlog(&entry);
-        members.get("ns2").unwrap().state.sync.is_some()
+        members.track_backlog(&entry, now);
+        members.get("ns2").unwrap().state().sync.is_some()
     };
-    assert!(!is_voter_after(100, CERTIFICATE_KEY));
-    assert!(is_voter_after(100, SYNC_KEY));
+    for key in [CERTIFICATE_KEY, HEARTBEAT_KEY, SYNC_KEY] {
+        assert!(!is_voter_after(100, key), "the run may have ended");
+    }
+    assert!(is_voter_after(100, HEARTBEAT_KEY));
     for key in [HEARTBEAT_KEY, SYNC_KEY, HEARTBEAT_KEY, HEARTBEAT_KEY] {
         assert!(is_voter_after(200, key), "a restart with the same release");
     }
     assert!(is_voter_after(300, HEARTBEAT_KEY));
     assert!(!is_voter_after(300, HEARTBEAT_KEY), "a downgrade");
-    assert!(is_voter_after(400, SYNC_KEY), "another upgrade");
+    let upgrade = [HEARTBEAT_KEY, SYNC_KEY, HEARTBEAT_KEY].map(|key| is_voter_after(400, key));
+    assert_eq!(upgrade, [false, false, true]);
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn cluster_that_failed_during_a_restart_is_removed_while_still_suspect() {
 }
 
 #[test]
-fn server_votes_on_a_node_only_after_probing_it_in_this_run() {
+fn server_votes_for_a_node_only_after_probing_it_in_this_run() {
     let mut before = start_server();
     before.bring_all_up();
     let mut sim = before.restart_after(Duration::from_secs(30));
@@ -163,6 +163,18 @@ fn peer_verdicts_apply_until_the_server_has_probed_a_node() {
     );
 }
 
+#[test]
+fn new_voter_returns_a_failed_node_only_once_its_vote_cannot_be_outdated() {
+    let mut sim = start_server();
+    sim.bring_all_up();
+    sim.bring_down(&sim.select_targets("sin/sin-1", None)[0]);
+    let votes = peer_votes(&sim, |_| VoteStatus::Up);
+    receive_votes(&mut sim, &[("ns2", votes)]);
+    assert_eq!(query_play(&sim).0, ["192.0.2.12"]);
+    sim.advance(Duration::from_secs(7));
+    assert_eq!(query_play(&sim).0, ["192.0.2.11", "192.0.2.12"]);
+}
+
 /// Returns whether an alert reports that the server cannot probe.
 fn has_cannot_probe_alert(sim: &SimServer) -> bool {
     let conditions = health_conditions(&sim.snapshot, sim.now, Duration::from_secs(1_800_000_000)).unwrap();
@@ -185,7 +197,7 @@ fn delegated_target_causes_no_cannot_probe_alert() {
     let mut sim = start_server();
     sim.bring_all_up();
     let votes = peer_votes(&sim, |_| VoteStatus::Up);
-    receive_votes(&mut sim, &[("ns2", Arc::clone(&votes)), ("ns3", Arc::clone(&votes))]);
+    receive_votes(&mut sim, &["ns2", "ns3", "ns4", "ns5"].map(|name| (name, Arc::clone(&votes))));
     let delegated = sim
         .snapshot
         .pools
@@ -193,12 +205,12 @@ fn delegated_target_causes_no_cannot_probe_alert() {
         .flat_map(|pools| &pools.targets)
         .filter(|state| state.is_probed_by_peers)
         .count();
-    assert!(delegated > 0, "only two of three nameservers probe each target");
+    assert!(delegated > 0, "only three of five nameservers probe each target");
     run_own_probes(&mut sim, 100);
     assert!(!has_cannot_probe_alert(&sim));
     // The peers that should probe those targets have no results either.
     let abstentions = peer_votes(&sim, |_| VoteStatus::Abstain);
-    receive_votes(&mut sim, &[("ns2", Arc::clone(&abstentions)), ("ns3", abstentions)]);
+    receive_votes(&mut sim, &["ns2", "ns3", "ns4", "ns5"].map(|name| (name, Arc::clone(&abstentions))));
     run_own_probes(&mut sim, 100);
     assert!(has_cannot_probe_alert(&sim));
 }

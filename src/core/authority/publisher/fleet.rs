@@ -182,7 +182,13 @@ impl Publisher {
                 .map(|(region, vote)| (region, vote.status))
                 .chain([(self.fleet.voter_regions.local, observation)]);
             let is_decided_locally = ballots.is_empty() || self.health.is_drilled(id);
-            let result = if is_decided_locally { None } else { tally_votes(observations) };
+            let mut result = if is_decided_locally { None } else { tally_votes(observations) };
+            if result.is_some_and(|result| result.is_split)
+                && let Some(deadline) = self.health.recovery_veto_deadline(id, now)
+            {
+                result = Some(QuorumResult::DOWN);
+                next = next.into_iter().chain([deadline]).min();
+            }
             let mostly_fails = votes().map(|(_, vote)| vote).chain([own]).any(TargetVote::is_mostly_failing);
             let result = result
                 .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });

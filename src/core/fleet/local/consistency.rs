@@ -178,8 +178,9 @@ impl LocalMember {
         local_row["records"] = records.clone().into();
         let mut servers = vec![local_row];
         for (name, peer) in self.peers.iter() {
-            let mut json =
-                row(name, peer.raw_value(REGION_KEY).map_or("", |region| region), &peer.state.summary);
+            let newest = Some(&peer.unconfirmed_state().summary).filter(|summary| !summary.files.is_empty());
+            let region = peer.raw_value(REGION_KEY).map_or("", |region| region);
+            let mut json = row(name, region, newest.unwrap_or(&peer.state().summary));
             let is_reachable = self.is_reachable(name, peer, now);
             if is_reachable {
                 json["records"] = differing.get(name).unwrap_or(&records).clone().into();
@@ -281,7 +282,7 @@ impl LocalMember {
         let reachable = self.peers.iter().filter(|(name, peer)| self.is_reachable(name, peer, now));
         let peer_digests = reachable.map(|(name, peer)| {
             let direct = digests.peers.get(name).map(|digest| format!("{digest:016x}"));
-            (Arc::clone(name), direct.unwrap_or_else(|| peer.state.summary.records.clone()))
+            (Arc::clone(name), direct.unwrap_or_else(|| peer.state().summary.records.clone()))
         });
         peer_digests.filter(|(_, digest)| *digest != local).collect()
     }
@@ -307,9 +308,11 @@ impl LocalMember {
 
     /// Returns the reachable members whose value differs from the most common one.
     fn find_outliers(&self, extract: ComparedValue, now: Instant) -> Vec<Arc<str>> {
-        let alive =
-            self.peers.iter().filter(|(_, peer)| peer.is_alive(now) && !peer.state.summary.files.is_empty());
-        let summaries = alive.map(|(name, peer)| (name, &peer.state.summary));
+        let alive = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_alive(now) && !peer.state().summary.files.is_empty());
+        let summaries = alive.map(|(name, peer)| (name, &peer.state().summary));
         let mut groups: BTreeMap<String, Vec<Arc<str>>> = BTreeMap::new();
         for (name, summary) in summaries.chain([(&self.settings.name, &self.summary)]) {
             groups.entry(extract(summary)).or_default().push(Arc::clone(name));

@@ -95,13 +95,13 @@ impl LocalMember {
         let mut has_synced_peer = false;
         for (name, peer) in self.peers.iter().filter(|(_, peer)| peer.is_current(now)) {
             // The new server has no earlier configuration, so it has loaded the change that its peer holds back.
-            if peer.state.sync.as_ref().is_some_and(|sync| sync.is_holding_reload) {
+            if peer.state().sync.as_ref().is_some_and(|sync| sync.is_holding_reload) {
                 return FirstSyncStage::AwaitingPeers(format!(
                     "a destructive configuration change is awaiting confirmation on {name}; confirm or \
                      revert the change"
                 ));
             }
-            has_synced_peer |= peer.state.sync.as_ref().is_none_or(|sync| sync.is_synced);
+            has_synced_peer |= peer.state().sync.as_ref().is_none_or(|sync| sync.is_synced);
         }
         if !has_synced_peer && !inputs.unreached.is_empty() {
             let peers = format_list(inputs.unreached, "and");
@@ -186,8 +186,8 @@ impl LocalMember {
         let peers = self.peers.iter().map(|(name, peer)| ElectionPeer {
             name: Arc::clone(name),
             is_current: peer.is_current(now),
-            supports_voting: peer.state.sync.is_some() || !peer.is_current(now) && voters.contains(name),
-            votes: peer.state.sync.as_ref().map(|sync| sync.key_votes.clone()).unwrap_or_default(),
+            supports_voting: peer.state().sync.is_some() || !peer.is_current(now) && voters.contains(name),
+            votes: peer.state().sync.as_ref().map(|sync| sync.key_votes.clone()).unwrap_or_default(),
         });
         let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now));
         let peer_keys = alive.flat_map(|(_, peer)| peer.published_subjects(DNSSEC_KEY_PREFIX));

@@ -9,7 +9,8 @@ use crate::authority::snapshot::Snapshot;
 use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{
-    DETAILS_KEY_PREFIX, FAILBACK_KEY_PREFIX, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX, encode_failback_values,
+    DETAILS_KEY_PREFIX, FAILBACK_KEY_PREFIX, ISOLATED_KEY, LATENCY_KEY_PREFIX, VOTES_KEY_PREFIX,
+    encode_failback_values,
 };
 use crate::fleet::members::FleetMember;
 use crate::health::failback::FailbackRecords;
@@ -17,9 +18,6 @@ use crate::health::quality::{PathQuality, PathQualityByFamily};
 use crate::health::quorum::{ClusterVotes, Quorum, QuorumPeer, fingerprint_targets, hash_each_target};
 use crate::health::shared_details::ClusterDetails;
 use crate::topology::cluster::Cluster;
-
-/// The gossip key under which a server announces that it is isolated, so that its votes are ignored.
-const ISOLATED_KEY: &str = "doubting";
 
 /// The snapshot whose votes were last published.
 #[derive(Debug, Default)]
@@ -85,17 +83,16 @@ impl LocalMember {
         let (own_name, region) = (Arc::clone(&self.settings.name), Arc::clone(&self.settings.region));
         let (mut peers, mut region_probers) = (Vec::new(), vec![Arc::clone(&own_name)]);
         for (name, peer) in self.peers.iter() {
-            let is_isolated = peer.raw_value(ISOLATED_KEY).is_some_and(|isolated| !isolated.is_empty());
-            if !self.is_reachable(name, peer, now) || is_isolated {
+            if !self.is_reachable(name, peer, now) || peer.state().is_isolated {
                 continue;
             }
             let peer_region = peer.raw_value(REGION_KEY).cloned().unwrap_or_default();
             let mut voter =
                 QuorumPeer { name: Arc::clone(name), region: peer_region, ..QuorumPeer::default() };
-            if is_settled(peer) {
-                voter.cluster_votes = Arc::clone(&peer.state.ballots);
-                voter.cluster_details = Arc::clone(&peer.state.details);
-                voter.failbacks = Arc::clone(&peer.state.failbacks);
+            if peer.runs.accepted.is_live(now) && is_settled(peer) {
+                voter.cluster_votes = peer.runs.votes(now);
+                voter.cluster_details = Arc::clone(&peer.state().details);
+                voter.failbacks = Arc::clone(&peer.state().failbacks);
                 region_probers.extend((voter.region == region).then(|| Arc::clone(name)));
             }
             peers.push(voter);
@@ -178,7 +175,7 @@ impl LocalMember {
                 [0, 1].map(|family| {
                     let remote = members
                         .iter()
-                        .filter_map(|member| member.state.latency_increases_ms.get(&*cluster.key)?[family]);
+                        .filter_map(|member| member.state().latency_increases_ms.get(&*cluster.key)?[family]);
                     let local = local_paths
                         .get(index)
                         .filter(|_| is_local_region)

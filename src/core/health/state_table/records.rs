@@ -65,7 +65,7 @@ impl HealthTable {
         let entry = &mut self.entries[id.0 as usize];
         (peers.is_starting && entry.handoff_expiry.is_some()).then(|| {
             entry.first_success = FirstSuccess::Pending;
-            QuorumResult { is_down: true, is_held: true, ..QuorumResult::default() }
+            QuorumResult::DOWN
         })
     }
 

@@ -48,7 +48,7 @@ impl IncidentKeys {
     }
 
     /// Like [`IncidentKeys::accept_peer_delivery`], for a notification that this server has queued but could
-    /// not deliver. If it would have opened the incident, the receiver knows only the peer's key.
+    /// not deliver. If it would have opened the incident, later notifications use the peer's key.
     pub fn accept_peer_takeover(
         &mut self,
         notifier: &Arc<str>,

@@ -76,6 +76,7 @@ impl Simulation {
                 let restored: Disk = host.backups.get(number).cloned().unwrap_or_default();
                 self.observed.note_state_change(index, &host.name, &host.disk, &restored);
                 self.site_observed.note_state_loss(index);
+                self.health_observed.note_state_loss(index);
                 host.disk = restored;
                 format!("restored backup {number} of {}, offline for {duration} s", host.backups.len())
             }
@@ -227,7 +228,7 @@ impl Simulation {
         Some(last_snapshot)
     }
 
-    fn take_offline(&mut self, index: usize, duration: u64) {
+    pub(super) fn take_offline(&mut self, index: usize, duration: u64) {
         self.end_process(index);
         let host = &mut self.hosts[index];
         (host.suspended, host.starts_at) = (None, self.second + duration);

@@ -29,6 +29,8 @@ const TOLERANCE_SECS: u64 = 3;
 #[derive(Clone, Copy)]
 enum NodeFault {
     Refuses,
+    /// For this many members, starting with the first.
+    Unreachable(usize),
     Returns503,
     Slow,
     CertificateExpires,
@@ -50,6 +52,8 @@ struct TestFleet {
     faults: BTreeMap<&'static str, NodeFault>,
     /// The last bytes of the addresses in the inventory.
     listed: Vec<u8>,
+    /// A member whose probes have not ended yet.
+    waiting_member: Option<usize>,
 }
 
 fn load_config(static_records: &str) -> Arc<ConfigVersion> {
@@ -84,7 +88,15 @@ impl TestFleet {
     fn start(size: usize) -> TestFleet {
         let start = Instant::now() + DAY;
         let (members, faults, listed) = (Vec::new(), BTreeMap::new(), vec![129, 130]);
-        let mut fleet = TestFleet { config: load_config(""), members, start, second: 0, faults, listed };
+        let mut fleet = TestFleet {
+            config: load_config(""),
+            members,
+            start,
+            second: 0,
+            faults,
+            listed,
+            waiting_member: None,
+        };
         fleet.members = (0..size).map(|index| fleet.start_member(index, &Disk::default())).collect();
         fleet.run_for(60);
         fleet
@@ -94,6 +106,27 @@ impl TestFleet {
         let mut process = Process::start(&format!("ns{index}").into(), disk, &self.config, 1, 1, self.time());
         process.join("", self.time());
         process
+    }
+
+    fn restart_member(&mut self, index: usize) {
+        let now = self.time().instant;
+        self.members[index].suspend(now);
+        self.members[index] = self.start_member(index, &self.members[index].files);
+    }
+
+    /// Returns whether `cluster` was down, up or both in any member's snapshots since the last call.
+    fn take_statuses(&mut self, cluster: &str) -> Vec<&'static str> {
+        let mut statuses = BTreeSet::new();
+        for process in &mut self.members {
+            for snapshot in process.published.drain(..).chain([Arc::clone(&process.snapshot)]) {
+                let states = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+                let states = states.filter(|state| *state.target.spec.key.cluster == *cluster);
+                statuses.extend(
+                    states.map(|state| if state.effective_verdict == Verdict::Down { "down" } else { "up" }),
+                );
+            }
+        }
+        statuses.into_iter().collect()
     }
 
     fn time(&self) -> CurrentTime {
@@ -109,7 +142,9 @@ impl TestFleet {
             let list: Vec<_> = list.collect();
             for (index, process) in self.members.iter_mut().enumerate() {
                 process.apply_list(Some(&list), time.instant);
-                process.probe_all(|spec| respond(&self.faults, spec, index, age), time.instant);
+                if self.waiting_member != Some(index) {
+                    process.probe_all(|spec| respond(&self.faults, spec, index, age), time.instant);
+                }
             }
             for index in (0..self.members.len()).chain(0..self.members.len()) {
                 self.exchange_gossip(index);
@@ -122,7 +157,7 @@ impl TestFleet {
         for peer in (0..self.members.len()).filter(|peer| *peer != index) {
             let [own, other] = self.members.get_disjoint_mut([index, peer]).unwrap();
             let engine = &mut own.membership.as_mut().unwrap().engine;
-            own.gossiped.extend(engine.pull_from(&other.membership.as_ref().unwrap().engine));
+            own.gossiped.extend(engine.pull_from(&other.membership.as_ref().unwrap().engine, usize::MAX));
         }
         let time = self.time();
         self.members[index].run_member(false, time);
@@ -218,6 +253,9 @@ fn respond(
     let fault = faults.iter().find(|(prefix, _)| name.starts_with(**prefix)).map(|(_, fault)| *fault);
     let result = match fault {
         Some(NodeFault::Refuses) => ProbeResult::Failed(FailureCause::refused("connect")),
+        Some(NodeFault::Unreachable(count)) if member < count => {
+            ProbeResult::Failed(FailureCause::new("connect", "timed out"))
+        }
         Some(NodeFault::Returns503) => ProbeResult::Failed(FailureCause::new("status", "503")),
         Some(NodeFault::Drilled) if member == 0 => {
             ProbeResult::Failed(FailureCause::new(DRILL_LAYER, "test"))
@@ -254,7 +292,7 @@ fn every_member_of_a_fleet_behaves_like_a_single_server() {
         (&[], 18, ", 1, true)"),
     ];
     let mut fleets = [1, 3, 5].map(TestFleet::start);
-    assert!((0..3).all(|index| !fleets[1].delegated_nodes(index).is_empty()));
+    assert!((0..5).all(|index| !fleets[2].delegated_nodes(index).is_empty()));
     for (phase, (faults, seconds, expected_text)) in phases.into_iter().enumerate() {
         for fleet in &mut fleets {
             fleet.faults = faults.iter().copied().collect();
@@ -294,13 +332,35 @@ fn every_member_of_a_fleet_behaves_like_a_single_server() {
 }
 
 #[test]
+fn majority_decides_and_no_handover_changes_its_decision() {
+    for (size, cut_off, expected) in [(3, 3, "down"), (3, 2, "down"), (3, 1, "up"), (2, 1, "up")] {
+        let mut fleet = TestFleet::start(size);
+        fleet.faults = [("sin", NodeFault::Unreachable(cut_off))].into();
+        fleet.run_for(20);
+        fleet.take_statuses("sin");
+        for index in (0..size).chain(0..size) {
+            fleet.restart_member(index);
+            // A probe that times out takes longer than one that succeeds.
+            fleet.waiting_member = Some(index);
+            fleet.run_for(if index < cut_off { 8 } else { 3 });
+            fleet.waiting_member = None;
+            fleet.run_for(20);
+            if expected == "up" && index >= cut_off {
+                // The new process itself follows its peers until it has a result.
+                fleet.members[index].published.clear();
+            }
+            assert_eq!(fleet.take_statuses("sin"), [expected], "ns{index} of {size}, {cut_off} cut off");
+        }
+    }
+}
+
+#[test]
 fn outage_keeps_its_start_time_when_members_restart_or_leave() {
-    let mut fleet = TestFleet::start(3);
+    let mut fleet = TestFleet::start(5);
     fleet.faults = CITIES[1..].iter().map(|city| (*city, NodeFault::Refuses)).collect();
     fleet.run_for(100);
-    fleet.members[0].suspend(fleet.start + Duration::from_secs(fleet.second));
-    fleet.members[0] = fleet.start_member(0, &fleet.members[0].files);
-    for size in [3, 1] {
+    fleet.restart_member(0);
+    for size in [5, 1] {
         fleet.members.truncate(size);
         fleet.run_for(20);
         let view = fleet.take_view(0);
@@ -313,14 +373,14 @@ fn outage_keeps_its_start_time_when_members_restart_or_leave() {
 
 #[test]
 fn restored_member_does_not_return_a_node_that_its_peers_have_as_starting() {
-    let mut fleet = TestFleet::start(3);
+    let mut fleet = TestFleet::start(5);
     fleet.listed = (129..140).collect();
     fleet.run_for(30);
     assert!(fleet.delegated_nodes(0).iter().any(|node| node.starts_with("192")));
     fleet.members[0].suspend(fleet.start + Duration::from_secs(fleet.second));
     let backup = fleet.members.remove(0).files;
     fleet.faults = [(SITE, NodeFault::Refuses)].into();
-    fleet.members = (0..3).map(|index| fleet.start_member(index, &Disk::default())).collect();
+    fleet.members = (0..5).map(|index| fleet.start_member(index, &Disk::default())).collect();
     fleet.run_for(30);
     fleet.members[0] = fleet.start_member(0, &backup);
     fleet.run_for(8);
@@ -332,7 +392,7 @@ fn restored_member_does_not_return_a_node_that_its_peers_have_as_starting() {
 
 #[test]
 fn drill_fails_the_nodes_that_other_members_probe() {
-    let mut fleet = TestFleet::start(3);
+    let mut fleet = TestFleet::start(5);
     let (delegated, before) = (fleet.delegated_nodes(0), fleet.answers(0));
     let city = CITIES.into_iter().find(|city| delegated.iter().any(|node| node.starts_with(city))).unwrap();
     let nodes: NodeKeys = [1, 2].map(|number| (city.into(), format!("{city}-{number}").into())).into();

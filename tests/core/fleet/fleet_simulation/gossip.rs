@@ -82,18 +82,22 @@ impl GossipEngine {
         values.into_iter().for_each(|(key, value)| _ = self.publish(key, value));
     }
 
-    /// Copies what `peer` has and this engine lacks, and returns it.
-    pub(super) fn pull_from(&mut self, peer: &GossipEngine) -> Vec<Arc<GossipEntry>> {
-        let mut received = Vec::new();
+    /// Copies up to `limit` values that `peer` has and this engine lacks, and returns them. As in chitchat, unknown
+    /// runs come first, starting with the shortest.
+    pub(super) fn pull_from(&mut self, peer: &GossipEngine, limit: usize) -> Vec<Arc<GossipEntry>> {
+        let mut missing = Vec::new();
         for (id, values) in peer.runs.iter().filter(|((owner, _), _)| *owner != self.name) {
-            let run = self.runs.entry(id.clone()).or_default();
-            let known = last_version(run);
-            for (version, entry) in &values[values.partition_point(|(version, _)| *version <= known)..] {
-                store(run, *version, entry);
-                received.push(Arc::clone(entry));
-            }
+            let known = self.runs.get(id).map_or(0, last_version);
+            let new = values.iter().rev().take_while(|(version, _)| *version > known);
+            missing
+                .extend(new.map(|(version, entry)| ((known > 0, last_version(values), id, *version), entry)));
         }
-        received
+        missing.sort_by_key(|(order, _)| *order);
+        missing.truncate(limit);
+        for ((_, _, id, version), entry) in &missing {
+            store(self.runs.entry((*id).clone()).or_default(), *version, entry);
+        }
+        missing.into_iter().map(|(_, entry)| Arc::clone(entry)).collect()
     }
 }
 

@@ -33,6 +33,10 @@ impl NotificationObservations {
         self.delivered = Some(BTreeSet::new());
     }
 
+    pub(super) fn stop_counting(&mut self) {
+        self.delivered = None;
+    }
+
     /// Checks that a receiver learns once that an alert has fired, and once that it has resolved.
     pub(super) fn count_delivery(
         &mut self,
@@ -102,9 +106,17 @@ impl Simulation {
         }
     }
 
+    /// Call this only after [`Simulation::check_incidents_resolved`] has passed, and while nothing fails.
+    pub(super) fn check_incidents_stay_closed(&self) -> InvariantResult {
+        for (index, host) in self.hosts.iter().enumerate() {
+            if let Some(key) = host.disk.alerts.shared.keys().find(|key| must_end(key)) {
+                return Invariant::IncidentStaysClosed.violated(format!("ns{index} has {key} as open"));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn check_incidents_resolved(&mut self) -> InvariantResult {
-        let must_end =
-            |key: &str| !LASTING_ALERTS.iter().any(|kind| key.split('/').any(|part| part == kind.name()));
         for (receiver, name) in self.receivers.iter().zip(RECEIVER_NAMES) {
             let is_stuck = |key: &&String| must_end(key) && !self.observed.incidents.is_lost(name, key);
             if let Some(key) = receiver.open.keys().find(is_stuck) {
@@ -126,4 +138,8 @@ impl Simulation {
             None => Ok(()),
         }
     }
+}
+
+fn must_end(incident_key: &str) -> bool {
+    !LASTING_ALERTS.iter().any(|kind| incident_key.split('/').any(|part| part == kind.name()))
 }
