@@ -38,9 +38,16 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(100);
 /// fault, and many client resolvers serve stale addresses for longer (RFC 8767).
 const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
 
-/// The caching resolver that a check's probes use, and the server addresses that it was built for.
-#[derive(Default)]
-pub(super) struct TargetResolver(Mutex<Option<(Arc<[SocketAddr]>, TokioResolver)>>);
+/// The caching resolver that a check's probes use.
+#[derive(Clone, Default)]
+pub(super) struct TargetResolver(Arc<Mutex<Option<CachedResolver>>>);
+
+struct CachedResolver {
+    resolver: TokioResolver,
+    configured_servers: Arc<[SocketAddr]>,
+    /// The servers in resolv.conf when `resolver` was built. `None` if it does not use them.
+    system_servers: Option<Vec<IpAddr>>,
+}
 
 impl std::fmt::Debug for TargetResolver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -61,13 +68,25 @@ impl TargetResolver {
     /// changes.
     fn get_or_build(&self, servers: &Arc<[SocketAddr]>) -> Result<TokioResolver, ProbeError> {
         let mut cached = lock_ignore_poison(&self.0);
-        if let Some((_, resolver)) = cached.as_ref().filter(|(addresses, _)| addresses == servers) {
-            return Ok(resolver.clone());
+        if let Some(cached) = cached.as_ref().filter(|cached| cached.configured_servers == *servers) {
+            return Ok(cached.resolver.clone());
         }
+        let system_servers = if servers.is_empty() { read_system_servers() } else { None };
         let resolver = build_resolver(servers)
             .map_err(|error| ProbeError::Local(format!("cannot create a DNS resolver: {error}").into()))?;
-        *cached = Some((Arc::clone(servers), resolver.clone()));
+        *cached = Some(CachedResolver {
+            resolver: resolver.clone(),
+            configured_servers: Arc::clone(servers),
+            system_servers,
+        });
         Ok(resolver)
+    }
+
+    /// An unchanged or unusable resolv.conf keeps the resolver, and so the cached answers for other targets.
+    fn discard_if_system_servers_changed(&self) {
+        if let Some(servers) = read_system_servers() {
+            lock_ignore_poison(&self.0).take_if(|cached| cached.system_servers.as_ref() != Some(&servers));
+        }
     }
 
     /// Takes the addresses of `hostname` in round-robin order, because clients receive all of them. Answers
@@ -84,9 +103,17 @@ impl TargetResolver {
                 .clone()
                 .filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
         };
+        let (shared, host, cache) = (self.clone(), hostname.clone(), Arc::clone(&target_state.last_lookup));
         // The lookup continues even if this probe stops waiting, so the next probe can use its result.
-        let lookup =
-            tokio::spawn(refresh_lookup(resolver, hostname.clone(), Arc::clone(&target_state.last_lookup)));
+        let lookup = tokio::spawn(async move {
+            let result = refresh_lookup(resolver, &host, &cache).await;
+            let is_negative =
+                lock_ignore_poison(&cache).as_ref().is_some_and(|cached| cached.answer.is_err());
+            if host.resolvers.is_empty() && (result.is_err() || is_negative) {
+                shared.discard_if_system_servers_changed();
+            }
+            result
+        });
         let lookup_result = match last_lookup() {
             Some(CachedLookup { answer: Ok(_), .. }) => {
                 tokio::time::timeout(REFRESH_TIMEOUT.min(deadline.remaining() / 2), lookup).await.ok()
@@ -111,8 +138,8 @@ impl TargetResolver {
 /// gets no response itself.
 async fn refresh_lookup(
     resolver: TokioResolver,
-    hostname: NamedHost,
-    cache: Arc<Mutex<Option<CachedLookup>>>,
+    hostname: &NamedHost,
+    cache: &Mutex<Option<CachedLookup>>,
 ) -> Result<(), NetError> {
     let name = hostname.name.to_string();
     // `lookup_ip` would hide the failure of one family behind the other's empty answer.
@@ -142,7 +169,7 @@ async fn refresh_lookup(
         .into()),
         _ => Ok(prefer_routable(allowed)),
     };
-    *lock_ignore_poison(&cache) = Some(CachedLookup { answer, resolved_at: Instant::now() });
+    *lock_ignore_poison(cache) = Some(CachedLookup { answer, resolved_at: Instant::now() });
     Ok(())
 }
 
@@ -151,6 +178,11 @@ async fn refresh_lookup(
 fn prefer_routable(ips: Vec<IpAddr>) -> Vec<IpAddr> {
     let routable: Vec<IpAddr> = ips.iter().copied().filter(|ip| tcp::has_route(*ip)).collect();
     if routable.is_empty() { ips } else { routable }
+}
+
+fn read_system_servers() -> Option<Vec<IpAddr>> {
+    let (config, _) = read_system_conf().ok()?;
+    Some(config.name_servers.iter().map(|server| server.ip).collect())
 }
 
 /// Builds a resolver that queries `addresses`, or the system's resolvers if the list is empty.

@@ -11,9 +11,10 @@ use steerdns_core::health::target::{NamedHost, ProbeSpec};
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_io::probe::TargetProbeState;
 use steerdns_io::probe::check_state::SharedCheckState;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UdpSocket};
 
 use super::mock_udp::spawn_udp_server;
+use crate::support::netns::{NetworkMode, run_checked, run_in_namespaces};
 use crate::support::ports::{free_port, shut_down_listener};
 use crate::support::probing::{LONG_TIMEOUT, probe_spec, probe_with_state};
 
@@ -165,4 +166,47 @@ async fn addresses_without_a_route_are_skipped() {
     for _ in 0..4 {
         assert_eq!(target.run_probe().await, "connect: refused");
     }
+}
+
+async fn spawn_system_resolver(ip: &str, mode: Arc<AtomicU8>) {
+    let socket = UdpSocket::bind((ip, 53)).await.unwrap();
+    tokio::spawn(async move {
+        let mut query = [0; 512];
+        while let Ok((len, client)) = socket.recv_from(&mut query).await {
+            for response in resolver_response(&query[..len], mode.load(Ordering::SeqCst)) {
+                socket.send_to(&response, client).await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn failed_lookup_switches_to_a_new_resolv_conf_unless_it_is_unusable() {
+    run_in_namespaces(|network| {
+        if network == NetworkMode::Loopback {
+            return;
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        run_checked(&["mount", "--bind", file.path().to_str().unwrap(), "/etc/resolv.conf"]);
+        let write_resolv_conf = |text: &str| std::fs::write(file.path(), text).unwrap();
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let edge = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+            Arc::make_mut(target.spec.named_host.as_mut().unwrap()).resolvers = Arc::default();
+            spawn_system_resolver("127.0.0.2", Arc::new(AtomicU8::new(ResolverMode::ServFail as u8))).await;
+            spawn_system_resolver("127.0.0.3", Arc::clone(&target.mode)).await;
+
+            write_resolv_conf("nameserver 127.0.0.2\n");
+            let unresolved = target.run_probe().await;
+            assert!(unresolved.starts_with("Local("), "{unresolved}");
+            write_resolv_conf("nameserver 127.0.0.3\n");
+            assert_eq!(target.probe_until_changed(&unresolved).await, "succeeded");
+
+            write_resolv_conf("");
+            target.set_resolver_mode(ResolverMode::NxDomain);
+            let gone = target.probe_until_changed("succeeded").await;
+            target.set_resolver_mode(ResolverMode::Answer);
+            assert_eq!(target.probe_until_changed(&gone).await, "succeeded");
+        });
+    });
 }
