@@ -261,8 +261,10 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "segments",
         Boolean,
         "false",
-        "Whether the node must also send the first bytes of each new segment. Segments on other hosts are not \
-         requested.",
+        "Whether each probe also requests the first bytes of the next segment. A timeout counts once the \
+         segment has been listed for one target duration. The check does not notice corrupt media, a missing \
+         AES key, or a failed audio rendition or second variant. Segments on other hosts, or with `IMPORT` or \
+         `QUERYPARAM` variables, are skipped with a warning.",
     )
     .for_kinds(&["hls"]),
     optional_key(

@@ -8,12 +8,13 @@ use hyper::header::{self, HeaderMap};
 use super::ProbeContext;
 use super::error::ProbeError;
 use super::hls_media::check_segments;
-use super::hls_playlist::{self, HlsPlaylist, MediaPlaylist};
+use super::hls_playlist::{self, HlsPlaylist, MediaPlaylist, expand_variables};
 use super::hls_position::PositionTracker;
 use super::hls_segments::segment_window;
 use super::hls_session::{FetchOutcome, HlsResponse, HlsSession, MAX_SESSION_AGE};
 use super::http_body::BodyReader;
 use super::http_client::HttpOrigin;
+use super::http_keep_alive::KeepAliveClient;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::uri;
 use steerdns_core::health::check::HttpVersion;
@@ -28,6 +29,8 @@ const MAX_PLAYLIST_BYTES: usize = 1024 * 1024;
 const MAX_STALE_TARGET_DURATIONS: u32 = 3;
 /// While a stream is broken, a new session is tried only this often. A server keeps each one for minutes.
 const SESSION_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const VARIANT_WARNING: &str = "the HLS stream is not checked, because a variable in the URI of its first variant \
+                               cannot be resolved; set `path` to the media playlist";
 
 /// Probes an HLS stream: fetches its playlist, or the first variant of a master playlist, and checks that it
 /// has segments and, if live, keeps advancing. On success, adds its newest segments to `details`.
@@ -37,6 +40,7 @@ pub(super) async fn probe_hls(
     details: &mut Vec<ProbeDetail>,
 ) -> Result<(), ProbeError> {
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
+    let mut client = KeepAliveClient::new(origin);
     let stored = lock_ignore_poison(&probe.target_state.hls_session).clone();
     let mut session = stored.unwrap_or_else(|| HlsSession::new(Instant::now()));
     if session.started.elapsed() >= MAX_SESSION_AGE {
@@ -44,7 +48,7 @@ pub(super) async fn probe_hls(
     }
     loop {
         let has_state = session.has_state();
-        let result = play(probe, check, &origin, &mut session, details).await;
+        let result = play(probe, check, &mut client, &mut session, details).await;
         let failure = result.as_ref().err().map(|(kind, _)| *kind);
         let is_over = match failure {
             None => false,
@@ -80,24 +84,28 @@ enum HlsFailure {
 async fn play(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
-    origin: &HttpOrigin,
+    client: &mut KeepAliveClient,
     session: &mut HlsSession,
     details: &mut Vec<ProbeDetail>,
 ) -> Result<(), (HlsFailure, ProbeError)> {
     let rejected = |error: ProbeError| (HlsFailure::Rejected, error);
     let path = session.playlist_path(&check.resource.path).to_owned();
-    let mut fetched = fetch_playlist(probe, check, origin, session, path, details).await?;
+    let mut fetched = fetch_playlist(probe, check, client, session, path, details).await?;
     let media = match parse_or_fail(&fetched.text).map_err(rejected)? {
         HlsPlaylist::Media(media) => media,
         HlsPlaylist::Master(variant) => {
-            let path = origin.resolve_uri(variant, &fetched.path).map_err(|reason| {
+            let Some(expanded) = expand_variables(variant, &fetched.text) else {
+                details.push(ProbeDetail::Warning(Some(VARIANT_WARNING.into())));
+                return Ok(());
+            };
+            let path = client.origin.resolve_uri(&expanded, &fetched.path).map_err(|reason| {
                 let variant = uri::encode_target(variant);
                 rejected(ProbeError::at_layer(
                     LAYER,
                     format!("cannot fetch the first variant `{variant}`: {reason}"),
                 ))
             })?;
-            fetched = fetch_playlist(probe, check, origin, session, path, details).await?;
+            fetched = fetch_playlist(probe, check, client, session, path, details).await?;
             match parse_or_fail(&fetched.text).map_err(rejected)? {
                 HlsPlaylist::Media(media) => media,
                 HlsPlaylist::Master(_) => {
@@ -116,12 +124,13 @@ async fn play(
         positions.discount_stall(probe.deadline.stall_time());
         validate_playlist(check, &media, fetched.age, &mut positions, Instant::now()).map_err(unplayable)?;
     }
-    if check.segments {
+    let warning = if check.segments {
         let playlist = (&fetched.text[..], &fetched.path[..], &media);
-        details.push(
-            Box::pin(check_segments(probe, check, origin, session, playlist)).await.map_err(unplayable)?,
-        );
-    }
+        Box::pin(check_segments(probe, check, client, session, playlist)).await.map_err(unplayable)?
+    } else {
+        None
+    };
+    details.push(ProbeDetail::Warning(warning.map(Into::into)));
     details.extend(segment_window(&fetched.text, &fetched.path, &media).map(ProbeDetail::Segments));
     Ok(())
 }
@@ -137,24 +146,25 @@ struct FetchedPlaylist {
 async fn fetch_playlist(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
-    origin: &HttpOrigin,
+    client: &mut KeepAliveClient,
     session: &mut HlsSession,
     path: String,
     details: &mut Vec<ProbeDetail>,
 ) -> Result<FetchedPlaylist, (HlsFailure, ProbeError)> {
     let failed = |error: ProbeError| (HlsFailure::Node, error);
     let received =
-        match session.fetch(probe, origin, path, &check.resource.headers, details).await.map_err(failed)? {
+        match session.fetch(probe, client, path, &check.resource.headers, details).await.map_err(failed)? {
             FetchOutcome::Received(received) => received,
             FetchOutcome::Elsewhere(error) => return Err((HlsFailure::Rejected, error)),
         };
     let kind =
         if received.response.status().is_server_error() { HlsFailure::Node } else { HlsFailure::Rejected };
     received.require_success().map_err(|error| (kind, error))?;
-    let HlsResponse { response, path, connection: _connection } = received;
+    let HlsResponse { response, path, connection } = received;
     let age = playlist_age(response.headers());
     let mut body = BodyReader::new(response.into_body(), MAX_PLAYLIST_BYTES);
     probe.deadline.run_step("body", body.read_to_end()).await.map_err(failed)?;
+    client.reuse(connection);
     Ok(FetchedPlaylist { text: body.into_bytes(), path, age })
 }
 

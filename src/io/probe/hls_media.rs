@@ -1,75 +1,137 @@
 //! Checks that a node delivers the segments in its HLS playlist.
+#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
+
+use std::time::Instant;
 
 use super::ProbeContext;
 use super::error::ProbeError;
-use super::hls_playlist::{MediaPlaylist, initialization_uri, playable_segments};
+use super::hls_playlist::{MediaPlaylist, expand_variables, initialization_uri, playable_segments};
 use super::hls_session::{FetchOutcome, HlsResponse, HlsSession};
-use super::http_body::BodyReader;
-use super::http_client::HttpOrigin;
+use super::http_body::{BodyReader, MAX_BODY_BYTES};
+use super::http_client::HttpConnection;
+use super::http_keep_alive::KeepAliveClient;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::http_resource::HlsCheck;
-use steerdns_core::health::probe_details::ProbeDetail;
 
 const FIRST_BYTES: usize = 1024;
+/// Players start this far from the end of a playlist (RFC 8216 §6.3.3), so older segments are not requested.
+const LIVE_EDGE_SEGMENTS: u64 = 3;
 const OTHER_HOST_WARNING: &str = "the HLS segments are on another host, so they are not checked";
+const VARIABLE_WARNING: &str =
+    "the HLS segments are not checked, because a variable in their URIs cannot be resolved";
 
-/// Requests the newest segment, its initialization section, and up to two earlier segments that the node has yet to
-/// deliver. The newest is requested even if it is not new, and the requests run concurrently, so that all probes take
-/// about the same time.
+/// The segment that a target's probes request. It advances once the node has delivered that segment.
+#[derive(Debug, Default)]
+pub(super) struct SegmentCursor {
+    /// The media sequence number, and when it was first requested. A segment that replaces an undelivered one
+    /// inherits that time, or else segments much shorter than the target duration would never be overdue.
+    current: Option<(u64, Instant)>,
+    is_delivered: bool,
+    has_ever_delivered: bool,
+}
+
+enum SegmentOutcome {
+    /// The first bytes arrived. The rest of the body is unread.
+    Delivered(HttpConnection, BodyReader),
+    /// The segment cannot be requested from this node, as the warning explains.
+    Skipped(&'static str),
+}
+
+/// Requests the initialization section and exactly one segment, so that all probes take about the same time. Returns
+/// a warning if either was skipped.
 ///
 /// `text` was fetched from `path` and parsed as `media`.
 pub(super) async fn check_segments(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
-    origin: &HttpOrigin,
+    client: &mut KeepAliveClient,
     session: &HlsSession,
     (text, path, media): (&[u8], &str, &MediaPlaylist),
-) -> Result<ProbeDetail, ProbeError> {
-    let next_unchecked = *lock_ignore_poison(&probe.target_state.next_unchecked_segment);
-    let newest = media.next_sequence().saturating_sub(1);
-    let first = next_unchecked.unwrap_or(newest).clamp(newest.saturating_sub(2), newest);
-    let due = playable_segments(text).filter(|(index, _)| media.sequence.saturating_add(*index) >= first);
-    let uris = due.map(|(_, uri)| uri).chain(initialization_uri(text));
-    let paths: Vec<Option<String>> = uris.map(|uri| origin.resolve_uri(uri, path).ok()).collect();
-    // There are at most four paths: three segments and the initialization section.
-    let request = |index: usize| {
-        let path = paths.get(index).cloned();
-        async move {
-            match path {
-                Some(Some(path)) => request_segment(probe, check, origin, session.clone(), path).await,
-                Some(None) => Ok(false),
-                None => Ok(true),
+) -> Result<Option<&'static str>, ProbeError> {
+    let mut warning = None;
+    if let Some(uri) = initialization_uri(text) {
+        match request_segment(probe, check, client, session, uri, (text, path)).await? {
+            SegmentOutcome::Delivered(connection, body) => {
+                client.drain_and_reuse(connection, body, &probe.deadline).await
             }
+            SegmentOutcome::Skipped(reason) => warning = Some(reason),
         }
-    };
-    let are_on_node: [bool; 4] = tokio::try_join!(request(0), request(1), request(2), request(3))?.into();
-    *lock_ignore_poison(&probe.target_state.next_unchecked_segment) = Some(media.next_sequence());
-    Ok(ProbeDetail::Warning(are_on_node.contains(&false).then(|| OTHER_HOST_WARNING.into())))
+    }
+    let selected = lock_ignore_poison(&probe.target_state.segment_cursor).select(text, media, Instant::now());
+    let Some((uri, first_requested)) = selected else { return Ok(warning) };
+    let result = request_segment(probe, check, client, session, uri, (text, path)).await;
+    let mut cursor = lock_ignore_poison(&probe.target_state.segment_cursor);
+    cursor.has_ever_delivered |= result.is_ok();
+    // An overlapping probe may have advanced the cursor.
+    if cursor.current.is_some_and(|(_, since)| since == first_requested) {
+        cursor.is_delivered = result.is_ok();
+    }
+    // A cache makes requests wait while it fetches a new segment, which players do not need yet.
+    let may_be_filling =
+        probe.deadline.remaining().is_zero() && first_requested.elapsed() < media.target_duration;
+    match result {
+        Ok(SegmentOutcome::Delivered(..)) => Ok(warning),
+        Ok(SegmentOutcome::Skipped(reason)) => Ok(Some(reason)),
+        Err(_) if may_be_filling && cursor.has_ever_delivered => Ok(warning),
+        Err(_) if may_be_filling => Err(ProbeError::Local("waiting for the first HLS segment".into())),
+        Err(error) => Err(error),
+    }
 }
 
-/// Returns `false` if the node redirects to another host.
+impl SegmentCursor {
+    /// Moves to the oldest segment at the live edge that the node has yet to deliver, or else to the newest. Returns
+    /// its URI and when it was first requested.
+    fn select<'t>(
+        &mut self,
+        text: &'t [u8],
+        media: &MediaPlaylist,
+        now: Instant,
+    ) -> Option<(&'t [u8], Instant)> {
+        let live_edge: Vec<(u64, &[u8])> = playable_segments(text)
+            .filter(|(index, _)| index + LIVE_EDGE_SEGMENTS >= media.segments)
+            .map(|(index, uri)| (media.sequence.saturating_add(index), uri))
+            .collect();
+        let due = self
+            .current
+            .map_or(u64::MAX, |(sequence, _)| sequence.saturating_add(u64::from(self.is_delivered)));
+        let (sequence, uri) = *live_edge.iter().find(|(sequence, _)| *sequence >= due).or(live_edge.last())?;
+        let kept = self.current.filter(|(previous, _)| *previous == sequence || !self.is_delivered);
+        let since = kept.map_or(now, |(_, since)| since);
+        self.is_delivered &= kept.is_some();
+        self.current = Some((sequence, since));
+        Some((uri, since))
+    }
+}
+
+/// `uri` is in the playlist `text`, which was fetched from `base`.
 async fn request_segment(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
-    origin: &HttpOrigin,
-    mut session: HlsSession,
-    path: String,
-) -> Result<bool, ProbeError> {
+    client: &mut KeepAliveClient,
+    session: &HlsSession,
+    uri: &[u8],
+    (text, base): (&[u8], &str),
+) -> Result<SegmentOutcome, ProbeError> {
+    let Some(uri) = expand_variables(uri, text) else { return Ok(SegmentOutcome::Skipped(VARIABLE_WARNING)) };
+    let Ok(path) = client.origin.resolve_uri(&uri, base) else {
+        return Ok(SegmentOutcome::Skipped(OTHER_HOST_WARNING));
+    };
     let mut headers = check.resource.headers.clone();
     headers.push(("Range".into(), format!("bytes=0-{}", FIRST_BYTES - 1)));
+    // Cookies that come with a segment must not make the playlist's path look like that of a session.
     let FetchOutcome::Received(received) =
-        session.fetch(probe, origin, path, &headers, &mut Vec::new()).await?
+        session.clone().fetch(probe, client, path, &headers, &mut Vec::new()).await?
     else {
-        return Ok(false);
+        return Ok(SegmentOutcome::Skipped(OTHER_HOST_WARNING));
     };
     received.require_success()?;
-    let HlsResponse { response, path, connection: _connection } = received;
-    let mut body = BodyReader::new(response.into_body(), FIRST_BYTES);
+    let HlsResponse { response, path, connection } = received;
+    let mut body = BodyReader::new(response.into_body(), MAX_BODY_BYTES);
     let start = probe.deadline.run_step("media", body.read_start()).await?.to_ascii_lowercase();
     let is_html = [&b"<html"[..], b"<!doctype"].iter().any(|tag| start.trim_ascii_start().starts_with(tag));
     match (start.is_empty(), is_html) {
         (true, _) => Err(ProbeError::at_layer("media", format!("segment `{path}` is empty"))),
         (_, true) => Err(ProbeError::at_layer("media", format!("segment `{path}` is an HTML page"))),
-        _ => Ok(true),
+        _ => Ok(SegmentOutcome::Delivered(connection, body)),
     }
 }

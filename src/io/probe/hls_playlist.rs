@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use super::http_body::find_bytes;
+use super::uri_reference::MAX_PATH_BYTES;
+
+/// Each variable in a URI costs a pass over the playlist.
+const MAX_VARIABLES_PER_URI: usize = 16;
+
 #[derive(Debug, PartialEq)]
 pub(super) enum HlsPlaylist<'t> {
     /// A master playlist, represented by the URI of its first variant.
@@ -90,8 +96,37 @@ pub(super) fn playable_segments(text: &[u8]) -> impl Iterator<Item = (u64, &[u8]
 /// Returns the URI in the last `EXT-X-MAP` tag (RFC 8216 §4.3.2.5), without which no new viewer can play fMP4.
 pub(super) fn initialization_uri(text: &[u8]) -> Option<&[u8]> {
     let tag = text.rsplit(|byte| *byte == b'\n').find(|line| line.starts_with(b"#EXT-X-MAP:"))?;
+    quoted_attribute(tag, b"URI=")
+}
+
+/// Replaces each `{$name}` in `uri` with its `VALUE` in the playlist `text` (RFC 8216bis §4.3). Returns `None` if a
+/// variable has no value there, as with `IMPORT` and `QUERYPARAM`, or if a limit is exceeded.
+pub(super) fn expand_variables(mut uri: &[u8], text: &[u8]) -> Option<Vec<u8>> {
+    let mut expanded = Vec::new();
+    for _ in 0..=MAX_VARIABLES_PER_URI {
+        let Some(start) = find_bytes(uri, b"{$") else {
+            expanded.extend_from_slice(uri);
+            return Some(expanded);
+        };
+        let end = start + find_bytes(&uri[start..], b"}")?;
+        let name = &uri[start + 2..end];
+        let definition = text.split(|byte| *byte == b'\n').find(|line| {
+            line.starts_with(b"#EXT-X-DEFINE:") && quoted_attribute(line, b"NAME=") == Some(name)
+        })?;
+        let value = quoted_attribute(definition, b"VALUE=").filter(|value| value.len() <= MAX_PATH_BYTES)?;
+        expanded.extend_from_slice(&uri[..start]);
+        expanded.extend_from_slice(value);
+        uri = &uri[end + 1..];
+    }
+    None
+}
+
+/// `key` includes the equals sign.
+fn quoted_attribute<'t>(tag: &'t [u8], key: &[u8]) -> Option<&'t [u8]> {
     let mut parts = tag.split(|byte| *byte == b'"');
-    parts.find(|part| part.ends_with(b"URI="))?;
+    while !parts.next()?.ends_with(key) {
+        parts.next()?;
+    }
     parts.next()
 }
 
@@ -174,6 +209,16 @@ mod tests {
     fn segment_names_and_titles_may_have_any_encoding() {
         let text = b"#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXTINF:2,caf\xe9\n\xb8\xdf 1.ts\n";
         assert!(matches!(parse_playlist(text), Ok(HlsPlaylist::Media(MediaPlaylist { segments: 1, .. }))));
+    }
+
+    #[test]
+    fn variables_are_expanded_once_and_within_limits() {
+        let text = b"#EXT-X-DEFINE:VALUE=\"NAME=\",NAME=\"a\"\r\n#EXT-X-DEFINE:NAME=\"b\",VALUE=\"{$b}\"\n\
+                     #EXT-X-DEFINE:IMPORT=\"c\"\n";
+        assert_eq!(expand_variables(b"{$b}/1.ts?{$a}1", text).unwrap(), b"{$b}/1.ts?NAME=1");
+        for uri in ["{$c}", "{$}", "{$a", &"{$a}".repeat(MAX_VARIABLES_PER_URI + 1)] {
+            assert_eq!(expand_variables(uri.as_bytes(), text), None, "{uri}");
+        }
     }
 
     proptest! {

@@ -9,12 +9,14 @@ use hyper::header::{self, HeaderMap};
 
 use super::ProbeContext;
 use super::error::ProbeError;
-use super::http_client::{HttpConnection, HttpOrigin, ProbeRequest};
+use super::http_body::{BodyReader, MAX_BODY_BYTES};
+use super::http_client::HttpConnection;
+use super::http_keep_alive::KeepAliveClient;
 use steerdns_core::base::uri;
 use steerdns_core::health::probe_details::ProbeDetail;
 
 /// A session is replaced after this time, to test that new viewers can join.
-pub(super) const MAX_SESSION_AGE: Duration = Duration::from_secs(300);
+pub(super) const MAX_SESSION_AGE: Duration = Duration::from_secs(30);
 /// Maximum redirects followed per request. MediaMTX sends one to test whether the player stores cookies.
 const MAX_REDIRECTS: usize = 5;
 const MAX_COOKIES: usize = 16;
@@ -26,7 +28,7 @@ pub(super) struct HlsSession {
     pub(super) started: Instant,
     /// Where the last probe found the media playlist.
     media_path: Option<String>,
-    /// Whether `media_path` identifies a viewer. Otherwise each probe starts at the configured path.
+    /// Whether `media_path` belongs to a session. Otherwise each probe starts at the configured path.
     is_path_personal: bool,
     /// All requests go to one server, and a session is brief, so the cookies' attributes are ignored.
     cookies: BTreeMap<String, String>,
@@ -66,33 +68,31 @@ impl HlsSession {
         *self = HlsSession { media_path: self.media_path.take(), ..HlsSession::new(now) };
     }
 
-    /// A path identifies a viewer if the server gives each one a different path.
+    /// A path belongs to a session if the server gives each viewer a different path, or a cookie.
     pub(super) fn record_media_path(&mut self, path: &str, configured: &str) {
         let has_changed = self.media_path.replace(path.to_owned()).is_some_and(|previous| previous != path);
-        self.is_path_personal = path != configured && (self.is_path_personal || has_changed);
+        self.is_path_personal = path != configured && (self.has_state() || has_changed);
     }
 
     /// Follows redirects on the same host. With TLS, adds the certificate's expiry to `details`.
     pub(super) async fn fetch(
         &mut self,
         probe: &ProbeContext<'_>,
-        origin: &HttpOrigin,
+        client: &mut KeepAliveClient,
         mut path: String,
         headers: &[(String, String)],
         details: &mut Vec<ProbeDetail>,
     ) -> Result<FetchOutcome, ProbeError> {
         for _ in 0..=MAX_REDIRECTS {
-            let mut connection = origin.connect(&probe.deadline, details).await?;
             let headers = self.add_cookies(headers);
-            let request = ProbeRequest { headers: &headers, ..ProbeRequest::get(&path) };
-            let response = connection.send_request(request, &probe.deadline).await?;
+            let (response, connection) = client.get(&path, headers, &probe.deadline, details).await?;
             self.store_cookies(response.headers());
             let status = response.status();
             let Some(location) = response.headers().get(header::LOCATION).filter(|_| status.is_redirection())
             else {
                 return Ok(FetchOutcome::Received(HlsResponse { response, path, connection }));
             };
-            path = match origin.resolve_uri(location.as_bytes(), &path) {
+            path = match client.origin.resolve_uri(location.as_bytes(), &path) {
                 Ok(path) => path,
                 Err(reason) => {
                     let (code, location) = (status.as_u16(), uri::encode_target(location));
@@ -101,6 +101,8 @@ impl HlsSession {
                     return Ok(FetchOutcome::Elsewhere(ProbeError::at_layer("status", message)));
                 }
             };
+            let body = BodyReader::new(response.into_body(), MAX_BODY_BYTES);
+            client.drain_and_reuse(connection, body, &probe.deadline).await;
         }
         Err(ProbeError::at_layer(
             "status",

@@ -188,6 +188,14 @@ impl HttpOrigin {
 }
 
 impl HttpConnection {
+    /// Waits until the connection can take another request. Returns `false` if it is closed.
+    pub(super) async fn wait_until_ready(&mut self) -> bool {
+        match &mut self.sender {
+            RequestSender::Http1(sender) => sender.ready().await.is_ok(),
+            RequestSender::Http2(sender) => sender.ready().await.is_ok(),
+        }
+    }
+
     /// Sends a request and returns the response as soon as its headers arrive.
     pub(super) async fn send_request(
         &mut self,

@@ -9,7 +9,8 @@
 //!     http      one request through http_client (HTTP/1.1 or HTTP/2); http_body and http_load read the response
 //!     rtmp      handshake, then `connect` -> `_result` (amf, rtmp_chunk); rtmp_play waits for media; rtmp_publish sends test_frame
 //!     hls       fetches a playlist or its first variant (hls_playlist, uri_reference), and checks that it advances (hls_position);
-//!               hls_segments identifies its newest segments, and hls_media requests them; hls_session keeps a viewer's state
+//!               hls_segments identifies its newest segments, and hls_media requests them; hls_session keeps a viewer's state,
+//!               and http_keep_alive a probe's connection
 //!     flv       plays a stream until media tags arrive (flv_tags)
 //!     whip      sends OPTIONS, or starts a session: an offer (sdp) and one connectivity check (ice)
 //!     grpc      calls the health service
@@ -44,6 +45,7 @@ mod hls_session;
 mod http;
 mod http_body;
 mod http_client;
+mod http_keep_alive;
 mod http_load;
 mod ice;
 mod icmp;

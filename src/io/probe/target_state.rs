@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use super::error::ProbeError;
+use super::hls_media::SegmentCursor;
 use super::hls_position::PositionTracker;
 use super::hls_session::HlsSession;
 use super::http_load::CounterSample;
@@ -29,8 +30,7 @@ pub struct TargetProbeState {
     pub(super) playlist_positions: Mutex<PositionTracker>,
     /// `None` before the first HLS probe has ended.
     pub(super) hls_session: Mutex<Option<HlsSession>>,
-    /// The media sequence number after the newest segment that the target has delivered.
-    pub(super) next_unchecked_segment: Mutex<Option<u64>>,
+    pub(super) segment_cursor: Mutex<SegmentCursor>,
     /// The last reported skew of the target's clock (seconds ahead of ours), and when it was reported.
     pub(super) last_clock_skew: Mutex<Option<(i64, Instant)>>,
     /// How many times in a row the target's command timed out.

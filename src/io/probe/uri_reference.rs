@@ -10,7 +10,7 @@ use url::{Position, Url};
 use steerdns_core::base::uri;
 
 /// Maximum length of a requested path.
-const MAX_PATH_BYTES: usize = 4096;
+pub(super) const MAX_PATH_BYTES: usize = 4096;
 const INVALID_URI: &str = "invalid URI";
 
 /// The server from which a document was fetched.
