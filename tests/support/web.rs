@@ -19,7 +19,7 @@ use steerdns_core::health::check::{
 };
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::{ProbeSpec, TargetKey};
-use steerdns_core::health::verdict::ProbeResult;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_io::probe::check_state::SharedCheckState;
 use steerdns_io::probe::{TargetProbeState, run_probe};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -80,6 +80,14 @@ impl TestProber {
     pub(crate) fn with_node_address(mut self, address: IpAddr) -> TestProber {
         self.spec.key.address = address;
         self
+    }
+
+    /// Runs one probe, which must fail.
+    pub(crate) async fn failure(&self) -> FailureCause {
+        match run_probe(&self.spec, &self.prepared, &self.state, self.timeout).await {
+            (ProbeResult::Failed(cause), _) => cause,
+            other => panic!("{other:?}"),
+        }
     }
 
     /// Runs one probe, and returns its result as text together with its details. Panics if the probe overruns

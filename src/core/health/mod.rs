@@ -42,6 +42,7 @@ pub mod quality;
 pub mod quorum;
 pub mod record;
 pub(crate) mod reprobe_budget;
+mod responsiveness;
 pub mod scheduler;
 pub mod segments;
 pub mod shared_details;

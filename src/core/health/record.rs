@@ -20,6 +20,8 @@ pub struct HealthRecord {
     pub status: DatedVerdict,
     /// See [`VerdictTracker::is_slow`](super::state_machine::VerdictTracker::is_slow).
     pub(super) is_slow: bool,
+    /// Whether the target was [responding](super::responsiveness) when it was last down.
+    pub(crate) is_responding: Option<bool>,
     /// How many times in a row the target went down soon after recovering.
     pub flap_count: u32,
     /// When the target's hold-down for flapping ends. The time may have passed.
@@ -39,6 +41,7 @@ impl HealthRecord {
         HealthRecord {
             status,
             is_slow,
+            is_responding: None,
             flap_count,
             hold_down_until,
             certificate,

@@ -36,6 +36,8 @@ pub struct SharedDetails {
     pub(super) is_unprobeable: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_slow: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_responding: Option<bool>,
     /// The number of flaps, and the end of the hold-down.
     #[serde(skip_serializing_if = "Option::is_none")]
     flapping: Option<(u32, Option<u64>)>,
@@ -72,6 +74,7 @@ impl SharedDetails {
             is_starting: is_starting && record.status.verdict == Verdict::Down,
             is_unprobeable: false,
             is_slow: record.is_slow,
+            is_responding: record.is_responding.filter(|_| is_decided),
             flapping: (record.flap_count > 0)
                 .then(|| (record.flap_count, record.hold_down_until.map(unix_secs))),
             certificate: record
@@ -98,6 +101,7 @@ impl SharedDetails {
         HealthRecord {
             status: DatedVerdict { verdict: Verdict::Unknown, since: time.instant, cause },
             is_slow: self.is_slow,
+            is_responding: self.is_responding,
             flap_count,
             hold_down_until: hold_down_until.map(instant),
             certificate: self.certificate.map(|(is_soon, at)| {

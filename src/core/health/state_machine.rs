@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use super::check::HealthCheck;
 use super::partial_failure::{PartialFailureTracker, RegularProbe};
+use super::responsiveness::Responsiveness;
 use super::verdict::{
     DRILL_LAYER, DatedVerdict, FailureCause, FailureTimeline, LOCAL_LAYER, ProbeResult, TimedProbeResult,
     Verdict,
@@ -57,6 +58,7 @@ pub struct VerdictTracker {
     hold: Option<HoldDownPeriod>,
     /// Failures between successes.
     partial_failures: PartialFailureTracker,
+    responsiveness: Responsiveness,
     /// Whether the verdict was restored after a restart, and no probe has confirmed or refuted it since.
     is_unconfirmed: bool,
     /// See [`VerdictTracker::is_unprobeable`].
@@ -105,6 +107,7 @@ impl VerdictTracker {
             other => other,
         };
         VerdictTracker {
+            responsiveness: Responsiveness::assume(cause.as_ref().is_some_and(|cause| cause.has_response)),
             raw: DatedVerdict { verdict, since, cause },
             stable_since: since,
             opposing_streak: 0,
@@ -205,6 +208,12 @@ impl VerdictTracker {
     /// Returns whether the target is up or suspect, or would be if it were not held down.
     pub fn is_passing(&self) -> bool {
         matches!(self.raw.verdict, Verdict::Up | Verdict::Suspect { .. })
+    }
+
+    /// Returns whether the target is [responding](super::responsiveness), or `None` unless probes show it as down.
+    pub(crate) fn is_responding(&self) -> Option<bool> {
+        (self.raw.verdict == Verdict::Down && !self.is_unprobeable)
+            .then_some(self.responsiveness.is_responding)
     }
 
     /// Suspect periods that ended in up do not count.
@@ -431,6 +440,10 @@ impl VerdictTracker {
     /// An address that was up becomes suspect, or down after `fall` consecutive failures.
     fn handle_failure(&mut self, cause: &FailureCause, timed: &TimedProbeResult, check: &HealthCheck) {
         self.raw.cause = Some(cause.clone());
+        if self.is_passing() && self.opposing_streak == 0 {
+            self.responsiveness = Responsiveness::default();
+        }
+        self.responsiveness.record_failure(cause.has_response);
         match self.raw.verdict {
             Verdict::Unknown => return self.set_verdict(Verdict::Down, timed.timestamp),
             Verdict::Down => {

@@ -99,6 +99,8 @@ pub(crate) struct MemberVerdict {
     pub is_mostly_failing: bool,
     /// Whether any nameserver that probes the member finds it [slow](VerdictTracker::is_slow).
     pub is_slow: bool,
+    /// See [`HealthRecord::is_responding`].
+    pub is_responding: bool,
     pub is_drilled: bool,
     /// Bit n is set if the vantage points of region n see the opposite of `without_hold_down`. 0 without a
     /// fleet.
@@ -377,6 +379,7 @@ impl HealthTable {
                 is_draining: layers().any(|layer| layer.is_draining),
                 is_mostly_failing: layers().any(|layer| layer.is_mostly_failing),
                 is_slow: layers().any(|layer| layer.is_slow),
+                is_responding: is_composite_responding(composite.min_up, layers()),
                 is_drilled: layers().any(|layer| layer.is_drilled),
                 dissenting_regions: 0,
             };
@@ -411,7 +414,7 @@ impl HealthTable {
         let routing_state = |status: &TargetVerdict| {
             let tracker = &status.tracker;
             let raw = tracker.raw_verdict().verdict;
-            let recovery = (tracker.recovered_at(), tracker.is_slow());
+            let recovery = (tracker.recovered_at(), tracker.is_slow(), tracker.is_responding());
             (
                 status.effective,
                 tracker.verdict(),
@@ -536,6 +539,7 @@ impl HealthTable {
             is_draining: is_draining || local.is_draining,
             is_mostly_failing,
             is_slow: local.is_slow,
+            is_responding: local.is_responding,
             is_drilled: false,
             dissenting_regions,
         };
@@ -690,6 +694,12 @@ fn composite_recovery_time(min_up: u8, layers: impl Iterator<Item = MemberVerdic
     times.get(usize::from(min_up).saturating_sub(1)).copied().flatten()
 }
 
+/// Returns whether the address would be up if its responding checks passed.
+fn is_composite_responding(min_up: u8, layers: impl Iterator<Item = MemberVerdict> + Clone) -> bool {
+    layers.clone().any(|layer| layer.is_responding)
+        && layers.filter(|layer| layer.is_responding || layer.is_passing()).count() >= usize::from(min_up)
+}
+
 impl HealthTableEntry {
     /// Returns whether a discovered node is still booting: it fails local probes, and has never been up or
     /// only just came up for other nameservers.
@@ -709,8 +719,9 @@ impl HealthTableEntry {
 
     /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
     fn probed_verdict(&self) -> MemberVerdict {
+        let is_responding = self.record.is_responding == Some(true);
         if let Some(fleet) = &self.fleet_verdict {
-            return fleet.member;
+            return MemberVerdict { is_responding, ..fleet.member };
         }
         let TargetVerdict { tracker, effective } = &self.status;
         let is_held = *effective == Verdict::Down && tracker.is_passing();
@@ -735,6 +746,7 @@ impl HealthTableEntry {
             is_draining,
             is_mostly_failing,
             is_slow: tracker.is_slow(),
+            is_responding,
             is_drilled,
             dissenting_regions: 0,
         }

@@ -145,6 +145,10 @@ pub(crate) const FAILURE_LAYERS: &[&str] = &[
     PARTIAL_LAYER,
 ];
 
+/// The layers that a probe reaches only after the target's service has responded.
+const RESPONSE_LAYERS: &[&str] =
+    &["status", "header", "body", "application", "playlist", "media", "ice", "stream", "publish", "answer"];
+
 /// The failure layer of probes that this server could not run.
 pub(crate) const LOCAL_LAYER: &str = "here";
 
@@ -163,16 +167,24 @@ pub struct FailureCause {
     pub message: Arc<str>,
     /// Whether the target refused the connection, which shows that its host is reachable.
     pub is_refused: bool,
+    /// Whether the target's service responded. A connection does not count, because the kernel also accepts those
+    /// for a frozen process.
+    pub has_response: bool,
 }
 
 impl FailureCause {
     /// Creates a failure other than a refused connection.
     pub fn new(layer: &'static str, message: impl Into<Arc<str>>) -> FailureCause {
-        FailureCause { layer, message: message.into(), is_refused: false }
+        FailureCause {
+            layer,
+            message: message.into(),
+            is_refused: false,
+            has_response: RESPONSE_LAYERS.contains(&layer),
+        }
     }
 
     pub fn refused(layer: &'static str) -> FailureCause {
-        FailureCause { layer, message: REFUSED.into(), is_refused: true }
+        FailureCause { layer, message: REFUSED.into(), is_refused: true, has_response: false }
     }
 
     pub(crate) fn from_stored(layer: &'static str, message: &str) -> FailureCause {

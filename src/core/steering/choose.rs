@@ -248,20 +248,22 @@ pub(crate) fn choose_backup(
 /// Applies the `all_down` action after [`choose_cluster`] found every cluster in `list` down. `None` means
 /// SERVFAIL.
 ///
-/// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up. `Fallback` does
-/// the same if the fallback cluster is down.
+/// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up, and prefers one
+/// that `is_responding`. `Fallback` does the same if the fallback cluster is down.
 #[cold]
 pub(crate) fn choose_last_resort(
     list: &[ClusterId],
     all_down: AllDownAction,
     availability: impl Fn(ClusterId) -> PoolAvailability,
+    is_responding: impl Fn(ClusterId) -> bool,
 ) -> Option<ClusterChoice> {
     let serve_all = || {
         // This function is also called while recovered clusters wait for the others. Drained nodes may be up
         // then, and must stay out of rotation.
         let is_excluded =
             |cluster| matches!(availability(cluster).status, PoolStatus::Withdrawn | PoolStatus::Drained);
-        let cluster = list.iter().copied().find(|&cluster| !is_excluded(cluster))?;
+        let allowed = || list.iter().copied().filter(|&cluster| !is_excluded(cluster));
+        let cluster = allowed().find(|&cluster| is_responding(cluster)).or_else(|| allowed().next())?;
         Some(ClusterChoice { cluster, reason: ChoiceReason::ServeAll })
     };
     match all_down {
@@ -378,7 +380,7 @@ mod tests {
     #[test]
     fn all_down_serves_the_first_cluster_that_no_operator_withdrew() {
         let last_resort = |pools, action| {
-            choose_last_resort(&LIST, action, pool_lookup(pools)).map(|c| (c.cluster.0, c.reason))
+            choose_last_resort(&LIST, action, pool_lookup(pools), |_| false).map(|c| (c.cluster.0, c.reason))
         };
         assert_eq!(choose_from([DOWN, DOWN, WITHDRAWN], 5), None);
         assert_eq!(
@@ -402,7 +404,8 @@ mod tests {
     #[test]
     fn fallback_is_chosen_unless_it_is_also_down() {
         let last_resort = |pools| {
-            choose_last_resort(&LIST, AllDownAction::Fallback(ClusterId(9)), pool_lookup(pools)).unwrap()
+            choose_last_resort(&LIST, AllDownAction::Fallback(ClusterId(9)), pool_lookup(pools), |_| false)
+                .unwrap()
         };
         let with_fallback = |fallback| [DOWN, DOWN, DOWN, fallback];
         assert_eq!(

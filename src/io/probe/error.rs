@@ -34,7 +34,19 @@ impl ProbeError {
     pub(super) fn from_target_io(layer: &'static str, error: &io::Error) -> ProbeError {
         match error.kind() {
             io::ErrorKind::ConnectionRefused => ProbeError::refused(layer),
-            _ => ProbeError::at_layer(layer, io_error::describe_error(error)),
+            _ => ProbeError::at_layer(layer, io_error::describe_error(error)).caused_by(error),
+        }
+    }
+
+    /// Invalid data, such as a TLS alert or an expired certificate, is a response at any layer.
+    pub(super) fn caused_by(self, error: &io::Error) -> ProbeError {
+        if error.kind() == io::ErrorKind::InvalidData { self.after_response() } else { self }
+    }
+
+    pub(super) fn after_response(self) -> ProbeError {
+        match self {
+            ProbeError::Target(cause) => ProbeError::Target(FailureCause { has_response: true, ..cause }),
+            local => local,
         }
     }
 

@@ -118,7 +118,7 @@ async fn play(
         }
     };
     session.record_media_path(&fetched.path, &check.resource.path);
-    let unplayable = |error: ProbeError| (HlsFailure::Stream, error);
+    let unplayable = |error: ProbeError| (HlsFailure::Stream, error.after_response());
     {
         let mut positions = lock_ignore_poison(&probe.target_state.playlist_positions);
         positions.discount_stall(probe.deadline.stall_time());

@@ -146,7 +146,7 @@ pub(super) async fn handshake(
             if is_certificate_expired(&error) {
                 details.push(ProbeDetail::Certificate(CertificateValidity::expiring_in(Duration::ZERO)));
             }
-            ProbeError::at_layer("tls", describe_handshake_error(&error))
+            ProbeError::at_layer("tls", describe_handshake_error(&error)).caused_by(&error)
         })
     };
     let stream = deadline.run_step("tls", handshake).await?;

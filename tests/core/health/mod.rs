@@ -1,6 +1,7 @@
 //! Tests of probe scheduling and health decisions.
 
 mod certificates;
+mod fail_open;
 mod family_down;
 mod partial_failure_sim;
 mod partly_failing;

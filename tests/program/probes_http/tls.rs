@@ -105,3 +105,16 @@ async fn response_may_end_without_close_notify_unless_it_is_truncated() {
         assert_eq!(result == "succeeded", is_complete, "{result}");
     }
 }
+
+#[tokio::test]
+async fn expired_certificate_counts_as_a_response_but_a_silent_listener_does_not() {
+    let expired = generate_certificate(1);
+    let responding = start_web_server(Some(tls_acceptor(&expired, &[])), |_| async { ok_response("") }).await;
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    for (addr, expected) in [(responding, true), (frozen.local_addr().unwrap(), false)] {
+        let cause = TestProber::new(CheckKind::Tls(tls_settings(Some(&root_pem(&expired))), vec![]), addr)
+            .failure()
+            .await;
+        assert_eq!((cause.layer, cause.has_response), ("tls", expected));
+    }
+}

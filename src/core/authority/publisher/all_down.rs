@@ -17,7 +17,7 @@ use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// Maximum time that recovered clusters wait for the others, regardless of probe intervals.
-const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Publisher {
     /// Updates which service groups are all down or have just recovered, and records an event for each

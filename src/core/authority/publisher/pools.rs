@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::admission::{AdmissionInput, Admissions, ClusterAdmissions, admit_clients};
+use super::all_down::RECOVERY_WAIT_MAX;
 use super::failback::manual_failback_pool;
 use super::lookahead::forecast_within_ttl;
 use super::spare_capacity::SpareCapacity;
@@ -21,7 +22,7 @@ use crate::health::verdict::Verdict;
 use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::admission::SlotBounds;
 use crate::steering::choose::PoolAvailability;
-use crate::steering::pool::{MemberMasks, PoolHealth};
+use crate::steering::pool::{MemberMasks, PoolHealth, fail_open_members};
 use crate::steering::slow_start::SlowStart;
 use crate::steering::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
 use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
@@ -194,17 +195,24 @@ fn build_pool(
     let PoolInputs { plan, health_table, failbacks, region, now, .. } = *input;
     let cluster = plan.inventory.cluster(id);
     let assignment = &plan.assignments[usize::from(id.0)][kind.family as usize];
-    // The answers for when all nodes are down, if runtime overrides or booting nodes may change their
-    // addresses or their TTL.
+    let check = kind.effective_check(cluster);
+    let verdicts =
+        check.map_or_else(Vec::new, |check| health_table.pool_verdicts(&plan.checks, id, check, kind.family));
     let eligible = members.overrides.eligible_members();
-    let is_overridden = eligible != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
-    let last_resort = is_overridden.then(|| {
-        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| eligible);
+    let responding = eligible
+        & mask_where(&verdicts, |member| {
+            let has_just_recovered = member.recovered_at.is_some_and(|at| now < at + RECOVERY_WAIT_MAX);
+            member.is_responding && (member.without_hold_down == Verdict::Down || has_just_recovered)
+        });
+    let served = fail_open_members(eligible, responding);
+    let differs_from_plan = served != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
+    let last_resort = differs_from_plan.then(|| {
+        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| served);
         let ttl_cap = |answer: u128| Some(TtlCap::for_fail_open(answer, &members.upcoming));
         Arc::new(SlotAddressSets::new(&table, &assignment.addresses, ttl_cap))
     });
     let configured_sets = || plan.serve_all[usize::from(id.0)][kind_index].clone();
-    let Some(check) = kind.effective_check(cluster) else {
+    let Some(check) = check else {
         let pool = PoolAvailability::WITHDRAWN;
         let slots = vec![0; cluster.nodes.len()].into();
         let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
@@ -213,6 +221,7 @@ fn build_pool(
                 pool,
                 sets: configured_sets(),
                 fail_open_sets: last_resort,
+                responding,
                 slots,
                 drained_but_up: 0,
                 down: 0,
@@ -228,7 +237,6 @@ fn build_pool(
             None,
         );
     };
-    let verdicts = health_table.pool_verdicts(&plan.checks, id, check, kind.family);
     let (checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
     let name = manual_failback_pool(plan, cluster, kind);
     let released_at = name.as_ref().and_then(|name| failbacks.cleared_at(name));
@@ -274,6 +282,7 @@ fn build_pool(
             health.ttl_cap_for_all_members(answer)
         }),
         fail_open_sets: last_resort,
+        responding,
         slots: PoolSnapshot::slots_per_node(cluster, kind.family, |member| health.slot_count(&state, member)),
         drained_but_up: health.check_results.up & health.overrides.drained,
         down: !(health.check_results.up | health.check_results.unknown | state.working),

@@ -63,7 +63,7 @@ pub struct PoolSnapshot {
     /// The addresses that each slot gets: those that are up; if none are, those never probed; otherwise the
     /// drained ones.
     pub sets: SlotAddressSets,
-    /// The addresses of each slot when all nodes are down, if overrides make them or their TTL differ from
+    /// The addresses of each slot when all nodes are down, if they or their TTL differ from
     /// [`Plan::serve_all`].
     pub fail_open_sets: Option<Arc<SlotAddressSets>>,
     /// For each node, how many of the 64 slots it may serve: fewer during slow start, and 0 while it is down,
@@ -74,6 +74,8 @@ pub struct PoolSnapshot {
     /// The addresses that fail their check and are not kept in rotation anyway, as such a mask. The bits
     /// beyond the last address have no meaning.
     pub(crate) down: u128,
+    /// The addresses that failing open prefers, because they fail their check but still respond, as such a mask.
+    pub(crate) responding: u128,
     /// The addresses that have not been up since they were added, and are not forced up, as such a mask.
     pub(crate) never_up: u128,
     /// The addresses in `never_up` that come from an inventory. They are never served, and raise no alerts.
@@ -273,6 +275,7 @@ impl Snapshot {
                     slots,
                     drained_but_up: overrides.drained,
                     down: 0,
+                    responding: 0,
                     never_up: starting,
                     starting,
                     failback_pending: None,

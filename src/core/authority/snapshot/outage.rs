@@ -99,7 +99,12 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
 
     /// Chooses among the client's unusable clusters as `all_down` specifies.
     fn choose_last_resort(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
-        choose_last_resort(self.list, all_down, |id| (self.pool)(self.route, id))
+        let OutageContext { snapshot, route, nodes, .. } = *self;
+        let is_responding = |id| {
+            snapshot.pool(id, route).responding & (ServiceView { snapshot, route, nodes }).member_mask(id)
+                != 0
+        };
+        choose_last_resort(self.list, all_down, |id| (self.pool)(route, id), is_responding)
     }
 
     fn other_family_route(&self) -> Option<&ServiceRoute> {

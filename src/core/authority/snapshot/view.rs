@@ -17,7 +17,7 @@ use crate::steering::address_sets::AddressSet;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability};
 use crate::steering::client::AddressSource;
 use crate::steering::node_assignment::member_indices;
-use crate::steering::pool::PoolHealth;
+use crate::steering::pool::{PoolHealth, fail_open_members};
 use crate::steering::slots::slot_of;
 use crate::steering::ttl_cap::TtlCap;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -268,10 +268,13 @@ impl<'s> ServiceView<'s> {
         node_slot: u16,
     ) -> Option<(u128, u128, &'p PoolHealth)> {
         let (plan, cluster_index) = (&self.snapshot.plan, usize::from(choice.cluster.0));
-        let health = pools[cluster_index].pools[usize::from(self.route.kind)].health.as_deref()?;
+        let pool = &pools[cluster_index].pools[usize::from(self.route.kind)];
+        let health = pool.health.as_deref()?;
         let selected = self.member_mask(choice.cluster);
         let usable = match choice.reason {
-            ChoiceReason::ServeAll => health.overrides.eligible_members() & selected,
+            ChoiceReason::ServeAll => {
+                fail_open_members(health.overrides.eligible_members() & selected, pool.responding)
+            }
             _ => health.eligible_members(&health.state_for_members(selected), slot_of(node_slot)),
         };
         let node_assignment = &plan.assignments[cluster_index][self.route.family as usize].node_assignment;

@@ -30,6 +30,7 @@ impl HealthTable {
         };
         let entry = &mut self.entries[id.0 as usize];
         entry.fleet_verdict = Some(FleetVerdict { member, split_since: None });
+        entry.record.is_responding = Some(member.is_responding);
         (entry.followed_status, entry.first_success) = (Some(status), first_success);
         true
     }

@@ -9,6 +9,7 @@ use crate::health::certificate::CertificateChange;
 use crate::health::first_success::FirstSuccess;
 use crate::health::quorum::QuorumResult;
 use crate::health::record::{HealthRecord, LocalResult};
+use crate::health::responsiveness::is_responding_to_most;
 use crate::health::scheduler::VerdictChange;
 use crate::health::shared_details::SharedDetails;
 use crate::health::target::TargetId;
@@ -84,6 +85,8 @@ impl HealthTable {
         } else if follows_fleet {
             record.status = entry.fleet_status(&record, peers, now);
         }
+        let results = peers.records.iter().chain([&record]).filter_map(|record| record.is_responding);
+        record.is_responding = is_responding_to_most(results).or(entry.record.is_responding);
         peers.records.iter().for_each(|peer| record.add_details(peer));
         if entry.handoff_expiry.is_none_or(|until| now < until) {
             record.certificate = record.certificate.or(entry.record.certificate);
@@ -119,6 +122,7 @@ impl HealthTableEntry {
         HealthRecord {
             status: tracker.dated_verdict(),
             is_slow: tracker.is_slow(),
+            is_responding: tracker.is_responding(),
             flap_count,
             hold_down_until,
             certificate: self.certificate,
@@ -130,6 +134,7 @@ impl HealthTableEntry {
     /// Makes the local result the record's status, as it is without a fleet.
     pub(super) fn use_local_status(&mut self) {
         (self.record.status, self.has_fleet_record) = (self.status.tracker.dated_verdict(), false);
+        self.record.is_responding = self.status.tracker.is_responding().or(self.record.is_responding);
     }
 
     fn fleet_status(&self, local: &HealthRecord, peers: &PeerDetails, now: Instant) -> DatedVerdict {

@@ -177,6 +177,7 @@ fn composite_check_recovers_when_enough_components_have() {
         is_draining: false,
         is_mostly_failing: false,
         is_slow: false,
+        is_responding: false,
         is_released: false,
         is_drilled: false,
         dissenting_regions: 0,

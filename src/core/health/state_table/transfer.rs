@@ -161,6 +161,7 @@ impl LiveTargetHealth {
             is_draining: self.draining,
             is_mostly_failing: self.mostly_failing,
             is_slow: false,
+            is_responding: false,
             is_released: false,
             is_drilled: false,
             dissenting_regions: dissenting.fold(0, |mask, (_, bit)| mask | 1 << bit),

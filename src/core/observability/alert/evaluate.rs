@@ -353,6 +353,7 @@ fn detect_cluster_outage(
         node_count: pool.node_count(),
         cause,
         has_other_causes,
+        has_shared_cause: false,
         effect,
         destinations,
         traffic: None,
@@ -381,6 +382,19 @@ fn most_common_cause<'p, 's: 'p>(
     }
     let has_others = counts.len() > 1;
     (counts.into_iter().max_by_key(|(_, count)| *count).map(|(cause, _)| sanitize_line(&cause)), has_others)
+}
+
+/// See [`OutageFacts::has_shared_cause`].
+fn has_shared_cause<'p, 's: 'p>(pools: impl Iterator<Item = &'p PoolEvaluation<'s>>) -> bool {
+    let mut layers = Vec::new();
+    for pool in pools {
+        for member in pool.members().filter(|member| !member.is_withdrawn()) {
+            let responding =
+                pool.failing_layers(&member).find(|state| state.health.is_responding == Some(true));
+            layers.push(responding.and_then(|state| Some(state.health.cause()?.layer)));
+        }
+    }
+    layers.len() > 1 && layers.iter().all(|layer| layer.is_some() && *layer == layers[0])
 }
 
 /// Also returns the [destinations](OutageFacts::destinations).
@@ -450,6 +464,7 @@ fn all_down_condition(
         node_count: 0,
         cause,
         has_other_causes,
+        has_shared_cause: has_shared_cause(pools.iter().filter(|pool| keys.contains(&pool.key()))),
         effect: match impact {
             ViewerImpact::Rerouted => OutageEffect::Fallback,
             ViewerImpact::DownNodes => OutageEffect::FailOpen,

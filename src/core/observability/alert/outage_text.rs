@@ -16,6 +16,7 @@ pub(super) const OUTAGE_KINDS: [AlertKind; 3] =
     [AlertKind::AllDown, AlertKind::ClusterDown, AlertKind::ClusterShort];
 /// Starts the summary of an alert that a drill has caused.
 pub const DRILL_PREFIX: &str = "this is a drill: ";
+const SHARED_CAUSE_HINT: &str = "all nodes respond but fail alike, so check what they share, such as a monitor stream, certificate or backend";
 const MAX_NAMED_DESTINATIONS: usize = 5;
 
 /// What an alert about a failed cluster or service says. Its labels have the address family and the health check.
@@ -30,6 +31,9 @@ pub struct OutageFacts {
     /// The most common error, as one line.
     pub cause: Option<String>,
     pub has_other_causes: bool,
+    /// Whether several nodes all respond, and fail at the same step of their probes.
+    #[serde(default)]
+    pub has_shared_cause: bool,
     pub effect: OutageEffect,
     /// The clusters that take over according to the rankings, each with its percentage of the clients.
     pub destinations: Vec<(Arc<str>, u32)>,
@@ -204,7 +208,8 @@ impl Outage<'_> {
         });
         let also_drill =
             (common.is_drill && !common.is_only_drill()).then(|| "a drill is also running".to_owned());
-        [Some(problem), self.describe_effect(common), traffic, also_drill]
+        let hint = self.all_facts().all(|facts| facts.has_shared_cause).then(|| SHARED_CAUSE_HINT.to_owned());
+        [Some(problem), self.describe_effect(common), traffic, hint, also_drill]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()
@@ -301,6 +306,7 @@ mod tests {
             node_count: 2,
             cause: Some(cause.into()),
             has_other_causes: false,
+            has_shared_cause: false,
             effect: OutageEffect::FailedOver,
             destinations: destinations.into_iter().map(|cluster| (cluster.into(), 50)).collect(),
             traffic: None,

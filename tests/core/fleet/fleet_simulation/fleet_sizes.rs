@@ -355,6 +355,21 @@ fn majority_decides_and_no_handover_changes_its_decision() {
 }
 
 #[test]
+fn every_member_fails_open_to_the_same_responding_nodes() {
+    for (size, fault) in [(1, NodeFault::Refuses), (5, NodeFault::Refuses), (3, NodeFault::Unreachable(2))] {
+        let mut fleet = TestFleet::start(size);
+        fleet.faults = CITIES.into_iter().chain([SITE]).map(|city| (city, NodeFault::Returns503)).collect();
+        fleet.faults.insert("sin", fault);
+        fleet.run_for(20);
+        let answers = fleet.answers(0);
+        let is_returned =
+            |host: u8| answers.values().any(|answer| answer.contains(&[192, 0, 2, host].into()));
+        assert_eq!([11, 12, 21, 22].map(is_returned), [false, false, true, true]);
+        assert!((1..size).all(|index| fleet.answers(index) == answers));
+    }
+}
+
+#[test]
 fn outage_keeps_its_start_time_when_members_restart_or_leave() {
     let mut fleet = TestFleet::start(5);
     fleet.faults = CITIES[1..].iter().map(|city| (*city, NodeFault::Refuses)).collect();

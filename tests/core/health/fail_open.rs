@@ -1,0 +1,106 @@
+//! Tests which nodes a service returns while all of them are down.
+
+use std::time::Duration;
+
+use steerdns_core::authority::answer::worker::{QueryTime, Worker};
+use steerdns_core::authority::content_steering::{PathwaySettings, SteeredPlayer, rank_pathways};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+
+use crate::alerts::alert_conditions::{CLUSTERS, active_conditions, config_files};
+use crate::support::dns_client::TestQuery;
+use crate::support::sim_server::SimServer;
+
+const SINGAPORE: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
+const FRANKFURT: [&str; 1] = ["192.0.2.21"];
+
+/// Clients prefer Singapore.
+fn start_with_stopped_monitor_stream() -> SimServer {
+    let mut files = config_files(CLUSTERS);
+    files.insert(
+        "zones/live.example.com.toml",
+        "expose = \"clusters\"\n[service.play]\nbackup = \"backup\"\n[[service.play.rule]]\nonly = [\"sin\", \"fra\"]\n",
+    );
+    let mut sim = SimServer::start(&files).unwrap();
+    sim.bring_all_up();
+    fail(&mut sim, "all", "playlist", 3);
+    sim
+}
+
+fn fail(sim: &mut SimServer, selector: &str, layer: &'static str, count: usize) {
+    let (targets, result) =
+        (sim.select_targets(selector, None), ProbeResult::Failed(FailureCause::new(layer, "failed")));
+    (0..count).for_each(|_| sim.record_result_for_all(&targets, &result));
+}
+
+/// Also checks that the backup name and Content Steering agree.
+fn answer(sim: &SimServer) -> Vec<String> {
+    let [own, backup] = ["play.live.example.com.", "backup.live.example.com."].map(|name| {
+        let mut addresses =
+            TestQuery::new(name, "A").resolve(&sim.snapshot, &mut Worker::default(), sim.now).addresses();
+        addresses.sort();
+        addresses.iter().map(ToString::to_string).collect::<Vec<_>>()
+    });
+    assert_eq!(own, backup);
+    let service = Name::parse("play.live.example.com.", None).unwrap();
+    let player = SteeredPlayer { address: [11, 0, 0, 1].into(), network: None, current_pathway: None };
+    let now = QueryTime { instant: sim.now, unix_secs: 0 };
+    let ranking = rank_pathways(&sim.snapshot, &service, player, PathwaySettings::default(), now).unwrap();
+    assert_eq!(ranking.available[0].0.id(&sim.snapshot.plan.inventory) == "fra", own == FRANKFURT);
+    own
+}
+
+#[test]
+fn nodes_that_respond_are_preferred_within_and_between_clusters() {
+    for layer in ["connect", "tls", "request"] {
+        let mut sim = start_with_stopped_monitor_stream();
+        assert_eq!(answer(&sim), SINGAPORE);
+        for (dead, expected) in [("sin/sin-1", &SINGAPORE[1..]), ("sin", &FRANKFURT), ("fra", &SINGAPORE)] {
+            fail(&mut sim, dead, layer, 3);
+            assert_eq!(answer(&sim), expected, "{dead} fails at {layer}");
+            assert_eq!(answer(&sim.restart_after(Duration::from_secs(1))), expected);
+        }
+    }
+}
+
+#[test]
+fn single_results_change_nothing() {
+    for (usual, rare, expected) in
+        [("playlist", "connect", &SINGAPORE[..]), ("connect", "playlist", &FRANKFURT)]
+    {
+        let mut sim = start_with_stopped_monitor_stream();
+        fail(&mut sim, "sin", usual, 3);
+        for layer in [rare, rare, usual].repeat(3) {
+            fail(&mut sim, "sin", layer, 1);
+            assert_eq!(answer(&sim), expected);
+        }
+    }
+}
+
+#[test]
+fn drained_node_is_not_returned_because_it_responds() {
+    let mut sim = start_with_stopped_monitor_stream();
+    fail(&mut sim, "sin", "connect", 3);
+    sim.apply_override("drain", "fra", None).unwrap();
+    assert_eq!(answer(&sim), SINGAPORE);
+}
+
+#[test]
+fn dead_cluster_is_not_returned_while_the_others_recover() {
+    let mut sim = start_with_stopped_monitor_stream();
+    fail(&mut sim, "sin", "connect", 3);
+    sim.select_targets("fra", None).iter().for_each(|target| sim.bring_up(target));
+    assert!(sim.snapshot.recovering.contains(&true));
+    assert_eq!(answer(&sim), FRANKFURT);
+}
+
+#[test]
+fn page_points_to_a_shared_cause_only_if_all_nodes_respond() {
+    let has_hint = |sim: &SimServer| {
+        active_conditions(sim).iter().any(|alert| alert.summary.contains("what they share"))
+    };
+    let mut sim = start_with_stopped_monitor_stream();
+    assert!(has_hint(&sim));
+    fail(&mut sim, "all", "connect", 3);
+    assert!(!has_hint(&sim));
+}
