@@ -13,6 +13,9 @@ pub(crate) const TIMEOUT_FACTOR: u32 = 4;
 /// The minimum timeout of a probe, however short the typical duration, unless the check's timeout is shorter.
 pub(crate) const MIN_TIMEOUT: Duration = Duration::from_millis(750);
 
+/// The number of probes for which a [`PeakDuration`] lasts at least, which spans several HLS segments.
+const PEAK_WINDOW: u8 = 60;
+
 /// Derives timeouts from a target's typical probe duration: the lower tercile of recent successes.
 /// Retransmissions only ever lengthen a probe. At 5% loss in each direction, every third RTMP probe has one,
 /// which could affect the median but not the lower tercile.
@@ -56,6 +59,26 @@ impl AdaptiveTimeout {
     pub(crate) fn late_threshold(&self, max_timeout: Duration) -> Option<Duration> {
         let late = self.typical_duration()?.saturating_mul(LATE_FACTOR).max(MIN_LATE_THRESHOLD);
         (late < self.probe_timeout(max_timeout)).then_some(late)
+    }
+}
+
+/// The longest of a target's recent successful probes. For a cache, that is the duration of a miss.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PeakDuration {
+    /// The maximums of the current and the previous [`PEAK_WINDOW`].
+    maximums: [Duration; 2],
+    count: u8,
+}
+
+impl PeakDuration {
+    pub(crate) fn record(&mut self, duration: Duration) {
+        self.count = (self.count + 1) % PEAK_WINDOW;
+        let [current, previous] = self.maximums;
+        self.maximums = if self.count == 0 { [duration, current] } else { [current.max(duration), previous] };
+    }
+
+    pub(crate) fn late_threshold(&self) -> Duration {
+        self.maximums[0].max(self.maximums[1]) * 3 / 2
     }
 }
 

@@ -21,7 +21,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::adaptive_timeout::AdaptiveTimeout;
+use super::adaptive_timeout::{AdaptiveTimeout, PeakDuration};
 use super::check::{CheckKind, HealthCheck, MAX_IN_FLIGHT};
 use super::detection_bound::REPROBE_INTERVAL;
 use super::partial_failure::RegularProbe;
@@ -65,6 +65,8 @@ pub(crate) struct ProbeTimer {
     schedule_origin: Instant,
     tracker: VerdictTracker,
     adaptive_timeout: AdaptiveTimeout,
+    /// Zero unless the check is for HLS, where each new segment is a cache miss that must not count as late.
+    cache_miss: PeakDuration,
     /// Probes in flight, in start order.
     in_flight: Vec<InFlightProbe>,
     /// Regular probes that are still running although a newer probe has succeeded.
@@ -117,6 +119,7 @@ impl ProbeTimer {
             schedule_origin,
             tracker: tracker.without_suspicion(),
             adaptive_timeout,
+            cache_miss: PeakDuration::default(),
             in_flight: Vec::new(),
             superseded: Vec::new(),
             next_seq: 0,
@@ -236,6 +239,9 @@ impl ProbeTimer {
         let typical_duration = self.adaptive_timeout.typical_duration();
         let probe = RegularProbe { started, ended: now, timeout, typical_duration, result };
         self.tracker.record_regular_probe(probe, &self.check);
+        if result.is_success() && matches!(self.check.kind, CheckKind::Hls(_)) {
+            self.cache_miss.record(now.saturating_duration_since(started).saturating_sub(completed.stalled));
+        }
         match *result {
             ProbeResult::Succeeded(latency) => self.adaptive_timeout.record_latency(latency),
             ProbeResult::SucceededUntimed => {
@@ -282,7 +288,7 @@ impl ProbeTimer {
             started: now,
             is_regular,
             timeout,
-            late_at: late_after.map(|late_after| now + late_after),
+            late_at: late_after.map(|late_after| now + late_after.max(self.cache_miss.late_threshold())),
             deadline: now + self.check.extended_timeout(timeout),
             stalled: Duration::ZERO,
         };

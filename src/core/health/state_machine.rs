@@ -15,7 +15,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::check::HealthCheck;
+use super::check::{CheckKind, HealthCheck};
 use super::partial_failure::{PartialFailureTracker, RegularProbe};
 use super::responsiveness::Responsiveness;
 use super::verdict::{
@@ -71,6 +71,8 @@ pub struct VerdictTracker {
     min_latency: Option<Duration>,
     /// The number of consecutive successful probes that exceeded `min_latency` by [`SLOW_MARGIN`].
     slow_streak: u8,
+    /// When the last probe that counts toward `slow_streak` ended.
+    slow_at: Option<Instant>,
     /// When the last successful probe ended.
     last_success_at: Option<Instant>,
     /// When the first late or failed probe since the last success started.
@@ -126,6 +128,7 @@ impl VerdictTracker {
             last_latency: None,
             min_latency: None,
             slow_streak: 0,
+            slow_at: None,
             last_success_at: None,
             first_failure_at: None,
         }
@@ -348,8 +351,15 @@ impl VerdictTracker {
             && check.kind.measures_path()
         {
             let fastest = *self.min_latency.insert(self.min_latency.map_or(latency, |min| min.min(latency)));
-            self.slow_streak =
-                if latency > fastest + SLOW_MARGIN { self.slow_streak.saturating_add(1) } else { 0 };
+            // HLS probes that overlap may wait for the same cache miss. For other checks, skipping them would only
+            // delay the protection from an overload.
+            let is_same_wait = matches!(check.kind, CheckKind::Hls(_)) && self.slow_at > Some(timed.started);
+            if latency <= fastest + SLOW_MARGIN {
+                self.slow_streak = 0;
+            } else if !is_same_wait {
+                (self.slow_streak, self.slow_at) =
+                    (self.slow_streak.saturating_add(1), Some(timed.timestamp));
+            }
         }
         match &timed.result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {

@@ -25,6 +25,8 @@ const MIN_STEP: u8 = 2;
 /// Without a failover, how long after a pool's return its slowness counts as overload. It may be that slow under
 /// its usual load. The remaining steps then end the lowest limit before it is [prolonged](PROLONGED_AFTER).
 const SLOWNESS_PERIOD: Duration = Duration::from_secs(180);
+/// Failures that are closer together than this are simultaneous. The clients of one cannot have caused the other.
+const SIMULTANEOUS: Duration = Duration::from_secs(4);
 /// A limit that lasts this long is reported as a problem.
 pub(crate) const PROLONGED_AFTER: Duration = Duration::from_secs(300);
 
@@ -108,6 +110,8 @@ pub(crate) struct PoolAdmission {
     /// Whether a [noticeable part](super::failover_load) of the pool's clients prefer a cluster that cannot serve them.
     is_failover_active: bool,
     limit: Option<ClientLimit>,
+    /// The values of `flaps` and `limit` before `flapped_at`.
+    before_flap: (u8, Option<ClientLimit>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -237,6 +241,17 @@ impl PoolAdmission {
         }
     }
 
+    pub(crate) fn has_just_failed(&self, now: Instant) -> bool {
+        self.condition == PoolCondition::Failed && is_within(self.changed_at, SIMULTANEOUS, now)
+    }
+
+    /// Undoes the limit that the current failure has caused, because that failure is not an overload.
+    pub(crate) fn excuse_failure(&mut self, now: Instant) {
+        if is_within(self.flapped_at, STEP_INTERVAL, now) {
+            ((self.flaps, self.limit), self.flapped_at) = (self.before_flap, None);
+        }
+    }
+
     /// Returns whether the pool has only its own clients, and its [`SLOWNESS_PERIOD`] is over.
     fn is_settled(&self, hold_down: HoldDown, now: Instant) -> bool {
         !self.is_failover_active && !is_within(self.returned_at, SLOWNESS_PERIOD.min(hold_down.max), now)
@@ -246,6 +261,7 @@ impl PoolAdmission {
         // The nodes of a pool fail one after another, and cached answers keep the load up for a while.
         let is_same_failure = is_within(self.flapped_at, STEP_INTERVAL, now);
         if self.last_slots > 0 && !is_same_failure && !hold_down.initial.is_zero() {
+            self.before_flap = (self.flaps, self.limit);
             self.flaps = self.flaps.saturating_add(1);
             (self.flapped_at, self.returned_at) = (Some(now), Some(now));
             self.halve_limit(hold_down.duration_after_flaps(self.flaps.into()), now);

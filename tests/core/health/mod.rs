@@ -1,5 +1,6 @@
 //! Tests of probe scheduling and health decisions.
 
+mod cache_misses;
 mod certificates;
 mod fail_open;
 mod family_down;

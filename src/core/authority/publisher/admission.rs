@@ -122,6 +122,24 @@ impl Publisher {
         }
     }
 
+    /// Call this when the last cluster of the group with this index has failed. Clusters that fail at once have a
+    /// common cause, such as a gap in a monitor stream, and need no limit.
+    pub(super) fn excuse_simultaneous_failures(&mut self, group: usize, now: Instant) {
+        let (plan, group) = (&self.plan, &self.plan.groups[group]);
+        let kind = &plan.pool_kinds[usize::from(group.kind)];
+        let excuse = |id: &ClusterId| {
+            let cluster = plan.inventory.cluster(*id);
+            let mut admissions = self.admissions.get(&cluster.key)?.clone();
+            let pool = admissions.get_mut(&AdmissionKey::new(plan, kind.effective_check(cluster)?, kind));
+            pool.filter(|pool| pool.has_just_failed(now))?.excuse_failure(now);
+            Some((*id, admissions))
+        };
+        let excused: Vec<_> = group.candidates.iter().filter_map(excuse).collect();
+        if excused.len() > 1 {
+            excused.into_iter().for_each(|(id, admissions)| self.store_admissions(id, admissions));
+        }
+    }
+
     pub(super) fn has_partly_open_pool(&self) -> bool {
         self.admissions.values().flat_map(BTreeMap::values).any(PoolAdmission::is_partly_open)
     }

@@ -41,6 +41,9 @@ impl Publisher {
                 Some(until) => _ = self.recovery_deadlines.insert(index, until),
                 None => _ = self.recovery_deadlines.remove(&index),
             }
+            if is_down {
+                self.excuse_simultaneous_failures(index, now);
+            }
             let group = &self.plan.groups[index];
             self.changes.all_down.push(AllDownEvent {
                 service: self.plan.services[group.services[0].0 as usize].owner.clone(),

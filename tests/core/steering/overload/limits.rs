@@ -102,6 +102,27 @@ fn cluster_that_fails_again_gets_half_and_then_more() {
 }
 
 #[test]
+fn clusters_get_no_limit_if_all_fail_at_once() {
+    for (spacing_secs, is_overload) in [(1, false), (8, true)] {
+        let mut sim = start_server(&init_files(&REFERENCE));
+        for gap in 0..3 {
+            for cluster in ["sin", "jkt", "bom"] {
+                set_up(&mut sim, cluster, false);
+                sim.advance(Duration::from_secs(spacing_secs));
+            }
+            set_up(&mut sim, "all", true);
+            run_with_latency(&mut sim, 20, 10);
+            let mut limits = sim.snapshot.pools.iter().map(|pools| pools.client_limit());
+            assert_eq!(
+                limits.any(|limit| limit.is_some()),
+                is_overload && gap > 0,
+                "gap {gap}, {spacing_secs} s"
+            );
+        }
+    }
+}
+
+#[test]
 fn limit_ends_sooner_without_a_failover() {
     let mut sim = start_server(&init_files(&REFERENCE));
     restart_jakarta(&mut sim);
