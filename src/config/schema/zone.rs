@@ -329,8 +329,9 @@ static SERVICE: TableSchema = TableSchema {
             Text("name in this zone", "play-backup"),
             "",
             "A second hostname for clients that take a backup URL. It skips the client's first-choice cluster, and \
-             returns the next one that is up, or a healthy fallback. If there is none, it returns the service's own \
-             answer. It has the service's settings, but no HTTPS, SVCB or SRV records. It must be a wildcard if the \
+             returns the next one that is up, or a healthy fallback. If there is none, or the first choice is out of \
+             rotation, it returns the service's own answer. \
+             It has the service's settings, but no HTTPS, SVCB or SRV records. It must be a wildcard if the \
              service is one, and cannot be combined with `spread_answers`.",
         ),
         optional_key("answers", Integer(1, 64), "8", ANSWERS_DESCRIPTION),

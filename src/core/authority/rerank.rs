@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::capacity::{CapacityTracker, ClusterAvailability, aggregate_load_reports};
+use self::capacity::{CapacityTracker, ClusterAvailability, aggregate_load_reports, find_overloads};
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
 use crate::authority::plan::{Plan, ServiceGroup};
@@ -158,7 +158,8 @@ impl Reranker {
             reranking.vantage_penalties = Vec::new();
         }
         let BalanceSummary { clusters, shortage: short, .. } = summary.unwrap_or_default();
-        RankAdjustments { groups, cluster_balances: clusters, shortage: short, ..reranking }
+        let overloads = find_overloads(snapshot, &measurements.loads, now);
+        RankAdjustments { groups, cluster_balances: clusters, shortage: short, overloads, ..reranking }
     }
 
     /// Preserves the penalties and the balancer state of the clusters and lists that an operator would
@@ -207,7 +208,8 @@ impl Reranker {
     ) -> Option<BalanceSummary> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
-        let reports = aggregate_load_reports(plan, availability, loads, plan.balance?.report_expiry, now);
+        let reports =
+            aggregate_load_reports(plan, |cluster, node| availability[cluster].nodes[node], loads, now);
         let open_slots: Vec<Vec<u64>> = snapshot
             .pools
             .iter()

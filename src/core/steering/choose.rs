@@ -102,7 +102,7 @@ pub enum ChoiceReason {
     ServeAll,
     /// The service's fallback, since all clusters of its policy are down.
     Fallback,
-    /// The query was for a service's backup name.
+    /// The query was for a service's backup name, and the client's first choice is in rotation.
     Backup,
 }
 
@@ -225,8 +225,10 @@ fn divide_excess(
     Some(ClusterChoice { cluster, reason: ChoiceReason::Closed })
 }
 
-/// Skips the cluster at `start_rank`, whatever its health, and takes the next one that accepts `slot`, or else the
-/// `fallback`.
+/// Skips the cluster at `start_rank`, and takes the next one that accepts `slot`, or else the `fallback`.
+///
+/// Returns `None` if the client has failed over, and so may depend on the backup name: its best cluster does not accept
+/// `slot`, or the one to which load balancing has moved it does not.
 pub(crate) fn choose_backup(
     list: &[ClusterId],
     start_rank: u8,
@@ -236,9 +238,12 @@ pub(crate) fn choose_backup(
 ) -> Option<ClusterChoice> {
     let (top, rest) = list.split_at_checked(usize::from(start_rank)).unwrap_or((list, &[]));
     let mut candidates = rest.iter().chain(top).copied();
-    let first_choice = candidates.next();
+    let first_choice = candidates.next()?;
+    if ![list[0], first_choice].into_iter().all(|cluster| availability(cluster).accepts_slot(slot)) {
+        return None;
+    }
     let is_usable =
-        |cluster: &ClusterId| Some(*cluster) != first_choice && availability(*cluster).accepts_slot(slot);
+        |cluster: &ClusterId| *cluster != first_choice && availability(*cluster).accepts_slot(slot);
     candidates
         .chain(fallback)
         .find(is_usable)

@@ -3,6 +3,7 @@
 //!
 //! Only whole lists change, never the prefix map, so ECS scopes stay the same.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -137,6 +138,8 @@ pub struct RankAdjustments {
     pub cluster_balances: Vec<ClusterBalance>,
     /// The demand that no cluster can carry, in capacity units.
     pub shortage: f64,
+    /// The reported utilization of each cluster that is far above its capacity, by key. It needs no load balancing.
+    pub overloads: BTreeMap<Arc<str>, f64>,
 }
 
 impl RankAdjustments {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::stats::ServerStats;
 use steerdns_core::authority::impact::client_locations::{AreaPopulation, ClientLocations};
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
-use steerdns_core::authority::plan::{Plan, RouteRole, ServiceRoute};
+use steerdns_core::authority::plan::{Plan, RouteAnswer, ServiceRoute};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::wire::name::Name;
@@ -144,7 +144,7 @@ fn find_route<'s>(
     let is_match = |route: &&ServiceRoute| {
         let name_matches =
             wanted_name.as_ref().map_or(route.is_steering(), |name| name == plan.route_name(route));
-        (route.family == family || route.role == RouteRole::Alias) && name_matches
+        (route.family == family || route.answer == RouteAnswer::Alias) && name_matches
     };
     let routes = plan.routes.iter().filter(is_match);
     // For a service that answers with a CNAME, prefer the route that selects its target.

@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use crate::error::StartError;
 use crate::process::threads::spawn_background;
 use crate::stats::ServerStats;
-use steerdns_core::authority::plan::RouteRole;
+use steerdns_core::authority::plan::{RouteAnswer, RouteRole};
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::dns::dnssec::signer::{CoveredRrset, ZoneSigner};
 use steerdns_core::dns::wire::name::Name;
@@ -120,11 +120,11 @@ fn presign_addresses(
 ) -> ControlFlow<()> {
     let (plan, signature_counter) = (&snapshot.plan, &snapshot.signing.cache.generated);
     let before = signature_counter.count();
-    for route in routes
-        .iter()
-        .map(|index| &plan.routes[*index])
-        .filter(|route| route.role == RouteRole::Addresses && plan.dynamic_config(route.zone).is_none())
-    {
+    for route in routes.iter().map(|index| &plan.routes[*index]).filter(|route| {
+        route.role != RouteRole::Passive
+            && route.answer == RouteAnswer::Addresses
+            && plan.dynamic_config(route.zone).is_none()
+    }) {
         let Some(signer) = snapshot.signing.signer(route.zone) else { continue };
         let (rtype, width) = if route.family == IpFamily::V4 { (rtype::A, 4) } else { (rtype::AAAA, 16) };
         let group = plan.groups.get(usize::from(route.group));

@@ -101,6 +101,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
         let has_changed = rerankings.groups != last.groups
             || rerankings.penalties != last.penalties
             || rerankings.vantage_penalties != last.vantage_penalties
+            || rerankings.overloads != last.overloads
             || has_shortage_changed(rerankings.shortage, last.shortage)
             || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);
         learned_loads = collect_learned_demand(&plan, &rerankings);

@@ -14,7 +14,7 @@ use crate::process::random_u64;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
-use steerdns_core::authority::plan::ServiceRoute;
+use steerdns_core::authority::plan::{RouteRole, ServiceRoute};
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::changes::StateChanges;
 use steerdns_core::authority::snapshot::{PoolSnapshot, Snapshot};
@@ -184,15 +184,16 @@ impl DrillRunner {
                 unserved.join(", ")
             )));
         }
-        let affected_routes = plan.routes.iter().filter(|route| !route.is_backup).filter(|route| {
-            let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
-            let policy = plan.services[route.service.0 as usize].policy;
-            let clusters = &plan.policies[usize::from(policy.0)].clusters;
-            failing.iter().any(|(ip, (key, _))| {
-                IpFamily::from_address(*ip) == route.family
-                    && cluster(key).is_some_and(|id| clusters.contains(&id))
-            })
-        });
+        let affected_routes =
+            plan.routes.iter().filter(|route| route.role != RouteRole::Backup).filter(|route| {
+                let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
+                let policy = plan.services[route.service.0 as usize].policy;
+                let clusters = &plan.policies[usize::from(policy.0)].clusters;
+                failing.iter().any(|(ip, (key, _))| {
+                    IpFamily::from_address(*ip) == route.family
+                        && cluster(key).is_some_and(|id| clusters.contains(&id))
+                })
+            });
         let services = affected_routes
             .map(|route| DrillService { service: format_route(&route), ttl_secs: route.ttl_secs })
             .collect();

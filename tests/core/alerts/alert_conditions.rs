@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
 use steerdns_core::health::certificate::{CertificateProfile, CertificateValidity};
 use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::quality::ReportedLoad;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::evaluate::{
     DatabaseBuildDate, health_conditions, stale_database_conditions,
@@ -349,35 +351,36 @@ fn capacity_shortage_is_reported_until_demand_fits_again() {
 
 #[test]
 fn overloaded_cluster_alerts_only_if_its_load_is_reported() {
-    let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
-    sim.bring_all_up();
-    let mut summaries_at = |assigned: f64, is_known: bool| {
-        let (demand, capacity, price_ms, shed, taken, why) =
-            (assigned, 100.0, 0.0, 0, 0, BalanceRole::HomeOnly);
-        let share = ClusterBalance {
-            home_demand: demand,
-            assigned,
-            capacity,
-            price_ms,
-            shed_slots: shed,
-            taken_slots: taken,
-            is_load_known: is_known,
-            role: why,
+    let with_capacity =
+        CLUSTERS.replace("103.82]", "103.82]\ncapacity = 10").replace("8.68]", "8.68]\ncapacity = 1000");
+    for clusters in [CLUSTERS, &with_capacity] {
+        let (mut sim, mut reranker) =
+            (SimServer::start(&config_files(clusters)).unwrap(), Reranker::default());
+        sim.bring_all_up();
+        // The load does not follow DNS, so it differs from what the balancer predicts.
+        let mut summaries_at = |used: Option<f64>| {
+            for _ in 0..60 {
+                sim.advance(Duration::from_secs(1));
+                let report = |used| ReportedLoad {
+                    cluster: "sin".into(),
+                    node: "sin-1".into(),
+                    used,
+                    reported_at: sim.now,
+                };
+                let measurements =
+                    RerankMeasurements { loads: Vec::from_iter(used.map(report)), ..Default::default() };
+                let adjustments = Arc::new(reranker.rerank_lists(&sim.snapshot, &measurements, sim.now));
+                sim.handle_event(PublisherEvent::Reranked(Arc::clone(&sim.snapshot.plan), adjustments));
+            }
+            active_conditions(&sim).into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
         };
-        let idle = ClusterBalance { assigned: 10.0, ..share };
-        let plan = Arc::clone(&sim.snapshot.plan);
-        sim.handle_event(PublisherEvent::Reranked(
-            plan,
-            Arc::new(RankAdjustments { cluster_balances: vec![share, idle], ..RankAdjustments::default() }),
-        ));
-        active_conditions(&sim).into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
-    };
-    assert_eq!(summaries_at(110.0, true), [""; 0]);
-    assert_eq!(summaries_at(150.0, false), [""; 0], "assumed load must not raise an alert");
-    assert_eq!(
-        summaries_at(150.0, true),
-        ["cluster sin is overloaded: its nodes report a load of 150% of capacity"]
-    );
+        assert_eq!(summaries_at(Some(1.1)), [""; 0]);
+        assert_eq!(
+            summaries_at(Some(1.5)),
+            ["cluster sin is overloaded: its nodes report a load of 150% of capacity"]
+        );
+        assert_eq!(summaries_at(None), [""; 0], "assumed load must not raise an alert");
+    }
 }
 
 #[test]

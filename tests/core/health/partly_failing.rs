@@ -85,27 +85,47 @@ fn mostly_failing_cluster_fails_over_only_to_a_healthy_cluster() {
     assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last working nodes stay in rotation");
 }
 
+/// Gives each cluster a load in percent, and returns whether Singapore accepts its clients.
+fn is_in_rotation_at(sim: &mut SimServer, loads: &[f64]) -> bool {
+    let balance = |load: &f64| ClusterBalance {
+        home_demand: *load,
+        assigned: *load,
+        capacity: 100.0,
+        price_ms: 0.0,
+        shed_slots: 0,
+        taken_slots: 0,
+        is_load_known: true,
+        role: BalanceRole::HomeOnly,
+    };
+    let adjustments = RankAdjustments {
+        cluster_balances: loads.iter().map(balance).collect(),
+        ..RankAdjustments::default()
+    };
+    sim.handle_event(PublisherEvent::Reranked(Arc::clone(&sim.snapshot.plan), Arc::new(adjustments)));
+    slot_counts(sim)[0].1
+}
+
 #[test]
 fn mostly_failing_cluster_does_not_flap_when_the_others_are_nearly_full() {
     let mut sim = server_with_partial_failures(&[("sin/sin-1", 3), ("sin/sin-2", 3)]);
-    let is_in_rotation_at = |total_load: f64| {
-        let balance = ClusterBalance {
-            home_demand: total_load / 2.0,
-            assigned: total_load / 2.0,
-            capacity: 100.0,
-            price_ms: 0.0,
-            shed_slots: 0,
-            taken_slots: 0,
-            is_load_known: true,
-            role: BalanceRole::HomeOnly,
-        };
-        let adjustments =
-            RankAdjustments { cluster_balances: vec![balance; 2], ..RankAdjustments::default() };
-        sim.handle_event(PublisherEvent::Reranked(Arc::clone(&sim.snapshot.plan), Arc::new(adjustments)));
-        slot_counts(&sim)[0].1
-    };
     let loads = [88.0, 92.0, 105.0, 98.0, 92.0, 88.0, 92.0];
-    assert_eq!(loads.map(is_in_rotation_at), [false, false, true, true, true, false, false]);
+    assert_eq!(
+        loads.map(|total| is_in_rotation_at(&mut sim, &[total / 2.0; 2])),
+        [false, false, true, true, true, false, false]
+    );
+}
+
+#[test]
+fn clusters_of_other_services_add_neither_load_nor_capacity() {
+    let edge = "[cluster.iad]\nplace = \"iad\"\ncheck = \"edge\"\nnode.iad-1 = [\"192.0.2.31\"]\n";
+    let mut files = config_files(&format!("{CLUSTERS}{edge}"));
+    let services = "service.ingest.clusters = [\"sin\", \"fra\"]\nservice.play.clusters = [\"iad\"]\n";
+    files.insert("zones/live.example.com.toml", services);
+    let mut sim = SimServer::start(&files).unwrap();
+    sim.bring_all_up();
+    sim.select_targets("sin", None).iter().for_each(|target| sim.simulate_partial_failure(target, 3));
+    assert!(!is_in_rotation_at(&mut sim, &[10.0, 10.0, 500.0]));
+    assert!(is_in_rotation_at(&mut sim, &[60.0, 60.0, 0.0]));
 }
 
 #[test]

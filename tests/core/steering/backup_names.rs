@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::steering::choose::ChoiceReason;
@@ -118,10 +119,13 @@ proptest! {
             }
             ranking.extend(all_down.contains("syd").then_some(4));
             let next = ranking[1..].iter().copied().find(|index| conditions[*index] == ClusterCondition::Up);
+            let has_failed_over = conditions[ranking[0]] != ClusterCondition::Up;
+            let next = next.filter(|_| !has_failed_over);
             prop_assert_eq!(answered_cluster(&backup), next.or(answered_cluster(&primary)));
             prop_assert_eq!((backup.status(), backup.subnet_option()), (primary.status(), primary.subnet_option()));
             if let Some(decision) = backup.info.and_then(|info| info.decision) {
-                prop_assert_eq!(decision.reason, ChoiceReason::Backup);
+                let own_reason = primary.info.unwrap().decision.unwrap().reason;
+                prop_assert_eq!(decision.reason, if has_failed_over { own_reason } else { ChoiceReason::Backup });
                 prop_assert_eq!(backup.message.answers[0].ttl == 20, next.is_some() || primary.message.answers[0].ttl == 20);
             }
         }
@@ -149,6 +153,38 @@ fn backup_name_of_a_service_with_a_cdn_is_a_cname() {
             let answers = resolve(&sim, "play-backup", qtype, "18.0.0.0/24").answers();
             assert!(answers.len() == 1 && answers[0].ends_with(expected), "{answers:?}");
         }
+    }
+}
+
+#[test]
+fn first_choice_is_the_cluster_of_the_clients_share() {
+    let service = format!("{BACKUP}share = {{ sin = 50, fra = 50 }}\n");
+    let (healthy, failed) = (start_server(&service, &[]), start_server(&service, &[ClusterCondition::Down]));
+    let mut first_choices = BTreeSet::new();
+    for subnet in (0..64).map(|network| format!("18.{network}.0.0/24")) {
+        let cluster = |sim, label| answered_cluster(&resolve(sim, label, "A", &subnet)).unwrap();
+        first_choices.insert(cluster(&healthy, "play"));
+        assert_eq!(
+            cluster(&failed, "play") == cluster(&failed, "play-backup"),
+            cluster(&healthy, "play") == 0
+        );
+    }
+    assert_eq!(first_choices, [0, 1].into());
+}
+
+#[test]
+fn backup_names_do_not_change_which_typos_are_destructive() {
+    for (others, is_destructive) in [(3, true), (4, false)] {
+        let [old, new] = ["s", "typo"].map(|first| {
+            let service = |number| {
+                let name = if number == 0 { first } else { "s" };
+                format!("[service.{name}{number}]\ncheck = \"edge\"\nbackup = \"b{number}\"\n")
+            };
+            config_files(&(0..others).map(service).collect::<String>()).load().unwrap().plan
+        });
+        let removals =
+            RemovalBaseline::from_plan(&old).find_removals(&RemovalBaseline::from_plan(&new), &new);
+        assert_eq!(removals.destructive_summary().is_some(), is_destructive);
     }
 }
 

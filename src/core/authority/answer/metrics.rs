@@ -75,7 +75,7 @@ impl QueryTotals {
         QueryTotals { by_transport: groups, thread_counters: thread_counters.to_vec() }
     }
 
-    /// Omits zero counts, and the answers for backup names. Clients look those up in advance, so they are neither
+    /// Omits zero counts, and [backup answers](ChoiceReason::Backup). Clients look those up in advance, so they are neither
     /// demand nor rerouted traffic.
     pub fn steered_counts(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
         self.all_steered_counts().filter(|(_, reason, _)| *reason != ChoiceReason::Backup)

@@ -9,7 +9,7 @@ use super::query_tap::QueryTap;
 use super::rrl::{ResponseRateLimiter, SharedRateCounts};
 use super::transfer::ZoneTransfer;
 use crate::authority::plan::zones::ZoneCounterId;
-use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use crate::authority::plan::{ClientMapping, Plan, RouteRole, ServiceRoute};
 use crate::dns::wire::cookie::CookieStatus;
 use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::name::Name;
@@ -248,14 +248,17 @@ pub struct SteeringDecision {
 }
 
 impl SteeringDecision {
-    /// Counts every answer for a backup name as a backup answer, even if it equals the service's own.
+    /// A backup name returns the first choice if there is no other cluster. That is still a backup answer.
     pub(super) fn for_any_route(
         plan: &Plan,
         route: &ServiceRoute,
         mapping: &ClientMapping<'_>,
         choice: ClusterChoice,
     ) -> SteeringDecision {
-        let reason = if route.is_backup { ChoiceReason::Backup } else { choice.reason };
+        let reason = match (route.role, choice.reason) {
+            (RouteRole::Backup, ChoiceReason::First) => ChoiceReason::Backup,
+            (_, reason) => reason,
+        };
         SteeringDecision::new(plan, route, mapping, ClusterChoice { reason, ..choice })
     }
 

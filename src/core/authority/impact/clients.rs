@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::assignment::{ClientAssignment, assign_slot};
-use crate::authority::plan::ServiceRoute;
+use crate::authority::plan::{RouteRole, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, collect_name_groups, first_name_and_remainder};
 use crate::authority::snapshot::view::ServiceView;
@@ -43,7 +43,7 @@ pub fn select_monitored_queries<'s>(
 ) -> Vec<MonitoredQuery<'s>> {
     let is_exposed = |route: &&ServiceRoute| snapshot.plan.services[route.service.0 as usize].is_exposed;
     let (exposed, services) =
-        snapshot.plan.routes.iter().filter(|route| !route.is_backup).partition(is_exposed);
+        snapshot.plan.routes.iter().filter(|route| route.role != RouteRole::Backup).partition(is_exposed);
     let queries = select_queries_for_routes(snapshot, services, failed, resolver);
     if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }

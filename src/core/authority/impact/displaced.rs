@@ -186,25 +186,24 @@ pub struct DisplacedClients {
     pub lists: Vec<(u32, f64)>,
 }
 
+/// Which ranked lists to examine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AddressSpace {
+    Public,
+    /// The lists without any public address. Their clients have no share.
+    Private,
+}
+
 /// Finds all clients that do not get healthy nodes of their most preferred cluster, and reports where they go
 /// instead and why. Omits those outside the public address space.
 pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) -> Vec<DisplacedClients> {
-    find_displacements_in_lists(snapshot, client_groups, |share| share > 0.0)
+    find_displacements_in(AddressSpace::Public, snapshot, client_groups)
 }
 
-/// Private networks have a share of 0.
-pub(super) fn find_displacements_with_private_networks(
+pub(super) fn find_displacements_in(
+    space: AddressSpace,
     snapshot: &Snapshot,
     client_groups: &[ClientGroup],
-) -> Vec<DisplacedClients> {
-    find_displacements_in_lists(snapshot, client_groups, |_| true)
-}
-
-/// `includes` selects ranked lists by their share of the public address space.
-fn find_displacements_in_lists(
-    snapshot: &Snapshot,
-    client_groups: &[ClientGroup],
-    includes: fn(f64) -> bool,
 ) -> Vec<DisplacedClients> {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let clusters: Vec<ClusterNodeFlags> =
@@ -217,8 +216,9 @@ fn find_displacements_in_lists(
         let chooser = SlotAssigner::from_service(service);
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
             let share = list_address_share(policy_map, list_index);
+            let list_space = if share > 0.0 { AddressSpace::Public } else { AddressSpace::Private };
             let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
-            let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| includes(share)) else {
+            let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| list_space == space) else {
                 continue;
             };
             let clients = ListClients::new(service, (list, list_index), &clusters);
@@ -256,8 +256,8 @@ fn find_displacements_in_lists(
                 let slot_share = f64::from(slots.count_ones()) / f64::from(SLOTS);
                 displacement.share += share * slot_share;
                 displacement.lists.push((list_index, slot_share));
-                if let Some(ms) =
-                    added_cost_ms(list, ClientAssignment::Healthy(from), assignment).filter(|_| share > 0.0)
+                if let Some(ms) = added_cost_ms(list, ClientAssignment::Healthy(from), assignment)
+                    .filter(|_| space == AddressSpace::Public)
                 {
                     *cost += ms * share * slot_share;
                     displacement.added_ms = Some(*cost / displacement.share);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::displaced::{ClientGroup, DisplacementReason, find_displacements_with_private_networks};
+use super::displaced::{AddressSpace, ClientGroup, DisplacementReason, find_displacements_in};
 use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::Snapshot;
 use crate::steering::failover_load::NOTICEABLE_SHARE;
@@ -35,29 +35,37 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
     };
     let routes = snapshot.plan.distinct_routes().filter(|route| route.is_steering());
     let groups: Vec<ClientGroup> = routes.filter(has_partly_open_pool).map(ClientGroup::from_route).collect();
-    let diversions =
-        find_displacements_with_private_networks(snapshot, &groups).into_iter().filter_map(|clients| {
-            let (route, from) = (&groups[clients.client_group].route, clients.from);
-            let is_failover = match clients.reason {
-                DisplacementReason::Down
-                | DisplacementReason::Drill
-                | DisplacementReason::Short
-                | DisplacementReason::Failing
-                | DisplacementReason::Override
-                | DisplacementReason::HeldBack => true,
-                // Two limited clusters must not prolong each other's limits.
-                DisplacementReason::SlowStart => !snapshot.pool(from, route).pool.is_limited,
-                DisplacementReason::Unprobed
-                | DisplacementReason::Waiting
-                | DisplacementReason::Load
-                | DisplacementReason::Quality => return None,
-            };
-            let to = clients.to.filter(|to| *to != from)?;
-            let (kind, share) = (route.kind, clients.share);
-            let diversion =
-                Diversion { from, to, kind, is_failover, share, is_noticeable_by_address: share == 0.0 };
-            Some((clients.client_group, diversion))
-        });
+    let displaced = [AddressSpace::Public, AddressSpace::Private].into_iter().flat_map(|space| {
+        find_displacements_in(space, snapshot, &groups).into_iter().map(move |clients| (space, clients))
+    });
+    let diversions = displaced.filter_map(|(space, clients)| {
+        let (route, from) = (&groups[clients.client_group].route, clients.from);
+        let is_failover = match clients.reason {
+            DisplacementReason::Down
+            | DisplacementReason::Drill
+            | DisplacementReason::Short
+            | DisplacementReason::Failing
+            | DisplacementReason::Override
+            | DisplacementReason::HeldBack => true,
+            // Two limited clusters must not prolong each other's limits.
+            DisplacementReason::SlowStart => !snapshot.pool(from, route).pool.is_limited,
+            DisplacementReason::Unprobed
+            | DisplacementReason::Waiting
+            | DisplacementReason::Load
+            | DisplacementReason::Quality => return None,
+        };
+        let to = clients.to.filter(|to| *to != from)?;
+        let (kind, share) = (route.kind, clients.share);
+        let diversion = Diversion {
+            from,
+            to,
+            kind,
+            is_failover,
+            share,
+            is_noticeable_by_address: space == AddressSpace::Private,
+        };
+        Some((clients.client_group, diversion))
+    });
     let diversions: Vec<(usize, Diversion)> = diversions.collect();
     let mut failover_shares = BTreeMap::<_, f64>::new();
     for (group, diversion) in diversions.iter().filter(|(_, diversion)| diversion.is_failover) {

@@ -36,8 +36,10 @@ const LISTED_NAMES_MAX: usize = 3;
 /// A summary of what a configuration serves, used to detect destructive changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovalBaseline {
-    /// The services of each zone.
+    /// The services of each zone, including their backup names.
     pub services: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    backup_names: BTreeSet<Arc<str>>,
     /// The clusters that services use, with their IPv4 and IPv6 address counts. Hostnames count as addresses.
     pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
     /// The configured nodes of those clusters.
@@ -110,6 +112,7 @@ impl RemovalBaseline {
                 continue;
             }
             zones.entry(route.zone).or_default().extend(service.names().map(|name| name.to_string().into()));
+            baseline.backup_names.extend(service.backup.iter().map(|name| name.to_string().into()));
             used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
             used.extend(service.all_down.fallback_cluster());
         }
@@ -228,7 +231,10 @@ impl RemovalBaseline {
             let removed =
                 names.iter().filter(|name| remaining.is_none_or(|remaining| !remaining.contains(*name)));
             let removed: Vec<&Arc<str>> = removed.filter(|name| !is_answered(plan, name)).collect();
-            is_destructive |= is_destructive_share(removed.len(), names.len());
+            let is_primary = |name: &&Arc<str>| !self.backup_names.contains(*name);
+            let removed_primaries = removed.iter().copied().filter(is_primary).count();
+            is_destructive |= is_destructive_share(removed.len(), names.len())
+                || is_destructive_share(removed_primaries, names.iter().filter(is_primary).count());
             services.extend(removed.into_iter().cloned());
         }
         let mut destructive = Vec::new();

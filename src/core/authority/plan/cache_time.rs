@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Plan, RouteRole, ServiceRoute};
+use super::{Plan, RouteAnswer, ServiceRoute};
 use crate::dns::wire::qname::QueryName;
 use crate::health::check::{CheckKind, leaf_checks};
 use crate::topology::cluster::{CheckId, ClusterId};
@@ -17,7 +17,7 @@ impl ServiceRoute {
     /// service steers by CNAME, since the CNAME and its target's addresses can be cached one after the other.
     pub(crate) fn cache_time(&self) -> Duration {
         let ttl = Duration::from_secs(self.ttl_secs.into());
-        if self.role == RouteRole::Alias { 2 * ttl } else { ttl }
+        if self.answer == RouteAnswer::Alias { 2 * ttl } else { ttl }
     }
 }
 

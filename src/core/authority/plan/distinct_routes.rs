@@ -7,7 +7,7 @@ use super::{Plan, ServiceRoute};
 use crate::dns::zone::tree::RouteId;
 
 impl Plan {
-    /// Omits each route that has the same role, TTL and [choice of cluster](Plan::choice_key) as an earlier
+    /// Omits each route that has the same kind of answer, TTL and [choice of cluster](Plan::choice_key) as an earlier
     /// one. Includes all routes of dynamic zones.
     pub(crate) fn distinct_routes(&self) -> impl Iterator<Item = &ServiceRoute> {
         self.distinct_route_ids.iter().map(|id| self.route(*id))
@@ -18,7 +18,7 @@ impl Plan {
         // The role of a dynamic zone's route changes with the addresses that clusters register.
         let routes = self.routes.iter().zip(0..).filter(|(route, _)| {
             self.dynamic_config(route.zone).is_some()
-                || seen.insert((self.choice_key(route), route.role, route.ttl_secs))
+                || seen.insert((self.choice_key(route), route.answer, route.ttl_secs))
         });
         routes.map(|(_, index)| RouteId(index)).collect()
     }

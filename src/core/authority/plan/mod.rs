@@ -156,10 +156,8 @@ pub struct ServiceRoute {
     pub counter_offset: u32,
     /// A or AAAA.
     pub family: IpFamily,
-    /// What the route decides.
     pub role: RouteRole,
-    /// Whether the route answers the service's [backup name](Service::backup). It otherwise equals the service's own.
-    pub is_backup: bool,
+    pub answer: RouteAnswer,
     /// The route's map, as an index into [`Plan::maps`].
     pub map: u16,
     /// The route's kind of pool, as an index into [`Plan::pool_kinds`].
@@ -185,29 +183,36 @@ pub struct ChoiceKey {
     /// The same for the other address family.
     other_family: Option<(u16, u16)>,
     all_down: AllDownAction,
-    is_backup: bool,
+    role: RouteRole,
 }
 
 /// What a route decides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RouteRole {
-    /// The cluster whose addresses clients get.
-    Addresses,
-    /// The cluster that the CNAME points to, for a service that may have external targets.
-    Alias,
+    /// Where a service's traffic goes.
+    Steering,
+    /// The cluster for the service's [backup name](Service::backup). The route otherwise equals the service's own.
+    Backup,
     /// No cluster: the route belongs to a cluster's own name, or a CNAME has already chosen the cluster.
     Passive,
 }
 
+/// How a route's cluster appears in a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum RouteAnswer {
+    Addresses,
+    /// A CNAME, for a service that may have external targets.
+    Alias,
+}
+
 impl ServiceRoute {
-    /// Returns whether the route decides where a service's traffic goes, so that it counts for alerts, demand and
-    /// predictions. The route of a backup name does not; see also [`RouteRole::Passive`].
+    /// Only these routes count for alerts, demand and predictions.
     pub fn is_steering(&self) -> bool {
-        self.role != RouteRole::Passive && !self.is_backup
+        self.role == RouteRole::Steering
     }
 
     pub fn rtype_name(&self) -> &'static str {
-        if self.role == RouteRole::Alias { "CNAME" } else { self.family.rtype() }
+        if self.answer == RouteAnswer::Alias { "CNAME" } else { self.family.rtype() }
     }
 }
 
@@ -290,18 +295,13 @@ impl Plan {
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
-        ChoiceKey {
-            this_family: inputs(route),
-            other_family,
-            all_down: route.all_down,
-            is_backup: route.is_backup,
-        }
+        ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down, role: route.role }
     }
 
     /// Returns the name that `route` answers: the service's own, or its backup name.
     pub fn route_name(&self, route: &ServiceRoute) -> &Name {
         let service = &self.services[route.service.0 as usize];
-        service.backup.as_ref().filter(|_| route.is_backup).unwrap_or(&service.owner)
+        service.backup.as_ref().filter(|_| route.role == RouteRole::Backup).unwrap_or(&service.owner)
     }
 
     pub(crate) fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {

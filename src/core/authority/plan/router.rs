@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::input::PlanInput;
-use super::{PoolKind, RouteRole, RoutingMap, ServiceRoute};
+use super::{PoolKind, RouteAnswer, RouteRole, RoutingMap, ServiceRoute};
 use crate::steering::client::{LocatedNetworks, overlaps_unroutable};
 use crate::steering::compile::{PendingMap, PolicyMap};
 use crate::steering::map_sharing::{PolicyMapInput, share_tries};
@@ -134,11 +134,11 @@ impl RouteBuilder<'_> {
         let answers = if spread_answers > 1 { AnswerSize::fixed(1) } else { answers };
         let kind = PoolKind { check, answers, family, failback };
         let clusters = &self.policies[usize::from(service.policy.0)].clusters;
-        let role = match (has_external_target(clusters, service.all_down, self.inventory), family) {
-            _ if service.is_exposed => RouteRole::Passive,
-            (false, _) => RouteRole::Addresses,
-            (true, IpFamily::V4) => RouteRole::Alias,
-            (true, IpFamily::V6) => RouteRole::Passive,
+        let (role, answer) = match (has_external_target(clusters, service.all_down, self.inventory), family) {
+            _ if service.is_exposed => (RouteRole::Passive, RouteAnswer::Addresses),
+            (false, _) => (RouteRole::Steering, RouteAnswer::Addresses),
+            (true, IpFamily::V4) => (RouteRole::Steering, RouteAnswer::Alias),
+            (true, IpFamily::V6) => (RouteRole::Passive, RouteAnswer::Addresses),
         };
         Some(ServiceRoute {
             service: id,
@@ -146,7 +146,7 @@ impl RouteBuilder<'_> {
             counter_offset: 0,
             family,
             role,
-            is_backup: false,
+            answer,
             kind: find_or_push(&mut self.pool_kinds, kind),
             group: super::NO_GROUP,
             ttl_secs: service.ttl_secs,

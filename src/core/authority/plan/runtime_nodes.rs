@@ -38,7 +38,7 @@ impl Plan {
             // A family without any node has no clients, and so no outage.
             let candidates = &self.maps[usize::from(route.map)].candidates;
             let has_nodes = candidates.iter().any(|id| plan.inventory.cluster(*id).has_family(route.family));
-            route.role = if has_nodes { RouteRole::Addresses } else { RouteRole::Passive };
+            route.role = if has_nodes { RouteRole::Steering } else { RouteRole::Passive };
             route.group = NO_GROUP;
         }
         plan.groups = build_service_groups(

@@ -15,7 +15,7 @@ use crate::steering::service::{Service, ServiceId, generate_cluster_name};
 use crate::steering::svcb_srv::{BindingRecords, ServiceBinding};
 use crate::topology::cluster::{ClusterId, IpFamily};
 
-use super::{ComputedAnswer, RouteRole, ServiceRoute};
+use super::{ComputedAnswer, RouteAnswer, RouteRole, ServiceRoute};
 
 /// A service's HTTPS, SVCB or SRV answer at one name.
 #[derive(Clone, Debug)]
@@ -89,43 +89,29 @@ impl ServiceCompiler<'_> {
             (owner, rtype, BindingAnswer { binding, routes, zone, origin, home_cluster: None })
         };
         let bindings: Vec<_> = bindings.into_iter().map(make_binding).collect();
-        let mut names = match routes {
-            [Some(a), aaaa] if self.routes[a.0 as usize].role == RouteRole::Alias => {
+        let names = match routes {
+            [Some(a), aaaa] if self.routes[a.0 as usize].answer == RouteAnswer::Alias => {
                 self.build_alias_names(&service, origin, [Some(a), aaaa], a, bindings)
             }
             _ => self.build_address_names(&service, routes, bindings),
         };
-        names.extend(
-            service.backup.as_ref().map(|backup| self.build_backup_name(backup, service.ttl_secs, routes)),
-        );
         self.services.push(service);
         names
     }
 
-    /// Copies the service's `routes`. Call this directly after building the service's own names.
-    fn build_backup_name(
-        &mut self,
-        owner: &Name,
-        ttl_secs: u32,
-        routes: [Option<RouteId>; 2],
-    ) -> SteeredName {
-        let mut name = SteeredName { owner: owner.clone(), ttl_secs, types: Vec::new(), alias: None };
-        for (rtype, primary) in [rtype::A, rtype::AAAA].into_iter().zip(routes) {
-            let Some(primary) = primary.map(|id| self.routes[id.0 as usize]) else { continue };
-            let route = RouteId(self.routes.len() as u32);
-            self.routes.push(ServiceRoute { is_backup: true, ..primary });
-            // The backup name's CNAME has the same targets as the service's.
-            if let (RouteRole::Alias, Some(ComputedAnswer::Alias(alias))) =
-                (primary.role, self.computed_answers.last())
-            {
-                let alias = ServiceAlias { route, ..alias.clone() };
-                name.alias = Some(self.add_computed_answer(ComputedAnswer::Alias(alias)));
-                break;
-            }
-            let answer = ComputedAnswer::MultiCluster(MultiClusterAnswer { route, home_cluster: None });
-            name.types.push((rtype, self.add_computed_answer(answer)));
-        }
-        name
+    fn add_backup_route(&mut self, primary: RouteId) -> RouteId {
+        self.routes.push(ServiceRoute { role: RouteRole::Backup, ..self.routes[primary.0 as usize] });
+        RouteId(self.routes.len() as u32 - 1)
+    }
+
+    /// `routes` are those of the service's own name.
+    fn build_backup_name(&mut self, service: &Service, routes: [Option<RouteId>; 2]) -> Option<SteeredName> {
+        let owner = service.backup.clone()?;
+        let types = [rtype::A, rtype::AAAA].into_iter().zip(routes).filter_map(|(rtype, primary)| {
+            let answer = MultiClusterAnswer { route: self.add_backup_route(primary?), home_cluster: None };
+            Some((rtype, self.add_computed_answer(ComputedAnswer::MultiCluster(answer))))
+        });
+        Some(SteeredName { owner, ttl_secs: service.ttl_secs, types: types.collect(), alias: None })
     }
 
     fn add_computed_answer(&mut self, answer: ComputedAnswer) -> SteeredKind {
@@ -161,10 +147,13 @@ impl ServiceCompiler<'_> {
             SteeredName { owner, ttl_secs: service.ttl_secs, types, alias: None }
         });
         let binding_names: Vec<_> = answer.collect();
-        std::iter::once(service_name).chain(binding_names).collect()
+        std::iter::once(service_name)
+            .chain(binding_names)
+            .chain(self.build_backup_name(service, routes))
+            .collect()
     }
 
-    /// Builds the CNAME at the service's own name, and a generated name for each cluster that has its own
+    /// Builds the CNAMEs at the service's names, and a generated name for each cluster that has its own
     /// nodes. `routes` are for IPv4 and IPv6, and `route` for the CNAME.
     fn build_alias_names(
         &mut self,
@@ -202,9 +191,12 @@ impl ServiceCompiler<'_> {
             targets.push((id, generated_name.clone()));
             names.push(SteeredName { owner: generated_name, ttl_secs, types, alias: None });
         }
-        let alias = ServiceAlias { route, aaaa: routes[1], targets: targets.into() };
-        let alias = Some(self.add_computed_answer(ComputedAnswer::Alias(alias)));
-        names.push(SteeredName { owner: owner.clone(), ttl_secs, types: Vec::new(), alias });
+        let backup = service.backup.as_ref().map(|backup| (backup, self.add_backup_route(route)));
+        for (owner, route) in [(owner, route)].into_iter().chain(backup) {
+            let alias = ServiceAlias { route, aaaa: routes[1], targets: targets.as_slice().into() };
+            let alias = Some(self.add_computed_answer(ComputedAnswer::Alias(alias)));
+            names.push(SteeredName { owner: owner.clone(), ttl_secs, types: Vec::new(), alias });
+        }
         names
     }
 }

@@ -360,7 +360,7 @@ impl Publisher {
         let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
         let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
         let spare_capacity =
-            SpareCapacity { inventory: &self.plan.inventory, pools: &self.pools, reranking: &self.reranking };
+            SpareCapacity { plan: &self.plan, pools: &self.pools, reranking: &self.reranking };
         let input = PoolInputs {
             plan,
             health_table: health,

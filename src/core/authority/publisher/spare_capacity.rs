@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot};
 use crate::steering::choose::PoolStatus;
 use crate::steering::rerank::RankAdjustments;
-use crate::topology::cluster::{ClusterId, Inventory};
+use crate::topology::cluster::ClusterId;
 
 /// All clients must fit within this fraction of the other clusters' capacity.
 const UTILIZATION_MAX: f64 = 0.9;
@@ -17,37 +18,43 @@ const UTILIZATION_MAX_AFTER_TAKEOVER: f64 = 1.0;
 /// The state and load of all clusters, for checking spare capacity.
 #[derive(Clone, Copy)]
 pub(super) struct SpareCapacity<'p> {
-    pub(super) inventory: &'p Inventory,
+    pub(super) plan: &'p Plan,
     pub(super) pools: &'p [Arc<ClusterPools>],
     pub(super) reranking: &'p RankAdjustments,
 }
 
 impl SpareCapacity<'_> {
-    /// At least one other cluster must be healthy and in rotation and, if nodes report load, the healthy
-    /// clusters together must have capacity for all clients. `kind` is the index of the pools to consider.
+    /// Considers the services that use the cluster's pool with the index `kind`, and have another healthy cluster.
+    /// There must be one, and each must have capacity for its clients.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
-        let is_healthy = |pool: &PoolSnapshot| {
-            pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing
+        let is_alternative = |other: &ClusterId| {
+            *other != id
+                && self.pool(*other, kind).is_some_and(|pool| {
+                    pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing
+                })
         };
-        // Dynamic addresses serve different names from static nodes, and do not report load.
-        let is_dynamic = |index: usize| self.inventory.clusters[index].writer.is_some();
-        let id = usize::from(id.0);
-        let others = self.pools.iter().enumerate().filter(|(index, pools)| {
-            *index != id
-                && is_dynamic(*index) == is_dynamic(id)
-                && pools.pools.get(kind).is_some_and(is_healthy)
-        });
-        let others: Vec<usize> = others.map(|(index, _)| index).collect();
-        let shares = &self.reranking.cluster_balances;
-        if is_dynamic(id) || !shares.iter().any(|share| share.is_load_known) {
-            // No cluster reports load, so the others take over the clients, as they do when nodes go down.
-            return !others.is_empty();
-        }
-        let capacity: f64 = others.iter().filter_map(|index| Some(shares.get(*index)?.capacity)).sum();
-        let pool = self.pools.get(id).and_then(|pools| pools.pools.get(kind));
-        let has_taken_over = pool.is_some_and(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0);
+        let has_taken_over =
+            self.pool(id, kind).is_some_and(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0);
         let limit = if has_taken_over { UTILIZATION_MAX_AFTER_TAKEOVER } else { UTILIZATION_MAX };
-        shares.iter().map(|share| share.assigned).sum::<f64>() <= limit * capacity
+        let balance = |id: &ClusterId| self.reranking.cluster_balances.get(usize::from(id.0));
+        let has_capacity = |group: &ServiceGroup| {
+            let all = || group.candidates.iter().filter_map(balance);
+            let alternatives = group.candidates.iter().filter(|id| is_alternative(id)).filter_map(balance);
+            // Without load reports, the others take over the clients, as they do when nodes go down.
+            !all().any(|cluster| cluster.is_load_known)
+                || all().map(|cluster| cluster.assigned).sum::<f64>()
+                    <= limit * alternatives.map(|cluster| cluster.capacity).sum::<f64>()
+        };
+        let groups = self.plan.groups.iter().filter(|group| {
+            usize::from(group.kind) == kind
+                && group.candidates.contains(&id)
+                && group.candidates.iter().any(is_alternative)
+        });
+        groups.map(has_capacity).reduce(|all, one| all && one).unwrap_or(false)
+    }
+
+    fn pool(&self, id: ClusterId, kind: usize) -> Option<&PoolSnapshot> {
+        self.pools.get(usize::from(id.0))?.pools.get(kind)
     }
 }
 

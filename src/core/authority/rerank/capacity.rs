@@ -1,6 +1,6 @@
 //! Computes how much of each cluster's capacity is available, and aggregates the load that its nodes report.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,14 @@ use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, IpFamily, Node};
 
+/// The utilization at which a cluster counts as overloaded. Load balancing corrects a small excess within a
+/// minute.
+const OVERLOAD_THRESHOLD: f64 = 1.2;
+
 /// A cluster's capacity, and the available fraction of it.
 pub(super) struct ClusterAvailability {
     /// The available fraction of each node's capacity, 0 to 1.
-    nodes: Vec<f64>,
+    pub(super) nodes: Vec<f64>,
     /// The cluster's `capacity`, or `capacity_per_node` times the number of nodes that have been up. `None`
     /// if neither key is set.
     pub(super) nominal_capacity: Option<f64>,
@@ -144,18 +148,35 @@ fn compute_node_availability(
     sums.into_iter().zip(&cluster.nodes).map(to_fractions).collect()
 }
 
+/// Considers the nodes in rotation. One in slow start counts with its full capacity.
+pub(super) fn find_overloads(
+    snapshot: &Snapshot,
+    loads: &[ReportedLoad],
+    now: Instant,
+) -> BTreeMap<Arc<str>, f64> {
+    let in_rotation = |cluster: usize, node: usize| {
+        f64::from(snapshot.pools[cluster].pools.iter().any(|pool| pool.slots[node] > 0))
+    };
+    let reports = aggregate_load_reports(&snapshot.plan, in_rotation, loads, now);
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(reports);
+    clusters
+        .filter_map(|(cluster, report)| Some((Arc::clone(&cluster.key), report?.utilization)))
+        .filter(|(_, utilization)| *utilization >= OVERLOAD_THRESHOLD)
+        .collect()
+}
+
 /// Aggregates node load reports into one report per cluster, weighted by node weight. Uses the newest report
-/// of each node.
+/// of each node. `availability` takes the indexes of a cluster and a node, and returns a fraction of its capacity.
 ///
-/// Ignores unavailable nodes and reports that are out of range or older than `expiry`. Nodes without a report
+/// Ignores unavailable nodes and reports that are out of range or have expired. Nodes without a report
 /// are assumed to be as busy as the reporting nodes of their cluster.
 pub(super) fn aggregate_load_reports(
     plan: &Plan,
-    availability: &[ClusterAvailability],
+    availability: impl Fn(usize, usize) -> f64,
     loads: &[ReportedLoad],
-    expiry: Duration,
     now: Instant,
 ) -> Vec<Option<UtilizationReport>> {
+    let expiry = plan.balance.unwrap_or_default().report_expiry;
     let age = |load: &ReportedLoad| now.saturating_duration_since(load.reported_at);
     let mut newest: HashMap<(&str, &str), &ReportedLoad> = HashMap::new();
     for load in
@@ -166,12 +187,12 @@ pub(super) fn aggregate_load_reports(
             *last = load;
         }
     }
-    let aggregate = |(cluster, availability): (&Cluster, &ClusterAvailability)| {
+    let aggregate = |(index, cluster): (usize, &Cluster)| {
         let (mut used, mut capacity, mut oldest) = (0.0, 0.0, Duration::ZERO);
-        for (node, availability) in
-            cluster.nodes.iter().zip(&availability.nodes).filter(|(_, availability)| **availability > 0.0)
-        {
-            if let Some(load) = newest.get(&(&*cluster.key, &*node.key)) {
+        for (position, node) in cluster.nodes.iter().enumerate() {
+            let Some(load) = newest.get(&(&*cluster.key, &*node.key)) else { continue };
+            let availability = availability(index, position);
+            if availability > 0.0 {
                 used += load.used * f64::from(node.weight);
                 capacity += availability * f64::from(node.weight);
                 oldest = oldest.max(age(load));
@@ -180,5 +201,5 @@ pub(super) fn aggregate_load_reports(
         (capacity > 0.0)
             .then(|| UtilizationReport { utilization: (used / capacity).min(UTILIZATION_MAX), age: oldest })
     };
-    plan.inventory.clusters.iter().zip(availability).map(aggregate).collect()
+    plan.inventory.clusters.iter().enumerate().map(aggregate).collect()
 }

@@ -188,7 +188,13 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         }
         _ => (Vec::new(), 0.0),
     };
-    RankAdjustments { groups, cluster_balances: shares, shortage: short, ..remapped }
+    RankAdjustments {
+        groups,
+        cluster_balances: shares,
+        shortage: short,
+        overloads: reranking.overloads.clone(),
+        ..remapped
+    }
 }
 
 impl PlanRemap {

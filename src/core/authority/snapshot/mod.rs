@@ -19,7 +19,7 @@ use crate::authority::dynamic::DynamicZones;
 use crate::authority::dynamic::nodes::NodeSet;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::input::GitCommit;
-use crate::authority::plan::{ClientMapping, Plan, RouteRole, ServiceRoute};
+use crate::authority::plan::{ClientMapping, Plan, RouteAnswer, RouteRole, ServiceRoute};
 use crate::base::time::CurrentTime;
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::zone::acme_challenge::ChallengeStore;
@@ -348,7 +348,7 @@ impl Snapshot {
     ) -> Result<ClusterChoice, NoClusterReason> {
         let primary = self.choose_primary_cluster(pools, route, mapping)?;
         // After a total outage, the first cluster to recover must not get all clients through the backup name.
-        if !route.is_backup || self.recovering.get(usize::from(route.group)) == Some(&true) {
+        if route.role != RouteRole::Backup || self.recovering.get(usize::from(route.group)) == Some(&true) {
             return Ok(primary);
         }
         let ((list, first), fallback) =
@@ -402,7 +402,7 @@ impl Snapshot {
         let outage = OutageContext { snapshot: self, route, nodes, ranked, list, pool };
         match normal_choice {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
-            None if route.role == RouteRole::Alias => outage.choose_for_alias(),
+            None if route.answer == RouteAnswer::Alias => outage.choose_for_alias(),
             None => outage.choose_for_addresses(),
         }
     }

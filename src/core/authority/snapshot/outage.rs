@@ -10,7 +10,7 @@
 use super::Snapshot;
 use super::view::ServiceView;
 use crate::authority::dynamic::nodes::NodeSet;
-use crate::authority::plan::{RouteRole, ServiceRoute};
+use crate::authority::plan::{RouteAnswer, ServiceRoute};
 use crate::steering::choose::{
     ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus, choose_last_resort,
 };
@@ -91,7 +91,7 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
     /// Returns the choice of `all_down` while the first clusters to recover wait for the others, or `None` if
     /// the normal choice applies.
     pub(super) fn choice_during_recovery(&self) -> Option<ClusterChoice> {
-        let always_fails_open = self.route.family == IpFamily::V4 && self.route.role != RouteRole::Alias;
+        let always_fails_open = self.route.family == IpFamily::V4 && self.route.answer != RouteAnswer::Alias;
         let is_waiting =
             self.is_recovering(self.route) && (always_fails_open || !self.policy_works_in_other_family());
         if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }

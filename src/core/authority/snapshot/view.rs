@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::{ClusterPools, Snapshot};
 use crate::authority::dynamic::name_entry::NameEntry;
 use crate::authority::dynamic::nodes::NodeSet;
-use crate::authority::plan::{ClientMapping, ServiceRoute};
+use crate::authority::plan::{ClientMapping, RouteRole, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::steering::address_sets::AddressSet;
@@ -163,9 +163,9 @@ impl<'s> ServiceView<'s> {
         pools: &[Arc<ClusterPools>],
         mapping: &ClientMapping<'_>,
     ) -> Result<ClusterChoice, NoClusterReason> {
-        match self.route.is_backup {
-            true => self.snapshot.choose_cluster_in_pools(pools, self.route, mapping),
-            false => self.choose_primary_cluster(pools, mapping),
+        match self.route.role {
+            RouteRole::Backup => self.snapshot.choose_cluster_in_pools(pools, self.route, mapping),
+            RouteRole::Steering | RouteRole::Passive => self.choose_primary_cluster(pools, mapping),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests that a failover does not overload the clusters that survive. `-- --nocapture` prints the figures in
 //! benches/README.md, and `STEERDNS_LONG=1` runs ten times as many seeds.
 
+mod backup_name;
 mod limits;
 mod ordinary;
 mod simulation;

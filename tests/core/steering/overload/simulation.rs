@@ -11,13 +11,16 @@ use steerdns_config::init::{CommentLanguage, InitCluster, InitConfig, input};
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
+use steerdns_core::health::quality::ReportedLoad;
 use steerdns_core::health::quorum::{ClusterVotes, Quorum, QuorumPeer, VotesByCluster, fingerprint_targets};
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
 use steerdns_core::health::shared_details::{ClusterDetails, DetailsByCluster};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::steering::choose::ChoiceReason;
 use steerdns_core::steering::failover_load::AnswersByPool;
 use steerdns_core::topology::cluster::OverrideKind;
 
@@ -65,6 +68,8 @@ pub(super) enum NodeModel {
     Cliff,
     /// Responds in 600 ms from 10% load, and not at all beyond 100%.
     SlowPage,
+    /// Responds in 3 ms at any load, so only its load reports show an overload.
+    AlwaysFast,
 }
 
 struct Node {
@@ -78,6 +83,7 @@ struct Node {
 
 struct Viewer {
     home: usize,
+    subnet: String,
     query: TestQuery,
     node: Option<usize>,
     /// The tick, modulo the interval, at which the viewer reconnects.
@@ -92,6 +98,7 @@ struct Nameserver {
     name: Arc<str>,
     publisher: Publisher,
     scheduler: ProbeScheduler,
+    reranker: Reranker,
     snapshot: Snapshot,
     probes: Vec<(Instant, ProbeId, ProbeResult)>,
     answers: AnswersByPool,
@@ -203,6 +210,7 @@ impl OverloadSimulation {
                 viewers.push(Viewer {
                     home: cluster,
                     query: TestQuery::new("play.live.example.com.", "A").with_subnet(&subnet),
+                    subnet,
                     node: Some(node),
                     phase: rng.next_u64_below(RECONNECT_TICKS),
                     cached: vec![node],
@@ -215,6 +223,7 @@ impl OverloadSimulation {
             name: format!("ns{number}").into(),
             publisher: Publisher::new(Arc::clone(plan), &[], now),
             scheduler: ProbeScheduler::new(now),
+            reranker: Reranker::default(),
             snapshot: Snapshot::default(),
             probes: Vec::new(),
             answers: AnswersByPool::new(),
@@ -261,6 +270,35 @@ impl OverloadSimulation {
     pub(super) fn start_with_cold_caches(&mut self, cluster: usize) {
         let now = self.now;
         self.select(cluster, None).for_each(|node| (node.is_running, node.cold_since) = (true, Some(now)));
+    }
+
+    /// Makes a cluster's nearest viewers use `name` once their cached answers expire.
+    pub(super) fn switch_name(&mut self, cluster: usize, name: &str) {
+        for viewer in self.viewers.iter_mut().filter(|viewer| viewer.home == cluster) {
+            viewer.query = TestQuery::new(name, "A").with_subnet(&viewer.subnet);
+        }
+    }
+
+    /// Reports each running node's load to the nameservers, and returns the loads.
+    pub(super) fn report_loads(&mut self) -> Vec<f64> {
+        let plan = Arc::clone(&self.servers[0].snapshot.plan);
+        let reports = plan.targets.iter().map(|target| &target.spec.key).filter_map(|key| {
+            let index = self.find_node(key.address);
+            let (cluster, node) = (Arc::clone(&key.cluster), Arc::clone(&key.node));
+            self.nodes[index].is_running.then(|| ReportedLoad {
+                cluster,
+                node,
+                used: self.load(index),
+                reported_at: self.now,
+            })
+        });
+        let measurements = RerankMeasurements { loads: reports.collect(), ..RerankMeasurements::default() };
+        for server in &mut self.servers {
+            let adjustments =
+                Arc::new(server.reranker.rerank_lists(&server.snapshot, &measurements, self.now));
+            server.publisher.handle_event(PublisherEvent::Reranked(Arc::clone(&plan), adjustments), self.now);
+        }
+        measurements.loads.iter().map(|load| load.used).collect()
     }
 
     pub(super) fn drain(&mut self, cluster: &str, duration: Duration) {
@@ -331,6 +369,7 @@ impl OverloadSimulation {
             return (Duration::ZERO, ProbeResult::Failed(FailureCause::refused("connect")));
         }
         let extra_secs = match (self.model, self.load(node)) {
+            (NodeModel::AlwaysFast, _) => 0.0,
             (NodeModel::Gradual, load) => (load - 0.6).max(0.0) / 0.4 * 1.997,
             (NodeModel::SlowPage, load @ ..=1.0) => (6.0 * load).min(0.6),
             (NodeModel::Cliff | NodeModel::SlowPage, load) => f64::from(u8::from(load > 1.0)) * 60.0,
@@ -426,7 +465,7 @@ impl OverloadSimulation {
                     .answers
                     .entry((Arc::clone(key), Some("play".into())))
                     .or_default()
-                    .add(decision.reason, 1);
+                    .add(decision.reason, u64::from(decision.reason != ChoiceReason::Backup));
                 viewer.cached = response.addresses().into_iter().map(|ip| self.find_node(ip)).collect();
                 viewer.expires_at = self.now + Duration::from_secs(response.message.answers[0].ttl.into());
             }

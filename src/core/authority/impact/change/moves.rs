@@ -42,18 +42,18 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
                 maps: [old.map, new.map],
                 assignments,
                 spread,
-                is_backup: old.is_backup && new.is_backup,
+                // A service that becomes a backup name does move its clients.
+                role: if old.is_steering() { old.role } else { new.role },
             })
             .or_insert((new, BTreeMap::new()));
         services.1.entry(name.to_string()).or_default().push(new.rtype_name());
     }
     let moves = groups.into_iter().flat_map(
         |(
-            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, is_backup },
+            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, role },
             (route, services),
         )| {
-            // A service that becomes a backup name does move its clients.
-            let route = &ServiceRoute { is_backup, ..*route };
+            let route = &ServiceRoute { role, ..*route };
             let [old, new] = [(before, maps[0]), (after, maps[1])]
                 .map(|(side, map)| &side.snapshot.plan.maps[usize::from(map)]);
             let has_same_split = old.policy_map.split == new.policy_map.split;
@@ -146,7 +146,7 @@ impl DiffSide<'_> {
 /// each list, and `spread_answers`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MoveGroupKey {
-    is_backup: bool,
+    role: RouteRole,
     maps: [u16; 2],
     assignments: [Rc<[ListAnswer]>; 2],
     spread: SpreadChange,
@@ -480,7 +480,7 @@ fn summarize_flows(
         shares_before: BTreeMap::new(),
         because: None,
         spread_answers: None,
-        is_backup: route.is_backup,
+        is_backup: route.role == RouteRole::Backup,
     }
 }
 
