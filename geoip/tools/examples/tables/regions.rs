@@ -1,8 +1,10 @@
 //! Generates the region table, in the format that `src/core/topology/geo/region_table.rs` reads.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
+use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::region_table::{self, SAME_AS_SECOND_LAST, SAME_COUNTRY, UNKNOWN};
 
 use crate::clustering::{RegionSet, TableRegion, group_into_regions};
@@ -15,6 +17,9 @@ const FIRST_RUN_COST: f64 = 300.0;
 /// The factor by which the run cost grows while the table is too large, and the maximum number of attempts.
 const RUN_COST_STEP: f64 = 1.1;
 const ATTEMPTS_MAX: usize = 50;
+const RESOLVER_NETWORKS: &str = include_str!("../../../resolver_networks.txt");
+/// The weight of a range in those networks, which no saving in size outweighs.
+const RESOLVER_WEIGHT: f64 = 1e6;
 
 #[derive(clap::Args)]
 pub struct RegionsOptions {
@@ -55,7 +60,7 @@ pub fn generate_table(options: &RegionsOptions) -> anyhow::Result<()> {
         let is_located = ranges.iter().any(|range| locations[range.location as usize].country.is_some());
         ensure!(is_located, "no {family} locations found; pass a City database for each address family");
     }
-    let weights: [Vec<f64>; 2] =
+    let mut weights: [Vec<f64>; 2] =
         [ranges[0].iter().map(weight_v4).collect(), ranges[1].iter().map(weight_v6).collect()];
     let mut shares = vec![0.0; locations.len()];
     let total: f64 = weights.iter().flatten().sum();
@@ -63,6 +68,7 @@ pub fn generate_table(options: &RegionsOptions) -> anyhow::Result<()> {
         shares[range.location as usize] += weight / total;
     }
     let regions = group_into_regions(locations, &shares);
+    raise_resolver_weights(RESOLVER_NETWORKS, &ranges, &mut weights)?;
     let attribution = [
         ("licence", &*options.license),
         ("copyright", &options.copyright),
@@ -105,6 +111,26 @@ fn weight_v4(range: &LocatedRange) -> f64 {
 /// IPv4 /24, and ranges wider than a /24 weigh the same as a /24.
 fn weight_v6(range: &LocatedRange) -> f64 {
     (range.len.min(1 << 32) as f64 / 65536.0).powf(0.2)
+}
+
+/// `networks` has a prefix or a comment on each line.
+fn raise_resolver_weights(
+    networks: &str,
+    ranges: &[Vec<LocatedRange>; 2],
+    weights: &mut [Vec<f64>; 2],
+) -> anyhow::Result<()> {
+    for line in networks.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let prefix = Prefix::parse(line).with_context(|| format!("invalid resolver network `{line}`"))?;
+        let (family, start, unit_len) = match prefix.address() {
+            IpAddr::V4(address) => (0, u64::from(address.to_bits() >> 8), 24_u8),
+            IpAddr::V6(address) => (1, (address.to_bits() >> 72) as u64, 56),
+        };
+        let end = start + (1 << unit_len.saturating_sub(prefix.prefix_len()));
+        let first = ranges[family].partition_point(|range| range.start + range.len <= start);
+        weights[family][first..ranges[family].partition_point(|range| range.start < end)]
+            .fill(RESOLVER_WEIGHT);
+    }
+    Ok(())
 }
 
 /// Encodes the region list and the runs of both families as a sequence of compressed frames.
@@ -175,6 +201,15 @@ mod tests {
 
     use super::*;
     use crate::clustering::CartesianPoint;
+
+    #[test]
+    fn only_ranges_that_overlap_a_resolver_network_gain_weight() {
+        let family = [0, 255, 300, 512].map(|start| LocatedRange { start, len: 2, location: 0 }).to_vec();
+        let mut weights = [vec![1.0; 4], vec![1.0; 4]];
+        raise_resolver_weights("# a\n0.1.0.0/16\n\n0:0:1::/48", &[family.clone(), family], &mut weights)
+            .unwrap();
+        assert_eq!(weights, [[1.0, RESOLVER_WEIGHT, RESOLVER_WEIGHT, 1.0]; 2]);
+    }
 
     #[test]
     fn encoded_table_round_trips() {

@@ -83,6 +83,7 @@ impl SourceData {
             prefix: Prefix::parse(prefix).expect("a valid prefix"),
             country: None,
             subdivision: None,
+            city: None,
         });
         let unrouted = Geofeed { name: "RFC 6890".into(), entries: entries.to_vec(), skipped_lines: 0 };
         Ok(SourceData {
