@@ -1,7 +1,7 @@
 //! Parses geofeeds (RFC 8805): `prefix,country,region,city,postal code` lines that networks publish about
 //! themselves.
 //!
-//! City and postal code are ignored, because they give no coordinates. Fields after the fifth are ignored,
+//! Unknown cities and postal codes are ignored, because they give no coordinates. So are fields after the fifth,
 //! because later versions of the format may add some (§2.1.3).
 //!
 //! Most geofeeds come from third parties, so an invalid line is skipped with a warning and the rest is used.
@@ -19,10 +19,10 @@ use crate::tables::csv::{CsvDiagnostics, CsvField, CsvLine, data_lines};
 use crate::text::geo_codes::parse_country_lenient;
 use crate::text::wording::format_value;
 use steerdns_core::base::text::format_and_more;
-use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::geofeed::{Geofeed, GeofeedEntry};
 use steerdns_core::topology::geo::location::{Country, Prefix, Subdivision};
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
+use steerdns_core::topology::geo::{countries, places};
 
 /// The code for an unknown country, equivalent to an empty field (RFC 8805 §2.1.2).
 const UNKNOWN_COUNTRY: &str = "ZZ";
@@ -94,10 +94,10 @@ impl GeofeedParser<'_> {
         self.diagnostics.count_skipped_line();
     }
 
-    /// Warns about a duplicate prefix (RFC 8805 §2.1.3), unless `entry` equals the earlier one at
+    /// Warns about a duplicate prefix (RFC 8805 §2.1.3), unless only its city differs from the entry at
     /// `first_index`. The first entry wins.
     fn report_duplicate(&mut self, entry: &GeofeedEntry, prefix: &CsvField<'_>, first_index: usize) {
-        if self.entries[first_index] == *entry {
+        if (GeofeedEntry { city: entry.city, ..self.entries[first_index] }) == *entry {
             return;
         }
         let describe = || {
@@ -176,7 +176,8 @@ impl GeofeedParser<'_> {
                 (message, None)
             });
         }
-        Some(GeofeedEntry { prefix, country, subdivision })
+        let city = city.and_then(|city| places::find_city_in(&city.text, country?, subdivision));
+        Some(GeofeedEntry { prefix, country, subdivision, city })
     }
 
     /// Parses an address, or a prefix with no host bits set (RFC 8805 §2.1.1.1).
@@ -280,6 +281,7 @@ mod tests {
             prefix: Prefix::parse(prefix).unwrap(),
             country: Country::parse(country),
             subdivision: Subdivision::parse(region),
+            city: None,
         }
     }
 
@@ -327,7 +329,25 @@ mod tests {
         let (geofeed, diagnostics) =
             parse_text("\u{feff} 192.0.2.0/24 ,\"us\", us-dc ,\"Washington, \"\"D.C.\"\"\",,new,fields\n");
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
-        assert_eq!(geofeed.entries, [entry("192.0.2.0/24", "US", "US-DC")]);
+        let city = places::find_place("Washington, DC").city();
+        assert_eq!(geofeed.entries, [GeofeedEntry { city, ..entry("192.0.2.0/24", "US", "US-DC") }]);
+    }
+
+    #[test]
+    fn city_counts_only_in_its_own_country_and_subdivision() {
+        for (location, expected) in [
+            ("VN,VN-SG,Ho Chi Minh City", Some("sgn")),
+            ("br,,SÃO PAULO", Some("gru")),
+            ("US,US-OR,Portland", Some("pdx")),
+            ("US,US-ME,Portland", None),
+            ("US,,Paris", None),
+            ("DE,,Frankfurt (Oder)", None),
+        ] {
+            let (geofeed, diagnostics) =
+                parse_text(&format!("192.0.2.0/24,{location},\n192.0.2.0/24,{location}x,"));
+            assert_eq!(geofeed.entries[0].city.map(|city| city.airport_code()), expected, "{location}");
+            assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        }
     }
 
     #[test]

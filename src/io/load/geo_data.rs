@@ -203,7 +203,11 @@ impl GeoData {
 }
 
 impl LoadedGeofeed {
-    fn parse(file: FileChecksum, bytes: Vec<u8>, diagnostics: &mut Vec<Diagnostic>) -> LoadedGeofeed {
+    pub(super) fn parse(
+        file: FileChecksum,
+        bytes: Vec<u8>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> LoadedGeofeed {
         let source = SourceFile { path: file.path.to_string_lossy().into(), text: csv::decode_text(bytes) };
         let (feed, warnings) = steerdns_config::tables::geofeed::parse_geofeed(&Arc::new(source));
         let prefixes = feed.entries.iter().map(|entry| entry.prefix);
@@ -345,7 +349,7 @@ impl ActiveGeoSources {
 }
 
 impl FileChecksum {
-    fn new(path: &Path, bytes: &[u8]) -> FileChecksum {
+    pub(super) fn new(path: &Path, bytes: &[u8]) -> FileChecksum {
         FileChecksum {
             path: path.to_owned(),
             checksum: FileChecksum::pack_checksum(crc32fast::hash(bytes), bytes.len()),

@@ -250,7 +250,9 @@ pub(super) fn geo_fingerprint(databases: &[CachedDatabaseInfo], geo_data: &GeoDa
     let mut hasher = SipHasher13::new();
     let builtin = geo_data.builtin.map(BuiltinTable::fingerprint);
     let databases: Vec<u64> = databases.iter().map(|database| database.read.checksum).collect();
-    let geofeeds: Vec<u64> = geo_data.geofeeds.iter().map(|feed| feed.file.checksum).collect();
+    // A release that recognizes other cities gets other locations from the same file.
+    let geofeeds: Vec<u64> =
+        geo_data.geofeeds.iter().map(|feed| feed.file.checksum ^ feed.packed.city_count() as u64).collect();
     (VERSION, MAP_MAGIC, builtin, databases, geofeeds).hash(&mut hasher);
     hasher.finish()
 }
@@ -367,5 +369,33 @@ impl MapCacheUpdate {
         }
         let fits = fs::metadata(&path).is_ok_and(|metadata| map_bytes + metadata.len() <= MAX_CACHE_BYTES);
         Ok(fits.then_some(path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use steerdns_core::topology::geo::compact_geofeed::CompactGeofeed;
+
+    use super::*;
+
+    #[test]
+    fn cache_from_a_release_that_ignored_cities_is_used_only_if_the_geofeed_has_none() {
+        for (line, is_used) in [("192.0.2.0/24,VN,,,", true), ("192.0.2.0/24,VN,,Hanoi,", false)] {
+            let load = || {
+                LoadedGeofeed::parse(
+                    FileChecksum::new(Path::new("feed.csv"), line.as_bytes()),
+                    line.into(),
+                    &mut Vec::new(),
+                )
+            };
+            let mut earlier = load();
+            let mut feed = earlier.packed.to_geofeed();
+            feed.entries[0].city = None;
+            earlier.packed = CompactGeofeed::new(&feed);
+            let fingerprint = |feed| {
+                geo_fingerprint(&[], &GeoData { geofeeds: vec![Arc::new(feed)], ..GeoData::default() })
+            };
+            assert_eq!(fingerprint(earlier) == fingerprint(load()), is_used);
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! The main cities that have data centers. [`places`] finds them in what operators write.
 
+use std::hash::{Hash, Hasher};
+
 use super::cities_table::{HUBS, OTHER_CITIES};
 use super::location::{Country, GeoPoint};
 use super::places::{self, cloud_regions::CloudProvider};
@@ -16,6 +18,15 @@ pub struct DataCenterCity {
     lon: f64,
     /// Lowercase aliases, separated by spaces. The first is the IATA airport code.
     aliases: &'static str,
+}
+
+/// The coordinates are never NaN.
+impl Eq for DataCenterCity {}
+
+impl Hash for DataCenterCity {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.name.hash(hasher);
+    }
 }
 
 pub(super) const fn city(

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use hashbrown::HashMap;
 
+use super::cities::DataCenterCity;
 use super::geofeed::{Geofeed, GeofeedEntry};
 use super::location::{Country, Prefix, Subdivision};
 use super::subnet_locations::enclosing_subnet;
@@ -26,7 +27,7 @@ pub struct CompactGeofeed {
     v6: Vec<LengthBucket<Ipv6Addr>>,
 }
 
-type EntryLocation = (Option<Country>, Option<Subdivision>);
+type EntryLocation = (Option<Country>, Option<Subdivision>, Option<&'static DataCenterCity>);
 
 /// All entries with the same prefix length, sorted by address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +42,8 @@ impl CompactGeofeed {
     pub fn new(feed: &Geofeed) -> CompactGeofeed {
         let (mut locations, mut ids) = (Vec::new(), HashMap::new());
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
-        for GeofeedEntry { prefix, country, subdivision } in &feed.entries {
-            let location: EntryLocation = (*country, *subdivision);
+        for GeofeedEntry { prefix, country, subdivision, city } in &feed.entries {
+            let location: EntryLocation = (*country, *subdivision, *city);
             let id = *ids.entry(location).or_insert_with(|| {
                 locations.push(location);
                 locations.len() as u32 - 1
@@ -62,6 +63,11 @@ impl CompactGeofeed {
             self.v6.iter().map(|bucket| bucket.addresses.len()),
         );
         v4.chain(v6).sum()
+    }
+
+    /// Counts the distinct locations that have a city.
+    pub fn city_count(&self) -> usize {
+        self.locations.iter().filter(|(_, _, city)| city.is_some()).count()
     }
 
     /// Extracts the entries that affect the /24 or /56 of `address`: those that contain it and those inside
@@ -126,11 +132,12 @@ impl<A: Copy + Into<IpAddr>> LengthBucket<A> {
     ) {
         let entries = self.addresses[indexes.clone()].iter().zip(&self.location_ids[indexes]);
         out.extend(entries.map(|(address, id)| {
-            let (country, subdivision) = locations[*id as usize];
+            let (country, subdivision, city) = locations[*id as usize];
             GeofeedEntry {
                 prefix: Prefix::new_masked((*address).into(), self.prefix_len),
                 country,
                 subdivision,
+                city,
             }
         }));
     }
@@ -162,6 +169,7 @@ mod tests {
                 prefix: Prefix::new_masked(address, prefix_len),
                 country: country.and_then(Country::parse),
                 subdivision: None,
+                city: None,
             });
         prop::collection::vec(entry, 0..20).prop_map(|mut entries| {
             entries.sort_by_key(|entry| entry.prefix);
@@ -202,6 +210,7 @@ mod tests {
             prefix: Prefix::new_masked(IpAddr::V4((n << 8).into()), 24),
             country,
             subdivision: None,
+            city: None,
         };
         let feed =
             Geofeed { name: "feed.csv".into(), entries: (0..1 << 20).map(entry).collect(), skipped_lines: 0 };

@@ -2,10 +2,14 @@
 
 use std::net::IpAddr;
 
-use super::countries;
+use super::cities::DataCenterCity;
 use super::location::{Country, GeoLocation, Prefix, Subdivision};
 use super::location_table::{LocationRange, LocationTable};
 use super::range_builder::RangeBuilder;
+use super::{countries, places};
+
+/// A database that is this close to the city of an entry agrees with the entry.
+const SAME_CITY_KM: f64 = 100.0;
 
 /// The contents of one geofeed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +29,8 @@ pub struct GeofeedEntry {
     pub prefix: Prefix,
     pub country: Option<Country>,
     pub subdivision: Option<Subdivision>,
+    /// `None` unless the city is [known](places::find_city_in).
+    pub city: Option<&'static DataCenterCity>,
 }
 
 impl GeofeedEntry {
@@ -34,7 +40,11 @@ impl GeofeedEntry {
         GeoLocation {
             continent,
             country: self.country,
-            subdivision: self.subdivision,
+            subdivision: self.subdivision.or_else(|| {
+                let mut candidates = places::subdivisions_of(self.city?);
+                candidates.next().filter(|_| candidates.next().is_none())
+            }),
+            point: self.city.map(DataCenterCity::point),
             ..GeoLocation::default()
         }
     }
@@ -42,16 +52,19 @@ impl GeofeedEntry {
     /// Returns `location` corrected by this entry. Keeps the AS number, and keeps the subdivision and
     /// coordinates unless they contradict the entry.
     pub(super) fn override_location(&self, location: GeoLocation) -> GeoLocation {
-        let same_country = self.country.is_some() && location.country == self.country;
-        let same_subdivision = same_country
-            && (self.subdivision.is_none()
-                || location.subdivision.is_none()
-                || location.subdivision == self.subdivision);
+        let own = self.location();
+        let is_other_city =
+            own.point.zip(location.point).is_some_and(|(a, b)| a.distance_km(b) > SAME_CITY_KM);
+        let is_other_subdivision = own.subdivision.zip(location.subdivision).is_some_and(|(a, b)| a != b);
+        let agrees = own.country.is_some()
+            && location.country == own.country
+            && !is_other_subdivision
+            && !is_other_city;
         GeoLocation {
-            subdivision: self.subdivision.or(location.subdivision.filter(|_| same_country)),
-            point: location.point.filter(|_| same_subdivision),
+            subdivision: own.subdivision.or(location.subdivision.filter(|_| agrees)),
+            point: own.point.or(location.point.filter(|_| agrees)),
             asn: location.asn,
-            ..self.location()
+            ..own
         }
     }
 }

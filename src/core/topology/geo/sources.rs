@@ -105,6 +105,7 @@ mod tests {
             prefix: Prefix::parse(prefix).unwrap(),
             country: Country::parse(country),
             subdivision: Subdivision::parse(region),
+            city: None,
         };
         Geofeed { name: "own.csv".into(), entries: entries.iter().map(entry).collect(), skipped_lines: 0 }
     }
@@ -275,6 +276,7 @@ mod tests {
                 prefix,
                 country: Country::parse(country),
                 subdivision: Subdivision::parse(region),
+                city: None,
             };
             Geofeed {
                 name: "own.csv".into(),

@@ -7,7 +7,7 @@ use super::cloud_regions::CloudProvider;
 use super::words::{spans_longest_first, split_at_digits, to_single_word};
 use super::{PlaceMatch, city_by_code, extend_unique, known_cities, tables};
 use crate::topology::geo::cities::DataCenterCity;
-use crate::topology::geo::location::Continent;
+use crate::topology::geo::location::{Continent, Country, Subdivision};
 use crate::topology::geo::{countries, subdivisions};
 
 /// The length of an airport code.
@@ -31,6 +31,30 @@ static CITIES_BY_NAME: LazyLock<HashMap<String, Vec<&'static DataCenterCity>>> =
     }
     index
 });
+
+/// Finds the city with exactly this name in `country`. If `subdivision` has known coordinates, the city must be there
+/// too, so that Portland, Maine, is not taken for Portland, Oregon.
+pub fn find_city_in(
+    name: &str,
+    country: Country,
+    subdivision: Option<Subdivision>,
+) -> Option<&'static DataCenterCity> {
+    let named = CITIES_BY_NAME.get(&to_single_word(name))?;
+    // A subdivision can have several codes, so its point identifies it.
+    let point = subdivision.and_then(subdivisions::find_point);
+    named.iter().copied().filter(|city| city.country() == country).find(|city| {
+        point.is_none() || subdivisions_of(city).any(|own| subdivisions::find_point(own) == point)
+    })
+}
+
+/// A city on a border has two. Empty outside the countries with [`subdivisions`].
+pub(in crate::topology::geo) fn subdivisions_of(city: &DataCenterCity) -> impl Iterator<Item = Subdivision> {
+    let (country, code) = (city.country(), city.airport_code());
+    let states = tables::STATES
+        .iter()
+        .filter(move |(state, codes)| state.starts_with(country.code()) && is_listed(codes, code));
+    states.filter_map(|(state, _)| Subdivision::parse(state))
+}
 
 /// Finds the city in the `words` of a location name that has nothing but its state or country before or after
 /// it, as in `San Jose, CA`.

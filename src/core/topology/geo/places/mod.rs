@@ -17,6 +17,8 @@ mod words;
 use self::cloud_regions::CloudProvider;
 use super::cities::{self, DataCenterCity};
 
+pub use self::city_names::find_city_in;
+pub(super) use self::city_names::subdivisions_of;
 pub use self::words::split_into_words;
 
 /// Longer text is not searched, because the search takes quadratic time.
