@@ -333,7 +333,7 @@ fn nameserver_row(server: &NameserverStatus, local: &NameserverStatus) -> Vec<St
     let reachability = match (server.heard, server.heard_s_ago) {
         (true, _) => "up".to_owned(),
         (_, Some(seconds)) => format!("unreachable for {}", format_age(seconds)),
-        _ => "never seen".into(),
+        _ => return vec![server.server.clone(), server.region.clone(), "never seen".into()],
     };
     let changes = match server.lacks {
         0 if server.heard && server.records != local.records => "records differ".to_owned(),

@@ -103,7 +103,7 @@ impl FleetHandle {
         let Some(fleet) = self.get() else {
             return "this nameserver has not joined its fleet; see `steerdns status --fleet`".into();
         };
-        let unreached = fleet.unreached_peers(Instant::now());
+        let unreached = fleet.member().unreached_peers(Instant::now());
         fleet.member().explain_missing_keys(origin, &unreached)
     }
 }

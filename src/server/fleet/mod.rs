@@ -221,6 +221,7 @@ async fn run_event_loop(
             member.end_handover(time);
         }
         member.publish_region(time);
+        member.set_peer_addresses(fleet.peer_addresses(), time);
         member.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal, time);
     });
     fleet.restore_commands().await;
@@ -249,6 +250,7 @@ async fn run_event_loop(
                 let snapshot = arc_swap::Guard::into_inner(fleet.shared.snapshot_cell.load());
                 fleet.update(|member, time| {
                     member.set_connections(fleet.mesh.connected_peers());
+                    member.set_peer_addresses(fleet.peer_addresses(), time);
                     member.publish_votes(&snapshot, time);
                 });
                 if last_heartbeat.is_none_or(|time| time.elapsed() >= HEARTBEAT_INTERVAL) {

@@ -70,7 +70,10 @@ impl Fleet {
         };
         self.revoke_member(&name, &key);
         let propagation = guard.propagate(FleetCommand::Removed { server: name, key }, who, reason).await;
-        Ok(format!("removed {server} from the fleet and revoked its certificate\n{propagation}"))
+        Ok(format!(
+            "removed {server} from the fleet and revoked its certificate; if `peers` lists it, \
+             delete its address there before the next restart\n{propagation}"
+        ))
     }
 
     /// Waits up to `timeout` until all reachable peers have the latest commands for `subjects`. Returns the peers

@@ -4,21 +4,23 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Fleet;
+use steerdns_core::fleet::local::peer_addresses::PeerAddress;
 use steerdns_core::fleet::local::sync_state::SyncInputs;
 use steerdns_io::state::{self, FLEET_SYNC_FILE};
 
 impl Fleet {
-    pub(super) fn unreached_peers(&self, now: Instant) -> Vec<Arc<str>> {
-        let addresses =
-            self.settings.peers.iter().map(|address| (Arc::clone(address), self.mesh.server_at(address)));
-        let addresses = addresses.collect();
-        self.member().unreached_peers(addresses, now)
+    pub(super) fn peer_addresses(&self) -> Vec<PeerAddress> {
+        self.settings
+            .peers
+            .iter()
+            .map(|address| (Arc::clone(address), self.mesh.server_at(address)))
+            .collect()
     }
 
     /// `key_names` are the DNSSEC keys on disk, which must have been published already.
     pub(super) async fn publish_sync_state(&self, key_names: &[String]) {
         let (readiness, unreached) =
-            (&self.shared.stats.state.readiness, self.unreached_peers(Instant::now()));
+            (&self.shared.stats.state.readiness, self.member().unreached_peers(Instant::now()));
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
         let last_stage = readiness.lifecycle().first_sync.clone();
         let is_holding_reload = self.alert_inputs.borrow().pending_removals.is_some();

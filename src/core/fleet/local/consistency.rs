@@ -177,7 +177,8 @@ impl LocalMember {
             (true.into(), 0.into(), 0.0.into());
         local_row["records"] = records.clone().into();
         let mut servers = vec![local_row];
-        for (name, peer) in self.peers.iter() {
+        let (unknown, never_seen) = (self.never_seen_addresses(), FleetMember::default());
+        for (name, peer) in self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen))) {
             let newest = Some(&peer.unconfirmed_state().summary).filter(|summary| !summary.files.is_empty());
             let region = peer.raw_value(REGION_KEY).map_or("", |region| region);
             let mut json = row(name, region, newest.unwrap_or(&peer.state().summary));
@@ -237,13 +238,15 @@ impl LocalMember {
         let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let silence =
             |peer: &FleetMember| now.saturating_duration_since(peer.last_seen.unwrap_or(self.started_at));
-        let shortest_silence = self.peers.iter().map(|(_, peer)| silence(peer)).min();
+        let (unknown, never_seen) = (self.never_seen_addresses(), FleetMember::default());
+        let peers = || self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen)));
+        let shortest_silence = peers().map(|(_, peer)| silence(peer)).min();
         if let Some(age) = shortest_silence.filter(|age| *age >= SILENCE_TIMEOUT) {
             let summary =
                 "this nameserver cannot reach any other fleet member and is relying on its own health checks";
             report(AlertKind::NameserverAlone, server(&self.settings.name), age, summary.into());
         } else {
-            for (name, peer) in self.peers.iter().filter(|(_, peer)| silence(peer) >= SILENCE_TIMEOUT) {
+            for (name, peer) in peers().filter(|(_, peer)| silence(peer) >= SILENCE_TIMEOUT) {
                 let summary = format!("nameserver {name} is unreachable from the rest of the fleet");
                 report(AlertKind::NameserverSilent, server(name), silence(peer), summary);
             }

@@ -169,7 +169,7 @@ impl LocalMember {
         let signed = signed.filter(|signed| signed.envelope.rank() == (stamp.clock, &*stamp.author));
         let pending =
             self.peers.iter().filter(|(_, peer)| signed.is_none_or(|signed| !has_command(peer, signed)));
-        pending.map(|(name, _)| Arc::clone(name)).collect()
+        pending.map(|(name, _)| Arc::clone(name)).chain(self.never_seen_addresses()).collect()
     }
 
     /// Returns whether a later command has replaced or cleared `runtime`.
@@ -197,8 +197,9 @@ impl LocalMember {
     pub fn describe_propagation(&self, subjects: &[String], now: Instant) -> String {
         let lagging = self.lagging_peers(subjects, now);
         let unreachable = self.peers.iter().filter(|(name, peer)| !self.is_reachable(name, peer, now));
-        let unreachable: Vec<&Arc<str>> = unreachable.map(|(name, _)| name).collect();
-        let count = self.peers.iter().count() + 1;
+        let unknown = self.never_seen_addresses();
+        let unreachable: Vec<&Arc<str>> = unreachable.map(|(name, _)| name).chain(&unknown).collect();
+        let count = self.peers.iter().count() + unknown.len() + 1;
         let mut message = match count - unreachable.len() - lagging.len() {
             _ if count == 1 => "applied on this nameserver, the only known member of the fleet".to_owned(),
             2 if count == 2 => "propagated to both nameservers in the fleet".to_owned(),

@@ -67,26 +67,6 @@ impl ElectionSurvey {
 }
 
 impl LocalMember {
-    /// Takes the addresses in `peers`, each with the member that was found there. Returns those that lead neither
-    /// to this server nor to a reachable peer whose values have all arrived. An address that leads to the same
-    /// member as an earlier one is included, because its DNS record may be outdated.
-    pub fn unreached_peers(
-        &self,
-        addresses: Vec<(Arc<str>, Option<Arc<str>>)>,
-        now: Instant,
-    ) -> Vec<Arc<str>> {
-        let is_current = |name: &Arc<str>| {
-            *name == self.settings.name || self.peers.get(name).is_some_and(|peer| peer.is_current(now))
-        };
-        let (mut reached, mut unreached) = (BTreeSet::new(), Vec::new());
-        for (address, name) in addresses {
-            if !name.is_some_and(|name| is_current(&name) && reached.insert(name)) {
-                unreached.push(address);
-            }
-        }
-        unreached
-    }
-
     /// Returns the stage that follows `inputs.stage`.
     pub fn next_sync_stage(&self, inputs: &SyncInputs<'_>, now: Instant) -> FirstSyncStage {
         if !matches!(inputs.stage, FirstSyncStage::AwaitingPeers(_)) {
