@@ -1,7 +1,7 @@
 //! Binds sockets without reading from them, so that errors surface before anything is served.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -174,6 +174,13 @@ pub fn is_address_assigned(mut address: SocketAddr) -> bool {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None::<Protocol>);
     let bound = socket.and_then(|socket| socket.bind(&address.into()));
     !bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
+/// Returns this machine's address on the route to `destination`. Sends nothing.
+pub fn find_source_address(destination: SocketAddr) -> Option<IpAddr> {
+    let socket = Socket::new(Domain::for_address(destination), Type::DGRAM, None::<Protocol>).ok()?;
+    socket.connect(&destination.into()).ok()?;
+    Some(socket.local_addr().ok()?.as_socket()?.ip())
 }
 
 /// Sets `SO_REUSEPORT`, so that each worker thread can bind its own socket to the same address.

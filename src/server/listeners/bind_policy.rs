@@ -9,8 +9,9 @@ use std::sync::Arc;
 use super::format_bind_error;
 use crate::error::StartError;
 use steerdns_config::server::ServerConfig;
+use steerdns_core::observability::alert::listeners::format_nat_hint;
 use steerdns_io::state::{REMOVAL_BASELINE_FILE, VERDICTS_FILE};
-use steerdns_net::listen::{BoundSockets, is_address_assigned};
+use steerdns_net::listen::{BoundSockets, find_source_address, is_address_assigned};
 use steerdns_net::socket_pool::SocketPool;
 
 /// Returns whether no server has run with the state directory of `config` yet. Call this before the current
@@ -36,7 +37,8 @@ pub(super) fn bind_dns_addresses(
     {
         return Err(StartError(format!(
             "cannot bind `{address}`: the address is not assigned to this machine; for a floating address, \
-             also add one of the machine's own addresses to `listen`"
+             also add one of the machine's own addresses to `listen`; {}",
+            format_nat_hint(find_source_address(*address))
         )));
     }
     let (mut bound, mut errors) = (Vec::new(), Vec::<Arc<str>>::new());

@@ -93,6 +93,7 @@ fn bind_remaining_sockets(
         );
     }
     log_missing_addresses(&sockets.addresses_in_use());
+    stats.state.listeners.set_dns_addresses(dns_addresses);
     // A missing `[https]` address is only logged: standby machines normally lack it.
     let admin_address = admin_listener.as_ref().and_then(|listener| listener.local_addr().ok());
     stats

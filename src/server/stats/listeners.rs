@@ -10,6 +10,7 @@ use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::listeners::{
     closed_listener_condition, missing_address_condition, pending_restart_condition,
 };
+use steerdns_net::listen::find_source_address;
 
 /// The problems with a server's listeners, and the settings that wait for a restart. All times are Unix time.
 #[derive(Debug, Default)]
@@ -18,6 +19,7 @@ pub(crate) struct ListenerStats {
     closed: Mutex<(Vec<Arc<str>>, Duration)>,
     /// The addresses that the machine must have, each with the time since which it is missing, if it is.
     watched: Mutex<Vec<(SocketAddr, Option<Duration>)>>,
+    dns_addresses: Mutex<Vec<SocketAddr>>,
     /// The changed settings that take effect only after a restart, and since when there are any.
     pending_restart: Mutex<(Vec<&'static str>, Duration)>,
 }
@@ -33,6 +35,10 @@ impl ListenerStats {
     pub(crate) fn watch_addresses(&self, addresses: impl IntoIterator<Item = SocketAddr>) {
         let specific = addresses.into_iter().filter(|address| !address.ip().is_unspecified());
         lock_ignore_poison(&self.watched).extend(specific.map(|address| (address, None)));
+    }
+
+    pub(crate) fn set_dns_addresses(&self, addresses: &[SocketAddr]) {
+        *lock_ignore_poison(&self.dns_addresses) = addresses.to_vec();
     }
 
     pub(crate) fn set_pending_restart(&self, settings: Vec<&'static str>, now: Duration) {
@@ -59,9 +65,10 @@ impl ListenerStats {
         }
         let (errors, closed_since) = lock_ignore_poison(&self.closed).clone();
         let (settings, changed_since) = lock_ignore_poison(&self.pending_restart).clone();
+        let dns_addresses = lock_ignore_poison(&self.dns_addresses).clone();
         let conditions = [
             closed_listener_condition(&errors, closed_since),
-            missing_address_condition(&missing),
+            missing_address_condition(&missing, &dns_addresses, find_source_address),
             pending_restart_condition(&settings, changed_since),
         ];
         conditions.into_iter().flatten().collect()

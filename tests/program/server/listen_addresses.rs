@@ -64,6 +64,10 @@ fn an_address_that_the_machine_lacks_does_not_prevent_the_next_start() {
     assert_eq!(server.addresses[1], missing, "the address is bound in advance");
     assert_eq!(resolve_play(&server, GERMANY), ["203.0.113.11"]);
     wait_for_problem(&server, "AddressMissing", &missing.to_string());
+    assert_eq!(server.run_cli(&["status", "--check"]).status.code(), Some(2), "only loopback is left");
+    let problems = read_status(&server)["wrong"].take();
+    let pages = problems.as_array().unwrap().iter().any(|problem| problem["severity"] == "critical");
+    assert!(!pages, "the machine may be a standby: {problems}");
 }
 
 #[test]

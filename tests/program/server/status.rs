@@ -25,6 +25,7 @@ fn check_summarizes_the_configuration_and_fails_only_on_errors() {
     let good = run_steerdns(&["check"], &fixture.config_path());
     assert_eq!(good.status.code(), Some(0));
     assert!(stdout(&good).contains("1 zone,"), "{}", stdout(&good));
+    assert!(stdout(&good).contains(&format!("configuration file: {}\n", fixture.config_path().display())));
 
     fixture.write_file("zones/live.example.com.zone", &(ZONE_TEXT.to_owned() + "old CNAME gone\n"));
     let warned = run_steerdns(&["check"], &fixture.config_path());
@@ -306,11 +307,9 @@ fn the_configured_log_level_is_applied() {
     );
     let output = run_steerdns(&["serve"], &fixture.config_path());
     let message = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(
-        message,
-        "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine; for a floating \
-         address, also add one of the machine's own addresses to `listen`\n"
-    );
+    let prefix = "steerdns: cannot bind `192.0.2.1:53`: the address is not assigned to this machine; ";
+    assert!(message.starts_with(prefix) && message.lines().count() == 1, "{message}");
+    assert!(message.contains("floating address") && message.contains("private address"), "{message}");
 }
 
 #[test]

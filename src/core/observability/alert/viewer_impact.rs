@@ -327,6 +327,9 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,
             AlertKind::ProbesBehind | AlertKind::CheckBlind => ViewerImpact::SlowFailover,
             AlertKind::ZoneUntrusted => ViewerImpact::DnssecBogus,
+            AlertKind::AddressMissing if key.label(AlertLabel::Address).is_some() => {
+                ViewerImpact::MaybeUnanswered
+            }
             AlertKind::QuestionsRefused | AlertKind::ListenerClosed | AlertKind::AnswersRemoved => {
                 ViewerImpact::MaybeUnanswered
             }
