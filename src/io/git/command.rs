@@ -17,6 +17,8 @@ use steerdns_core::base::text::to_single_line;
 
 /// The most that is read from stdout and from stderr. More output aborts the command.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
+/// The length of an error message that still fits into an alert.
+const MAX_ERROR_CHARS: usize = 300;
 /// How long to wait for remaining output after git has exited.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a running command checks [`GitLimits::cancel`].
@@ -247,13 +249,23 @@ impl OutputCollector {
     }
 }
 
-/// Reduces git's stderr to one line: the first `fatal:` or `error:` line, or else the last line.
+/// Reduces git's stderr to one line: the first `fatal:` or `error:` line, or else the last line. Adds the line
+/// before the error, in which ssh or the Git host states the cause.
 fn extract_error_line(stderr: &[u8]) -> Option<String> {
     let stderr = String::from_utf8_lossy(stderr);
-    let lines = || stderr.lines().map(str::trim).filter(|line| !line.is_empty());
-    let errors = lines().filter_map(|line| line.strip_prefix("fatal: ").or(line.strip_prefix("error: ")));
-    let line = errors.chain(lines().rev()).next()?;
-    Some(to_single_line(line, 300))
+    let has_text = |line: &&str| line.trim_start_matches("remote:").contains(char::is_alphanumeric);
+    let mut previous: Option<&str> = None;
+    for line in stderr.lines().map(str::trim).filter(has_text) {
+        if let Some(error) = line.strip_prefix("fatal: ").or(line.strip_prefix("error: ")) {
+            let message = match previous.filter(|cause| !cause.starts_with("warning: ")) {
+                Some(cause) => format!("{} ({})", error.trim_end_matches('.'), cause.trim_end_matches('.')),
+                None => error.to_owned(),
+            };
+            return Some(to_single_line(&message, MAX_ERROR_CHARS));
+        }
+        previous = Some(line);
+    }
+    previous.map(|line| to_single_line(line, MAX_ERROR_CHARS))
 }
 
 #[cfg(test)]
@@ -282,6 +294,19 @@ mod tests {
         }
         cancel.store(true, Ordering::Relaxed);
         assert!(matches!(git(Duration::from_secs(600)), Err(GitError::Canceled)));
+    }
+
+    #[test]
+    fn error_includes_the_cause_but_no_unrelated_output() {
+        for (before, expected) in [
+            ("Welcome\nHost key verification failed.\r\n", "Could not read (Host key verification failed)"),
+            ("remote: no access\nremote: ====\nremote:\n", "Could not read (remote: no access)"),
+            ("warning: redirecting\n", "Could not read."),
+            ("", "Could not read."),
+        ] {
+            let stderr = format!("{before}fatal: Could not read.\n\nPlease make sure\n");
+            assert_eq!(extract_error_line(stderr.as_bytes()).unwrap(), expected);
+        }
     }
 
     #[test]

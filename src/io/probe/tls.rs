@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig, Error, ProtocolVersion};
+use rustls::{CertificateError, ClientConfig, Error, InvalidMessage, ProtocolVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -159,6 +159,9 @@ pub(super) async fn handshake(
 /// Describes a probe's failed TLS handshake, and adds a hint where the rustls message does not suggest a fix.
 fn describe_handshake_error(error: &io::Error) -> String {
     let hint = match downcast_rustls_error(error) {
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            return "the port does not speak TLS; correct `port`, or use a check without TLS".into();
+        }
         Some(Error::InvalidCertificate(CertificateError::Other(_))) => {
             "; add the node's certificate to `roots`, or set `verify = false`"
         }

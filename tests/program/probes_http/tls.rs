@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck};
 use steerdns_core::health::probe_details::ProbeDetail;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::web::{
     TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
@@ -31,6 +32,19 @@ async fn tls_probe_needs_only_a_handshake_with_a_valid_certificate() {
     let named = CheckTlsConfig { sni: Some("other.example".into()), ..tls_settings(Some(&root_pem(&cert))) };
     let other = probe_once(CheckKind::Tls(named, vec![]), addr).await;
     assert!(other.starts_with("tls: invalid peer certificate"), "{other}");
+}
+
+#[tokio::test]
+async fn plain_port_is_reported_as_not_speaking_tls() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+    });
+    let result = probe_once(CheckKind::Https(default_http_check(), tls_settings(None)), addr).await;
+    assert!(result.starts_with("tls: the port does not speak TLS"), "{result}");
 }
 
 #[tokio::test]
