@@ -19,7 +19,7 @@
 //! | directory | contents |
 //! | --- | --- |
 //! | `core/base` | utilities: metrics, TLS client settings, child processes |
-//! | `core/dns` | the protocol: wire format, zone lookup, DNSSEC, replicated dynamic records |
+//! | `core/dns` | the protocol: wire format, zone lookup, DNSSEC, delegation checks, replicated dynamic records |
 //! | `core/topology` | clusters, nodes, the rules for nodes from an inventory, GeoIP data, and the backbone graph |
 //! | `core/health` | health check settings, probe scheduling, up/down state machines, quorum, overrides |
 //! | `core/steering` | routing policies: ranks the clusters for a client by distance, latency and load |

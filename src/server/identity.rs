@@ -46,8 +46,17 @@ pub(crate) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Resu
     if let Some(path) = &settings.ca_key_file {
         return issue_own_credentials(state_dir, &name, path);
     }
-    let credentials = read_credentials(state_dir)?;
-    if credentials.name != name {
+    require_name(read_credentials(state_dir)?, &name)
+}
+
+/// Returns a message if the stored credentials are for another name, so that the server cannot join its fleet.
+pub fn find_name_mismatch(state_dir: &Path, settings: &FleetConfig) -> Option<String> {
+    let credentials = read_credentials(state_dir).ok().filter(|_| settings.ca_key_file.is_none())?;
+    require_name(credentials, &member_name(settings)).err()
+}
+
+fn require_name(credentials: FleetCredentials, name: &str) -> Result<FleetCredentials, String> {
+    if *credentials.name != *name {
         return Err(format!(
             "the name in `[fleet]` is `{name}`, but the fleet certificate was issued to `{}`; correct the \
              name, or check that the state directory belongs to this nameserver",

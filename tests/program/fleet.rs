@@ -207,6 +207,58 @@ fn member_that_is_listed_in_its_own_peers_logs_no_warning() {
     );
 }
 
+fn list_unreachable(server: &ServerProcess) -> Vec<String> {
+    let servers = fetch_status(server)["fleet"]["servers"].as_array().cloned().unwrap_or_default();
+    let unreachable = servers.iter().filter(|peer| peer["heard"] == false);
+    unreachable.map(|peer| peer["server"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn peer_that_was_never_reached_is_listed_and_delays_a_drain() {
+    let (mut fleet, closed) = (TestFleet::start(2, ""), free_port().to_string());
+    assert!(fleet.servers.pop().unwrap().stop().success());
+    let config = std::fs::read_to_string(fleet.config_path(2)).unwrap();
+    let config = config.replace("peers = [", &format!("peers = [\"{closed}\", "));
+    fleet.fixture.write_file("ns2/steerdns.toml", &config);
+    let ns2 = ServerProcess::start(&fleet.config_path(2));
+    wait_until("only the closed address is unreachable", || list_unreachable(&ns2) == [closed.as_str()]);
+    let output = ns2.cli_stdout(&["drain", "sin-1", "--reason", "disk"]);
+    assert!(output.contains(&closed), "{output}");
+    wait_until("the drain waits for the closed address", || {
+        fetch_status(&ns2)["overrides"][0]["progress"]["pending_servers"] == json!([closed])
+    });
+}
+
+/// ns2 listens on 127.0.0.2, but its connections come from 127.0.0.1, where it cannot reach itself.
+#[cfg(target_os = "linux")]
+#[test]
+fn own_address_behind_nat_is_not_missing() {
+    let mut fleet = TestFleet::start(2, "");
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+    let public = fleet.fleet_addrs[1];
+    let config = std::fs::read_to_string(fleet.config_path(2))
+        .unwrap()
+        .replace(&public.to_string(), &format!("127.0.0.2:{}", public.port()))
+        .replace("peers = [", &format!("peers = [\"{public}\", "));
+    fleet.fixture.write_file("ns2/steerdns.toml", &config);
+    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.wait_until_converged();
+}
+
+#[test]
+fn check_notes_a_name_that_differs_from_the_certificate() {
+    let fleet = TestFleet::start(1, "");
+    let has_note = || {
+        let output = run_steerdns(&["check", "--format", "short"], &fleet.config_path(1));
+        let text = String::from_utf8(output.stdout).unwrap();
+        text.lines().any(|line| line.contains("note: ") && line.contains("issued to `ns1`"))
+    };
+    assert!(!has_note());
+    let config = std::fs::read_to_string(fleet.config_path(1)).unwrap();
+    fleet.fixture.write_file("ns1/steerdns.toml", &config.replace("name = \"ns1\"", "name = \"ns2\""));
+    assert!(has_note());
+}
+
 #[test]
 fn withdrawal_is_not_replicated() {
     let fleet = TestFleet::start(2, "");
@@ -660,7 +712,7 @@ fn untrusted_connections_are_rejected_with_one_log_line() {
     other.fixture.write_file("ns1/steerdns.toml", &config);
     let foreign = ServerProcess::start(&other.fixture.path("ns1/steerdns.toml"));
     foreign.wait_for_log(0, &format!("cannot connect to fleet peer {}: ", fleet.fleet_addrs[0]));
-    assert_eq!(fetch_status(&foreign)["fleet"]["servers"].as_array().unwrap().len(), 1);
+    assert_eq!(list_unreachable(&foreign), [fleet.fleet_addrs[0].to_string()]);
     wait_until("the fleet is still connected", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
 }
 

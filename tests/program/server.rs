@@ -9,6 +9,7 @@ mod audit_coverage;
 mod backups;
 mod commits;
 mod crash_recovery;
+mod delegation;
 mod disk_errors;
 mod dnssec;
 mod dnstap_reader;

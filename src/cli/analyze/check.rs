@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use super::delegation::check_delegations;
 use super::stored_nodes::StoredNodes;
 use crate::cli::{ConfigArgs, print_stdout};
 use steerdns_config::diagnostic::render;
@@ -19,6 +20,7 @@ use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns_io::load::lint_permissions::lint_secret_permissions;
 use steerdns_io::load::{ConfigLoader, LoadedConfig, check_before_first_fetch};
 use steerdns_net::tls_cert::CertResolver;
+use steerdns_server::identity::find_name_mismatch;
 use steerdns_server::listeners::xdp::check_xdp_support;
 
 /// Validate the configuration.
@@ -32,6 +34,9 @@ pub(crate) struct CheckArgs {
     /// Check this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
+    /// Also query each zone's parent and nameservers to verify its NS, glue and DS records
+    #[arg(long)]
+    delegation: bool,
     /// Treat warnings as failures; with `--strict=new`, also treat notes (the lowest severity) as failures
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, require_equals = true, default_missing_value = "warnings")]
     strict: Option<StrictLevel>,
@@ -95,14 +100,20 @@ impl CheckArgs {
         let has_severity =
             |lowest: Severity| diagnostics.iter().any(|diagnostic| diagnostic.severity >= lowest);
         let (result, exit_code) = if summary.is_none() || has_severity(Severity::Error) {
-            ("Configuration is invalid", ExitCode::FAILURE)
+            match self.delegation && summary.is_some() {
+                true => ("Configuration or delegation is invalid", ExitCode::FAILURE),
+                false => ("Configuration is invalid", ExitCode::FAILURE),
+            }
         } else if has_severity(StrictLevel::failing_severity(self.strict)) {
             ("Configuration failed strict validation", ExitCode::FAILURE)
+        } else if self.delegation {
+            ("Configuration and delegation are valid", ExitCode::SUCCESS)
         } else {
             ("Configuration is valid", ExitCode::SUCCESS)
         };
         if self.format == DiagnosticFormatArg::Full {
             text += summary.as_deref().unwrap_or_default();
+            text += &format!("configuration file: {}\n", self.config.path().display());
             text += result;
             if !diagnostics.is_empty() {
                 text += &format!(" ({})", render::format_counts(&diagnostics));
@@ -120,6 +131,10 @@ impl CheckArgs {
             && let Some((server, mut diagnostics)) = check_before_first_fetch(&path)
         {
             diagnostics.extend(check_machine(&server));
+            if self.delegation {
+                let message = "cannot check the delegation without the zones from the Git repository";
+                diagnostics.push(Diagnostic::global_error(message).with_hint("pass a clone with `--tree`"));
+            }
             return (diagnostics, Some(String::new()));
         }
         let loader = ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&path) };
@@ -131,14 +146,21 @@ impl CheckArgs {
         diagnostics.extend(check_machine(&loaded.server));
         diagnostics.extend(check_rtt_table_age(&loaded));
         diagnostics.extend(lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, unix_now()));
-        (diagnostics, Some(format!("{}\n", format_summary(&loaded))))
+        let mut summary = format!("{}\n", format_summary(&loaded));
+        if self.delegation {
+            let (findings, lines) = check_delegations(&loaded.plan);
+            diagnostics.extend(findings);
+            summary += &lines;
+        }
+        (diagnostics, Some(summary))
     }
 }
 
-/// Checks what steerdns.toml requires of this machine: a certificate, private secret files and XDP support.
+/// Checks what steerdns.toml requires of this machine: certificates, private secret files and XDP support.
 fn check_machine(server: &ServerConfig) -> Vec<Diagnostic> {
     let mut diagnostics = lint_secret_permissions(server);
     diagnostics.extend(check_certificate(server));
+    diagnostics.extend(check_fleet_name(server));
     diagnostics.extend(check_xdp(server));
     diagnostics
 }
@@ -148,6 +170,11 @@ fn check_certificate(server: &ServerConfig) -> Option<Diagnostic> {
     let files = https.value.identity.clone()?;
     let message = CertResolver::new(files.certificate, files.key).reload_if_changed().err()?;
     Some(Diagnostic::error(https.span.clone(), message))
+}
+
+fn check_fleet_name(server: &ServerConfig) -> Option<Diagnostic> {
+    let fleet = server.fleet.as_ref()?;
+    Some(Diagnostic::note(fleet.span.clone(), find_name_mismatch(&server.state, &fleet.value)?))
 }
 
 /// Returns a note if UDP would fall back from XDP to sockets. It is only a note, because the configuration

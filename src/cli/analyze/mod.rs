@@ -2,6 +2,7 @@
 
 pub(crate) mod answer_weights;
 pub(crate) mod check;
+pub(crate) mod delegation;
 pub(crate) mod diff;
 pub(crate) mod explain;
 pub(crate) mod git_revision;

@@ -21,6 +21,7 @@
 //!     resolve   looks up the address of a target that clients reach by name
 //!   check_state   state shared by all probes of a check      target_state  state carried between a target's probes
 //!   parent_ds     not a probe: looks up a signed zone's DS records in its parent zone
+//!   delegation    not a probe: queries a zone's parent and nameservers for `check --delegation`
 //!   error         why a probe did not succeed: a target failure or a local error
 //!   deadline      a probe's deadline      stall_clock  measures this server's stalls, which extend deadlines
 //! ```
@@ -29,6 +30,7 @@ mod agent;
 mod amf;
 pub mod check_state;
 mod deadline;
+pub mod delegation;
 pub mod dns;
 mod error;
 mod exec;

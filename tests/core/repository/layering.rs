@@ -15,6 +15,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["dns::wire"],
             &["dns::zone"],
             &["dns::dnssec", "dns::dynamic"],
+            &["dns::delegation"],
             &["topology::geo"],
             &["topology::discovery"],
             &["topology::cluster"],

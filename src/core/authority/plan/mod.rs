@@ -25,6 +25,7 @@ use self::router::{MapSpec, RouteBuilder, build_maps, collect_map_specs};
 use self::services::{BindingAnswer, MultiClusterAnswer, ServiceAlias, ServiceCompiler};
 use self::zones::{ServedZone, ZoneCounterId};
 
+use crate::dns::delegation::collect_nameservers;
 use crate::dns::dnssec::signer::{DNSKEY_TTL_SECS, SigningState};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
@@ -457,6 +458,7 @@ impl UnmappedPlan {
             served.push(ServedZone {
                 negative_ttl_secs,
                 initial_serial: None,
+                nameservers: Arc::new(collect_nameservers(&zone.origin, &zone.records)),
                 origin: zone.origin,
                 serial,
                 soa: soa.cloned(),

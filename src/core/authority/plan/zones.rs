@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::dynamic::DynamicZoneConfig;
+use crate::dns::delegation::NameserverSet;
 use crate::dns::dnssec::signer::SigningPolicy;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::tsig::{TsigKey, TsigSigner};
@@ -31,6 +32,8 @@ pub struct ServedZone {
     pub initial_serial: Option<u32>,
     /// The SOA record in the zone's file.
     pub soa: Option<Record>,
+    /// The nameservers in the zone's file.
+    pub nameservers: Arc<NameserverSet>,
     /// The TTL of negative answers. With dual-stack services, it is lower than the SOA record specifies.
     pub negative_ttl_secs: u32,
     /// Who may transfer the zone, and who gets a NOTIFY.

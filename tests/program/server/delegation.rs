@@ -1,0 +1,82 @@
+//! Tests the queries of `check --delegation`. The parent zone's server also acts as the resolver.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+use steerdns_core::dns::delegation::{DelegationFinding, NameserverSet};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::probe::delegation::survey_delegation;
+
+use crate::support::fixture::{SERVER_TOML, ServerFixture};
+use crate::support::ports::free_port;
+use crate::support::server_process::{ServerProcess, run_steerdns};
+
+/// The parent is two labels above, so that the search for it passes a name without NS records.
+const CHILD: &str = "child.sub.example.net.";
+
+fn write_zone(fixture: &ServerFixture, origin: &str, nameserver: SocketAddr, records: &str) {
+    let apex = format!("$TTL 1h\n@ SOA ns hostmaster 1 1h 15m 2w 5m\n@ NS ns\nns A {}\n", nameserver.ip());
+    fixture.write_file(&format!("zones/{origin}zone"), &(apex + records));
+}
+
+fn start_at(fixture: &ServerFixture, address: SocketAddr) -> ServerProcess {
+    fixture.write_file("steerdns.toml", &SERVER_TOML.replacen("127.0.0.1:0", &address.to_string(), 1));
+    fixture.start_warm_server()
+}
+
+async fn check_child(parent: SocketAddr, nameserver: IpAddr) -> Vec<DelegationFinding> {
+    let origin = Name::parse(CHILD, None).unwrap();
+    let configured = NameserverSet::from([(origin.prepend_label(b"ns").unwrap(), [nameserver].into())]);
+    let survey = survey_delegation(&origin, &configured, &[parent], parent.port()).await.unwrap();
+    Vec::from_iter(survey.evaluate(&origin, &configured))
+}
+
+/// Only Linux has more than one IPv4 loopback address by default.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn errors_in_the_parent_zone_are_found() {
+    use DelegationFinding::{ExtraRecord, LameServer, MissingRecord, UntrustedKeys};
+
+    let (parent, child, parent_address) = (ServerFixture::new(), ServerFixture::new(), free_port());
+    let child_address = SocketAddr::from(([127, 0, 0, 2], parent_address.port()));
+    write_zone(&child, CHILD, child_address, "");
+    let (parent_server, _child_server) = (start_at(&parent, parent_address), start_at(&child, child_address));
+    let check = |records: &str| {
+        write_zone(&parent, "example.net.", parent_address, records);
+        parent_server.cli_stdout(&["reload"]);
+        check_child(parent_address, child_address.ip())
+    };
+    let correct = "child.sub NS ns.child.sub\nns.child.sub A 127.0.0.2\n";
+    let findings = check(correct).await;
+    assert!(findings.is_empty(), "{findings:?}");
+    let findings = check("").await;
+    assert!(matches!(findings[..], [MissingRecord(_), MissingRecord(_)]), "{findings:?}");
+    let findings = check(&correct.replace("127.0.0.2", &parent_address.ip().to_string())).await;
+    assert!(matches!(findings[..], [MissingRecord(_), ExtraRecord(_), LameServer(_)]), "{findings:?}");
+    let findings = check(&format!("{correct}child.sub DS 1 13 2 {}\n", "ab".repeat(32))).await;
+    assert_eq!(findings, [UntrustedKeys(child_address.ip())]);
+}
+
+#[tokio::test]
+async fn parent_may_be_a_zone_of_the_same_server() {
+    let (fixture, address) = (ServerFixture::new(), free_port());
+    let records = format!("child.sub NS ns.child.sub\nns.child.sub A {}\n", address.ip());
+    write_zone(&fixture, "example.net.", address, &records);
+    write_zone(&fixture, CHILD, address, "");
+    let _server = start_at(&fixture, address);
+    let findings = check_child(address, address.ip()).await;
+    assert!(findings.is_empty(), "{findings:?}");
+}
+
+#[test]
+fn only_the_flag_sends_queries_and_a_silent_resolver_fails_the_check() {
+    let (fixture, resolver) = (ServerFixture::new(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    resolver.set_nonblocking(true).unwrap();
+    let health = format!("[health]\nresolvers = [\"{}\"]\n", resolver.local_addr().unwrap());
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{health}"));
+    let check = |args: &[&str]| {
+        let code = run_steerdns(args, &fixture.config_path()).status.code();
+        (code, resolver.recv(&mut [0; 512]).is_ok())
+    };
+    assert_eq!(check(&["check"]), (Some(0), false));
+    assert_eq!(check(&["check", "--delegation"]), (Some(1), true));
+}
