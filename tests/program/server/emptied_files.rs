@@ -221,3 +221,28 @@ fn a_commit_that_empties_a_file_is_rejected_and_one_that_removes_it_can_be_rolle
     );
     wait_until("all nodes are back in rotation", || resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES);
 }
+
+#[test]
+fn only_the_loss_of_the_last_nameserver_address_is_held() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[reload]\nlosses = \"hold\"\n"));
+    let write_zone = |records: &str| {
+        fixture.write_file("zones/live.example.com.zone", &ZONE_TEXT.replace("ns1 A 192.0.2.53\n", records));
+    };
+    write_zone("");
+    let server = fixture.start_warm_server();
+    for (records, is_applied) in [
+        ("other TXT \"there was no address before either\"\n", true),
+        ("ns1 A 192.0.2.53\n", true),
+        ("@ NS ns2\nns2 AAAA 2001:db8::53\n", true),
+        ("* A 192.0.2.53\n", true),
+        ("@ NS ns.example.net.\n", true),
+        ("", false),
+    ] {
+        write_zone(records);
+        let output = server.run_cli(&["reload"]);
+        assert_eq!(output.status.success(), is_applied, "{records}{}", combined_output(&output));
+    }
+    wait_for_alert(&server, "ReloadHeld");
+    server.cli_stdout(&["reload", "--accept-losses"]);
+}

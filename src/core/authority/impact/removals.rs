@@ -19,6 +19,7 @@ use super::drained_nodes::{BaselineNodes, RotationState, count_addresses, summar
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::Plan;
+use crate::authority::plan::zones::ServedZone;
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
@@ -51,6 +52,9 @@ pub struct RemovalBaseline {
     /// The `networks` of each cluster's inventory. Listed nodes change constantly, so `clusters` omits them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inventories: BTreeMap<Arc<str>, BTreeSet<String>>,
+    /// The zones that have a nameserver with an address.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    reachable_zones: BTreeSet<String>,
 }
 
 /// The settings of a dynamic zone that decide which of its records are served.
@@ -134,6 +138,9 @@ impl RemovalBaseline {
             }
         }
         for served in &plan.served_zones {
+            if has_nameserver_address(plan, served) {
+                baseline.reachable_zones.insert(served.origin.to_string());
+            }
             let Some(dynamic) = &served.dynamic else { continue };
             let clusters = dynamic.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let networks = dynamic.networks.iter().map(ToString::to_string).collect();
@@ -257,6 +264,11 @@ impl RemovalBaseline {
                 .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
         }
         destructive.extend(self.describe_inventory_removals(next));
+        for zone in self.reachable_zones.difference(&next.reachable_zones) {
+            if Name::parse(zone, None).is_ok_and(|origin| plan.apexes.contains_key(&origin)) {
+                destructive.push(format!("no nameserver of {zone} has an address"));
+            }
+        }
         RemovalReport { services, destructive }
     }
 
@@ -296,6 +308,13 @@ fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> 
     Some(format!("cluster {cluster} has {new} of {old} {} addresses left", family.name()))
 }
 
+/// A nameserver outside the zone is assumed to have an address.
+fn has_nameserver_address(plan: &Plan, zone: &ServedZone) -> bool {
+    zone.nameservers.iter().any(|(host, addresses)| {
+        !addresses.is_empty() || !host.is_within(&zone.origin) || is_answered(plan, &host.to_string())
+    })
+}
+
 /// Returns whether `name` still gets addresses or a CNAME, directly or through a wildcard.
 fn is_answered(plan: &Plan, name: &str) -> bool {
     let Ok(name) = Name::parse(name, None) else { return false };
@@ -314,8 +333,7 @@ fn is_answered(plan: &Plan, name: &str) -> bool {
 pub struct RemovalReport {
     /// The services that are no longer answered.
     pub services: Vec<Arc<str>>,
-    /// One message per destructive removal: a quarter of a zone's services, half of the clusters, or more
-    /// than half of a cluster's addresses. Empty if there is none.
+    /// One message per destructive removal, such as a quarter of a zone's services or half of the clusters.
     destructive: Vec<String>,
 }
 
