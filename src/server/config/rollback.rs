@@ -57,11 +57,21 @@ impl GitSync {
         })
     }
 
-    /// Returns the good commit that preceded the active one. Fails if there is none.
+    /// Returns the good commit that preceded the active one. Fails if there is none, or if the newest
+    /// commit was rejected: the operator probably wants to undo that commit, which was never active.
     fn previous_good_commit(&self) -> Result<Arc<str>, AdminError> {
         let GitSyncState { good_commits: good, active_commit: active, .. } = &self.status;
         let index = good.iter().position(|id| id == active);
         let previous = index.and_then(|index| good.get(index + 1));
+        if let Some((rejected, previous)) = self.status.rejected.as_ref().zip(previous) {
+            return Err(AdminError::conflict(format!(
+                "nothing was rolled back: the newest commit {} was rejected, so commit {} is still active; to \
+                 undo the active commit, specify a commit ID, such as {}",
+                short_commit_id(&rejected.id),
+                short_commit_id(active),
+                short_commit_id(previous)
+            )));
+        }
         previous.cloned().ok_or_else(|| {
             let known: Vec<&str> =
                 good.iter().filter(|id| *id != active).map(|id| short_commit_id(id)).collect();

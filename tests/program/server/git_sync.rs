@@ -180,6 +180,23 @@ fn a_reload_fetches_immediately_and_fails_if_the_newest_commit_is_rejected() {
 }
 
 #[test]
+fn rollback_after_a_rejected_commit_requires_a_commit_id() {
+    let (fixture, repository) = git_fixture();
+    let one = commit_marker(&fixture, &repository, "one");
+    let server = fixture.start_warm_server();
+    let two = commit_marker(&fixture, &repository, "two");
+    wait_for_commit(&server, &two, "two");
+    fixture.write_file(ZONE_FILE, "bad");
+    let bad = repository.commit_all("bad");
+    wait_for_alert(&server, "CommitRefused", true);
+    let (succeeded, message) = run_rollback(&server, &["--reason", "bad push"]);
+    assert!(!succeeded && message.contains(&bad[..12]), "{message}");
+    assert_eq!(query_marker(&server), "two");
+    assert!(run_rollback(&server, &[&one, "--reason", "two fails too"]).0);
+    assert_eq!(query_marker(&server), "one");
+}
+
+#[test]
 fn a_restart_needs_no_network() {
     let (fixture, repository) = git_fixture();
     let one = commit_marker(&fixture, &repository, "one");
@@ -232,6 +249,7 @@ fn check_validates_only_the_local_files_before_the_first_fetch() {
     let message = combined_output(&output);
     assert!(output.status.success() && message.contains("has not been fetched yet"), "{message}");
     assert_eq!(check("--strict=new").status.code(), Some(1));
+    assert_eq!(check("--delegation").status.code(), Some(1));
     for invalid in ["brunch = \"main\"\n", "[key.ci]\nsecret_file = \"missing.key\"\n"] {
         write_git_config(&fixture, "upstream", invalid);
         assert_eq!(check("--format=short").status.code(), Some(1), "{invalid}");
