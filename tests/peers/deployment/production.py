@@ -1,4 +1,5 @@
 """Follows docs/production.md on three nameservers, and then stops a cluster: the resolver fails over, and each outage pages once.
+The page's commands must also report a closed fleet port, wrong glue and a wrong `listen` address.
 
 usage: unshare --map-root-user --net --pid --kill-child --mount-proc python3 production.py STEERDNS
 
@@ -26,6 +27,7 @@ WORKSTATION, PARENT, RESOLVER = "198.51.100.1", "198.51.100.2", "198.51.100.3"
 TIMEOUT_S = 60
 # Long enough for a second nameserver to send a duplicate of a page.
 QUIET_S = 10
+MAX_PAGE_WORDS = 1150
 
 # The only changes to the page.
 REPLACEMENTS = {
@@ -225,9 +227,46 @@ def paged_outages() -> list[str]:
     return [key for action, key in pages if action == "trigger"][1:]
 
 
+def find_command(page: str, text: str) -> str:
+    """Returns the page's only command that contains `text`."""
+    (command,) = (line[2:] for line in page.splitlines() if line.startswith("$ ") and text in line)
+    return command
+
+
+def join_with_closed_fleet_port(page: str, joining: str) -> None:
+    """Follows the part of the page that joins the fleet while the router blocks the fleet port, and then opens the port."""
+    rule = "ipproto 6 dport 7946 prohibit"
+    run(f"ip rule add {rule}")
+    follow(joining)
+    missing = [f"…{NAMESERVERS[host]}:7946…never seen…" for host in ("ns2", "ns3")]
+    run_printed(find_command(page, "status --fleet"), [*missing, "…"], None)
+    run(f"ip rule delete {rule}")
+
+
+def assert_delegation_fails(page: str, *expected: str) -> None:
+    """Expects the page's delegation check to fail, and to print these lines."""
+    run_printed(find_command(page, "--delegation") + " || echo exit $?", [*expected, "exit 1", "…"], None)
+
+
+def publish_wrong_glue(page: str) -> None:
+    """Replaces the glue of ns3 with the address of a node."""
+    right, wrong = NAMESERVERS["ns3"], min(CLUSTERS["sin"])
+    run(f"sed -i 's/{right}/{wrong}/; s/host. 1 /host. 2 /' root.zone && knotc --config knot.conf --blocking zone-reload")
+    assert_delegation_fails(page, f"…lacks `ns3.live.example.com. A {right}`…", f"…has `ns3.live.example.com. A {wrong}`…")
+
+
+def listen_on_wrong_address(page: str) -> None:
+    """Restarts ns1 with an address that its machine does not have."""
+    own = NAMESERVERS["ns1"]
+    run(f"sed -i 's/{own}:53/192.0.2.35:53/' /etc/steerdns/steerdns.toml && systemctl restart steerdns", "ns1")
+    run_printed(find_command(page, "status --check"), [f"STEERDNS CRITICAL…private address {own}…", "…"], None)
+    assert_delegation_fails(page, f"…nameserver {own} failed…")
+
+
 def main(directory: Path) -> None:
     """Runs the scenario with its files in `directory`."""
     page = (ROOT / "docs/production.md").read_text()
+    assert len(page.split()) <= MAX_PAGE_WORDS
     for old, new in REPLACEMENTS.items():
         assert old in page, old
         page = page.replace(old, new)
@@ -243,7 +282,9 @@ def main(directory: Path) -> None:
     repeated = first[: first.index("```console\n$ sudo steerdns fleet init")]
     for host in "ns2", "ns3":
         follow(repeated.replace('"ns1"', f'"{host}"').replace(f'"{NAMESERVERS["ns1"]}:53"', f'"{NAMESERVERS[host]}:53"'), host)
-    follow("".join(rest))
+    joining, remainder = "".join(rest).split("Verify the fleet")
+    join_with_closed_fleet_port(page, joining)
+    follow(remainder)
     for address in NAMESERVERS.values():
         assert run(f"dig @{address} +short www.live.example.com CNAME") == "play.live.example.com.\n", address
     run("steerdns restore --check ns1.tar")
@@ -259,6 +300,10 @@ def main(directory: Path) -> None:
     time.sleep(QUIET_S)
     outages = paged_outages()
     assert len(outages) == 2 and "ClusterDown/sin" in outages[0] and "ClusterDown/fra" in outages[1], pages
+
+    start_cluster("fra")
+    listen_on_wrong_address(page)
+    publish_wrong_glue(page)
 
 
 if __name__ == "__main__":
