@@ -52,8 +52,11 @@ impl LocalMember {
         let addresses = self.identify_addresses();
         let dialed: BTreeSet<Arc<str>> =
             self.peers.iter().flat_map(|(_, peer)| dialed_by(peer).into_values()).collect();
-        // Without any peer, an unidentified address is more likely a peer's than this server's.
-        let own_name = self.peers.iter().next().map(|_| &self.settings.name);
+        let has_link_address =
+            |peer: &FleetMember| peer.unconfirmed_state().links.contains_key(&*self.settings.name);
+        let is_outbound_only =
+            self.peers.iter().next().is_some() && !self.peers.iter().any(|(_, peer)| has_link_address(peer));
+        let own_name = is_outbound_only.then_some(&self.settings.name);
         let members = self.peers.iter().map(|(name, _)| name).chain(own_name);
         let unlocated_count =
             members.filter(|name| !has_member(&addresses, name) && !dialed.contains(*name)).count();
