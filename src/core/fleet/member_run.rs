@@ -33,6 +33,8 @@ pub(super) struct MemberRuns {
     pub(super) accepted: MemberRun,
     /// A newer run that has not been accepted yet.
     arriving: Option<MemberRun>,
+    /// When the first value of the newest run arrived.
+    pub(super) newest_since: Option<Instant>,
     /// The votes of the run before the accepted one, and when they expire.
     previous_votes: Option<(Arc<VotesByCluster>, Instant)>,
 }
@@ -50,7 +52,8 @@ impl MemberRuns {
         self.arriving.is_none() && self.accepted.is_live(now)
     }
 
-    pub(super) fn start_run(&mut self, generation: u64) {
+    pub(super) fn start_run(&mut self, generation: u64, now: Instant) {
+        self.newest_since = Some(now);
         self.arriving = Some(MemberRun { generation, ..MemberRun::default() });
     }
 

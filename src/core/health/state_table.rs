@@ -474,7 +474,10 @@ impl HealthTable {
     /// failure could otherwise give outdated votes the majority.
     pub(crate) fn recovery_veto_deadline(&self, target: TargetId, now: Instant) -> Option<Instant> {
         let entry = self.entry(target);
-        let failed_at = entry.failed_at.max(entry.status.tracker.went_down_at())?;
+        // A process that has never reached the target may have been outvoted since before its start.
+        let tracker = &entry.status.tracker;
+        let seen_at = tracker.went_down_at().filter(|_| tracker.failure_timeline().last_success.is_some());
+        let failed_at = entry.failed_at.max(seen_at)?;
         Some(failed_at + OUTDATED_VOTE_PERIOD)
             .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
     }

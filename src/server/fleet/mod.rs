@@ -46,7 +46,7 @@ use steerdns_core::base::time::CurrentTime;
 use steerdns_core::fleet::gossip_entry::GossipPriority;
 use steerdns_core::fleet::join_state::FleetFault;
 use steerdns_core::fleet::local::{
-    FleetAction, HEARTBEAT_INTERVAL, LocalMember, MemberSettings, RENEWED_CERT_PREFIX, StampedValue,
+    FleetAction, LocalMember, MemberSettings, RENEWED_CERT_PREFIX, StampedValue,
 };
 use steerdns_core::fleet::members::{CERTIFICATE_KEY, sign_and_split_value};
 use steerdns_core::fleet::signing::Base64Bytes;
@@ -253,7 +253,8 @@ async fn run_event_loop(
                     member.set_peer_addresses(fleet.peer_addresses(), time);
                     member.publish_votes(&snapshot, time);
                 });
-                if last_heartbeat.is_none_or(|time| time.elapsed() >= HEARTBEAT_INTERVAL) {
+                let interval = fleet.member().heartbeat_interval(Instant::now());
+                if last_heartbeat.is_none_or(|time| time.elapsed() >= interval) {
                     last_heartbeat = Some(Instant::now());
                     fleet.update_replication_policy();
                     fleet.send_heartbeat(&mut cache).await;

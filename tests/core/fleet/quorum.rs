@@ -175,6 +175,17 @@ fn new_voter_returns_a_failed_node_only_once_its_vote_cannot_be_outdated() {
     assert_eq!(query_play(&sim).0, ["192.0.2.11", "192.0.2.12"]);
 }
 
+#[test]
+fn restarted_server_that_cannot_reach_a_node_is_outvoted_at_once() {
+    let mut before = start_server();
+    before.bring_all_up();
+    let mut sim = before.restart_after(Duration::from_secs(1));
+    sim.bring_down(&sim.select_targets("sin/sin-1", None)[0]);
+    let votes = peer_votes(&sim, |_| VoteStatus::Up);
+    receive_votes(&mut sim, &[("ns2", votes)]);
+    assert_eq!(query_play(&sim).0, ["192.0.2.11", "192.0.2.12"]);
+}
+
 /// Returns whether an alert reports that the server cannot probe.
 fn has_cannot_probe_alert(sim: &SimServer) -> bool {
     let conditions = health_conditions(&sim.snapshot, sim.now, Duration::from_secs(1_800_000_000)).unwrap();
