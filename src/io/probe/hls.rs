@@ -66,6 +66,7 @@ pub(super) async fn probe_hls(
             || failure == Some(HlsFailure::Node)
             || probe.deadline.remaining().is_zero()
         {
+            lock_ignore_poison(&probe.target_state.segment_cursor).is_working &= result.is_ok();
             return result.map_err(|(_, error)| error);
         }
     }

@@ -27,7 +27,8 @@ pub(super) struct SegmentCursor {
     /// inherits that time, or else segments much shorter than the target duration would never be overdue.
     current: Option<(u64, Instant)>,
     is_delivered: bool,
-    has_ever_delivered: bool,
+    /// Whether the node has delivered a segment since its last failed probe.
+    pub(super) is_working: bool,
 }
 
 enum SegmentOutcome {
@@ -61,7 +62,7 @@ pub(super) async fn check_segments(
     let Some((uri, first_requested)) = selected else { return Ok(warning) };
     let result = request_segment(probe, check, client, session, uri, (text, path)).await;
     let mut cursor = lock_ignore_poison(&probe.target_state.segment_cursor);
-    cursor.has_ever_delivered |= result.is_ok();
+    cursor.is_working |= result.is_ok();
     // An overlapping probe may have advanced the cursor.
     if cursor.current.is_some_and(|(_, since)| since == first_requested) {
         cursor.is_delivered = result.is_ok();
@@ -72,7 +73,7 @@ pub(super) async fn check_segments(
     match result {
         Ok(SegmentOutcome::Delivered(..)) => Ok(warning),
         Ok(SegmentOutcome::Skipped(reason)) => Ok(Some(reason)),
-        Err(_) if may_be_filling && cursor.has_ever_delivered => Ok(warning),
+        Err(_) if may_be_filling && cursor.is_working => Ok(warning),
         Err(_) if may_be_filling => Err(ProbeError::Local("waiting for the first HLS segment".into())),
         Err(error) => Err(error),
     }

@@ -185,11 +185,12 @@ async fn session_in_a_cookie_is_kept_and_its_end_reveals_that_new_viewers_are_re
 async fn new_segment_may_time_out_once_the_node_has_delivered_one() {
     let (addr, listed) = start_segment_server().await;
     let prober = TestProber::new(hls_check(true), addr).with_timeout(Duration::from_secs(1));
-    let steps: [(&[&str], &str); 4] = [
+    let steps: [(&[&str], &str); 5] = [
         (&["hung.ts"], "Local("),
         (&["ok.ts"], "succeeded"),
         (&["ok.ts", "hung.ts"], "succeeded"),
         (&["ok.ts", "gone.ts", "ok.ts"], "status: 404"),
+        (&["ok.ts", "hung.ts"], "Local("),
     ];
     for (segments, expected) in steps {
         *listed.lock().unwrap() = playlist(segments);
