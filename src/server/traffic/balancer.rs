@@ -1,7 +1,7 @@
 //! The balancer task: once per second, reranks the ranked lists by measured latency and load.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
@@ -101,7 +101,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
         let has_changed = rerankings.groups != last.groups
             || rerankings.penalties != last.penalties
             || rerankings.vantage_penalties != last.vantage_penalties
-            || rerankings.overloads != last.overloads
+            || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || has_shortage_changed(rerankings.shortage, last.shortage)
             || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);
         learned_loads = collect_learned_demand(&plan, &rerankings);
@@ -162,6 +162,11 @@ fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &Sha
 /// more than 5%.
 fn has_shortage_changed(current: f64, previous: f64) -> bool {
     (current > 0.0) != (previous > 0.0) || (current - previous).abs() > 0.05 * previous
+}
+
+fn have_overloads_changed(current: &BTreeMap<Arc<str>, f64>, published: &BTreeMap<Arc<str>, f64>) -> bool {
+    current.keys().ne(published.keys())
+        || current.values().zip(published.values()).any(|(a, b)| (a - b).abs() > LOAD_TOLERANCE)
 }
 
 /// Returns whether the loads in the snapshot are outdated. Drains, alerts and failover decisions read

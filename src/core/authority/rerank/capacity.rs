@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
-use crate::health::quality::ReportedLoad;
+use crate::health::quality::{MAX_LOAD_AGE, ReportedLoad};
 use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, IpFamily, Node};
@@ -176,7 +176,7 @@ pub(super) fn aggregate_load_reports(
     loads: &[ReportedLoad],
     now: Instant,
 ) -> Vec<Option<UtilizationReport>> {
-    let expiry = plan.balance.unwrap_or_default().report_expiry;
+    let expiry = plan.balance.map_or(MAX_LOAD_AGE, |balance| balance.report_expiry);
     let age = |load: &ReportedLoad| now.saturating_duration_since(load.reported_at);
     let mut newest: HashMap<(&str, &str), &ReportedLoad> = HashMap::new();
     for load in

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::health::verdict::{ProbeResult, Verdict};
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::evaluate::health_conditions;
 
@@ -103,21 +103,21 @@ fn cluster_that_fails_again_gets_half_and_then_more() {
 
 #[test]
 fn clusters_get_no_limit_if_all_fail_at_once() {
-    for (spacing_secs, is_overload) in [(1, false), (8, true)] {
+    for (spacing_secs, layer, is_overload) in
+        [(1, "connect", false), (6, "playlist", false), (6, "request", true)]
+    {
+        let result = ProbeResult::Failed(FailureCause::new(layer, "failed"));
         let mut sim = start_server(&init_files(&REFERENCE));
         for gap in 0..3 {
             for cluster in ["sin", "jkt", "bom"] {
-                set_up(&mut sim, cluster, false);
+                let targets = sim.select_targets(cluster, None);
+                (0..targets[0].spec.check.fall).for_each(|_| sim.record_result_for_all(&targets, &result));
                 sim.advance(Duration::from_secs(spacing_secs));
             }
             set_up(&mut sim, "all", true);
             run_with_latency(&mut sim, 20, 10);
             let mut limits = sim.snapshot.pools.iter().map(|pools| pools.client_limit());
-            assert_eq!(
-                limits.any(|limit| limit.is_some()),
-                is_overload && gap > 0,
-                "gap {gap}, {spacing_secs} s"
-            );
+            assert_eq!(limits.any(|limit| limit.is_some()), is_overload && gap > 0, "gap {gap}, {layer}");
         }
     }
 }
