@@ -200,6 +200,7 @@ fn rank_for_route(
     others.sort_by_key(|&id| !pool_for(id).accepts_slot(mapping.slot));
     order.extend(others);
     let available_count = order.len();
+    order.extend(list.iter().filter(|id| snapshot.pool(**id, route).responding != 0));
     order.extend(list);
     let (mut clusters, mut unavailable): (Vec<(Pathway, Name)>, _) = (Vec::new(), Vec::new());
     let origin = &plan.served_zones[route.zone as usize].origin;

@@ -26,7 +26,7 @@ const MIN_STEP: u8 = 2;
 /// its usual load. The remaining steps then end the lowest limit before it is [prolonged](PROLONGED_AFTER).
 const SLOWNESS_PERIOD: Duration = Duration::from_secs(180);
 /// Failures that are closer together than this are simultaneous. The clients of one cannot have caused the other.
-const SIMULTANEOUS: Duration = Duration::from_secs(4);
+const SIMULTANEOUS_FAILURE_WINDOW: Duration = Duration::from_secs(4);
 /// A limit that lasts this long is reported as a problem.
 pub(crate) const PROLONGED_AFTER: Duration = Duration::from_secs(300);
 
@@ -242,11 +242,15 @@ impl PoolAdmission {
     }
 
     pub(crate) fn has_just_failed(&self, now: Instant) -> bool {
-        self.condition == PoolCondition::Failed && is_within(self.changed_at, SIMULTANEOUS, now)
+        self.has_recently_failed(now) && is_within(self.changed_at, SIMULTANEOUS_FAILURE_WINDOW, now)
+    }
+
+    pub(crate) fn has_recently_failed(&self, now: Instant) -> bool {
+        self.condition == PoolCondition::Failed && is_within(self.changed_at, STEP_INTERVAL, now)
     }
 
     /// Undoes the limit that the current failure has caused, because that failure is not an overload.
-    pub(crate) fn excuse_failure(&mut self, now: Instant) {
+    pub(crate) fn revert_limit(&mut self, now: Instant) {
         if is_within(self.flapped_at, STEP_INTERVAL, now) {
             ((self.flaps, self.limit), self.flapped_at) = (self.before_flap, None);
         }

@@ -268,7 +268,10 @@ pub(crate) fn choose_last_resort(
         let is_excluded =
             |cluster| matches!(availability(cluster).status, PoolStatus::Withdrawn | PoolStatus::Drained);
         let allowed = || list.iter().copied().filter(|&cluster| !is_excluded(cluster));
-        let cluster = allowed().find(|&cluster| is_responding(cluster)).or_else(|| allowed().next())?;
+        let cluster = match allowed().any(&is_responding) {
+            true => allowed().find(|&id| is_responding(id) || availability(id).status == PoolStatus::Up)?,
+            false => allowed().next()?,
+        };
         Some(ClusterChoice { cluster, reason: ChoiceReason::ServeAll })
     };
     match all_down {

@@ -95,11 +95,21 @@ fn dead_cluster_is_not_returned_while_the_others_recover() {
 }
 
 #[test]
-fn page_points_to_a_shared_cause_only_if_all_nodes_respond() {
+fn recovered_cluster_does_not_lose_its_clients_to_one_that_only_responds() {
+    let mut sim = start_with_stopped_monitor_stream();
+    fail(&mut sim, "sin", "connect", 3);
+    sim.select_targets("sin", None).iter().for_each(|target| sim.bring_up(target));
+    assert_eq!(answer(&sim), SINGAPORE);
+}
+
+#[test]
+fn page_points_to_a_shared_cause_only_if_most_nodes_respond() {
     let has_hint = |sim: &SimServer| {
         active_conditions(sim).iter().any(|alert| alert.summary.contains("what they share"))
     };
     let mut sim = start_with_stopped_monitor_stream();
+    assert!(has_hint(&sim));
+    fail(&mut sim, "fra", "connect", 3);
     assert!(has_hint(&sim));
     fail(&mut sim, "all", "connect", 3);
     assert!(!has_hint(&sim));

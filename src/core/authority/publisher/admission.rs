@@ -12,6 +12,7 @@ use crate::authority::plan::{Plan, PoolKind};
 use crate::authority::snapshot::Snapshot;
 use crate::health::check::{HoldDown, leaf_checks};
 use crate::steering::admission::{PoolAdmission, PoolCondition, PoolObservation};
+use crate::steering::choose::PoolStatus;
 use crate::steering::pool::{PoolHealth, PoolState};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{CheckId, ClusterId, FailbackMode, IpFamily};
@@ -124,19 +125,32 @@ impl Publisher {
 
     /// Call this when the last cluster of the group with this index has failed. Clusters that fail at once have a
     /// common cause, such as a gap in a monitor stream, and need no limit.
-    pub(super) fn excuse_simultaneous_failures(&mut self, group: usize, now: Instant) {
+    ///
+    /// Nodes may notice such a gap a segment apart. Overloaded nodes time out, so those that respond get more time.
+    pub(super) fn revert_limits_after_shared_failure(&mut self, group: usize, now: Instant) {
         let (plan, group) = (&self.plan, &self.plan.groups[group]);
         let kind = &plan.pool_kinds[usize::from(group.kind)];
-        let excuse = |id: &ClusterId| {
-            let cluster = plan.inventory.cluster(*id);
-            let mut admissions = self.admissions.get(&cluster.key)?.clone();
-            let pool = admissions.get_mut(&AdmissionKey::new(plan, kind.effective_check(cluster)?, kind));
-            pool.filter(|pool| pool.has_just_failed(now))?.excuse_failure(now);
-            Some((*id, admissions))
-        };
-        let excused: Vec<_> = group.candidates.iter().filter_map(excuse).collect();
-        if excused.len() > 1 {
-            excused.into_iter().for_each(|(id, admissions)| self.store_admissions(id, admissions));
+        let pools = group.candidates.iter().filter_map(|id| {
+            let (cluster, pool) =
+                (plan.inventory.cluster(*id), &self.pools[usize::from(id.0)].pools[usize::from(group.kind)]);
+            let key = AdmissionKey::new(plan, kind.effective_check(cluster)?, kind);
+            let admission = *self.admissions.get(&cluster.key)?.get(&key)?;
+            (pool.pool.status == PoolStatus::Down).then_some((*id, key, admission, pool.responding != 0))
+        });
+        let mut failed: Vec<_> = pools.collect();
+        if !failed.iter().all(|(_, _, admission, _)| admission.has_just_failed(now)) {
+            failed.retain(|(_, _, admission, is_responding)| {
+                *is_responding && admission.has_recently_failed(now)
+            });
+        }
+        if failed.len() < 2 {
+            return;
+        }
+        for (id, key, mut admission, _) in failed {
+            admission.revert_limit(now);
+            let mut admissions = self.admissions[&self.plan.inventory.cluster(id).key].clone();
+            admissions.insert(key, admission);
+            self.store_admissions(id, admissions);
         }
     }
 

@@ -42,7 +42,7 @@ impl Publisher {
                 None => _ = self.recovery_deadlines.remove(&index),
             }
             if is_down {
-                self.excuse_simultaneous_failures(index, now);
+                self.revert_limits_after_shared_failure(index, now);
             }
             let group = &self.plan.groups[index];
             self.changes.all_down.push(AllDownEvent {

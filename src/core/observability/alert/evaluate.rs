@@ -394,7 +394,9 @@ fn has_shared_cause<'p, 's: 'p>(pools: impl Iterator<Item = &'p PoolEvaluation<'
             layers.push(responding.and_then(|state| Some(state.health.cause()?.layer)));
         }
     }
-    layers.len() > 1 && layers.iter().all(|layer| layer.is_some() && *layer == layers[0])
+    layers.sort_unstable();
+    let mut groups = layers.chunk_by(|a, b| a == b).filter(|group| group[0].is_some());
+    groups.any(|group| group.len() > 1 && 2 * group.len() >= layers.len())
 }
 
 /// Also returns the [destinations](OutageFacts::destinations).

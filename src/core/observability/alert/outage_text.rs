@@ -16,7 +16,7 @@ pub(super) const OUTAGE_KINDS: [AlertKind; 3] =
     [AlertKind::AllDown, AlertKind::ClusterDown, AlertKind::ClusterShort];
 /// Starts the summary of an alert that a drill has caused.
 pub const DRILL_PREFIX: &str = "this is a drill: ";
-const SHARED_CAUSE_HINT: &str = "all nodes respond but fail alike, so check what they share, such as a monitor stream, certificate or backend";
+const SHARED_CAUSE_HINT: &str = "the nodes respond but fail alike, so check what they share, such as a monitor stream, certificate or backend";
 const MAX_NAMED_DESTINATIONS: usize = 5;
 
 /// What an alert about a failed cluster or service says. Its labels have the address family and the health check.
@@ -31,7 +31,7 @@ pub struct OutageFacts {
     /// The most common error, as one line.
     pub cause: Option<String>,
     pub has_other_causes: bool,
-    /// Whether several nodes all respond, and fail at the same step of their probes.
+    /// Whether at least half of the nodes respond, and fail at the same step of their probes.
     #[serde(default)]
     pub has_shared_cause: bool,
     pub effect: OutageEffect,
