@@ -5,18 +5,16 @@
 //! ```text
 //! cargo bench --bench scale                 all configurations, as a Markdown table
 //! cargo bench --bench scale -- services     those whose label contains "services"
-//! cargo bench --bench scale -- --renew      updates the table in benches/README.md and the plot benches/scale.svg
 //! cargo bench --bench scale -- --write DIR platform 10     writes that configuration, to try commands on
 //! ```
 //!
 //! Each configuration is written to a directory and loaded in its own process. Uses the built-in country
 //! table, because a City database costs the same for all of them (see `cargo bench --bench load`). Linux
-//! only.
+//! only. Responses take longer in large configurations because the data does not fit in the CPU caches.
 #![allow(clippy::disallowed_methods, reason = "the benchmark uses the clock and the disk")]
 #![allow(unsafe_code, reason = "returns free memory to the OS before measuring, as the server does")]
 
 mod configs;
-mod plot;
 
 use std::env;
 use std::fs;
@@ -46,7 +44,6 @@ use steerdns_io::load::map_cache::MapCache;
 use steerdns_io::load::{ConfigLoader, LoadTimings, LoadedConfig};
 
 use configs::{AXES, ConfigSizes, QUERY_COUNT, ScaleAxis};
-use plot::{DataPoint, DataSeries};
 
 /// The flag that selects the child process, which measures one configuration.
 const CHILD_FLAG: &str = "--of-config";
@@ -59,10 +56,6 @@ const VERDICT_CHANGES: usize = 200;
 /// The number of queries that the engine answers from one snapshot.
 const BATCH_SIZE: usize = 32;
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(91, 198, 174, 53));
-const DOC_PATH: &str = "benches/README.md";
-const PLOT_PATH: &str = "benches/scale.svg";
-const PLOT_LINK: &str = "![Load time, memory usage and response time by configuration size](scale.svg)\n\n";
-const TABLE_MARKERS: [&str; 2] = ["<!-- scale -->\n", "<!-- /scale -->\n"];
 
 fn main() -> ExitCode {
     let args: Vec<String> = env::args().skip(1).filter(|arg| arg != "--bench").collect();
@@ -72,9 +65,8 @@ fn main() -> ExitCode {
             measure_config(label, size, Path::new(directory));
             Ok(())
         }
-        ["--renew"] => update_docs(),
         ["--write", directory, filter, size] => write_config(Path::new(directory), filter, size),
-        filters => measure_axes(filters).map(|(table, _)| print!("{table}")),
+        filters => measure_axes(filters).map(|table| print!("{table}")),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -93,32 +85,15 @@ fn write_config(directory: &Path, filter: &str, size: &str) -> io::Result<()> {
     ConfigSizes::new(*axis, size).write_config(directory)
 }
 
-/// Updates the table and the plot in the documentation.
-fn update_docs() -> io::Result<()> {
-    let (table, lines) = measure_axes(&[])?;
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(root.join(DOC_PATH))?;
-    let parts = page
-        .split_once(TABLE_MARKERS[0])
-        .and_then(|(before, rest)| Some((before, rest.split_once(TABLE_MARKERS[1])?.1)));
-    let (before, after) =
-        parts.ok_or_else(|| io::Error::other(format!("cannot find the table markers in {DOC_PATH}")))?;
-    let page = [before, TABLE_MARKERS[0], PLOT_LINK, &table, TABLE_MARKERS[1], after].concat();
-    fs::write(root.join(DOC_PATH), page)?;
-    fs::write(root.join(PLOT_PATH), plot::render_svg(&lines))
-}
-
-/// Measures every axis whose label contains all `filters`. Returns a Markdown table and the series to plot.
-fn measure_axes(filters: &[&str]) -> io::Result<(String, Vec<DataSeries>)> {
+/// Measures every axis whose label contains all `filters`. Returns a Markdown table.
+fn measure_axes(filters: &[&str]) -> io::Result<String> {
     let mut table = String::from(
         "| | | load, s | reload of one zone, s | resident, MB | explain, ms | ns per response | status change to last stale \
          response, ms: median, max |\n| --- | --- | --- | --- | --- | --- | --- | --- |\n",
     );
-    let mut lines = Vec::new();
     for (_, label, sizes) in
         AXES.iter().filter(|(_, label, _)| filters.iter().all(|filter| label.contains(filter)))
     {
-        let mut points = Vec::new();
         for size in *sizes {
             let [load, reload, mb, explain_ms, ns, median, worst] = measure_in_child(label, *size)?;
             let row = format!(
@@ -126,12 +101,9 @@ fn measure_axes(filters: &[&str]) -> io::Result<(String, Vec<DataSeries>)> {
             );
             eprint!("{row}");
             table.push_str(&row);
-            let relative_size = *size as f64 / *sizes.last().expect("every axis has sizes") as f64;
-            points.push(DataPoint { relative_size, values: [load, mb, ns] });
         }
-        lines.push(DataSeries { label: (*label).into(), points });
     }
-    Ok((table, lines))
+    Ok(table)
 }
 
 /// Measures one configuration in a child process. Returns the seven figures of its table row.
