@@ -57,7 +57,7 @@ fn events_timelines_and_marks_survive_a_restart() {
     assert!(failed.starts_with("down from ") && !drained.contains("down from "), "{failed}\n{drained}");
     assert!(drained.contains("graph-override") && !failed.contains("graph-override"), "{failed}\n{drained}");
     for (range, period, steps) in
-        [("15m", "15 minutes", 90), ("hour", "hour", 360), ("day", "day", 288), ("week", "week", 336)]
+        [("15m", "15 min", 90), ("hour", "hour", 360), ("day", "day", 288), ("week", "week", 336)]
     {
         let page = server.admin_get(&format!("/?range={range}"));
         assert!(page.contains(&format!("Last {period} ")), "{page}");
@@ -65,6 +65,17 @@ fn events_timelines_and_marks_survive_a_restart() {
         for mark in ["reload", "override", "start"] {
             assert!(page.contains(&format!("graph-mark graph-{mark}")), "no {mark} in the last {range}");
         }
+    }
+}
+
+#[test]
+fn graphs_of_a_new_server_span_two_minutes() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    for path in ["/", "/?cluster=sin", "/?range=year"] {
+        let page = server.admin_get(path);
+        assert!(page.contains("Last 2 min in ") && page.contains("viewBox=\"0 0 12 500\""), "{page}");
+        assert!(page.contains("aria-current=\"true\">Auto<"), "{page}");
     }
 }
 

@@ -42,6 +42,12 @@ async function main() {
     assert.match(await page.locator(".graph-mark.graph-override > title").first().textContent(), /fra\/fra-1.*new disk/);
     assert.match(await page.locator("#graph-answers .graph-legend").textContent(), /4 other clusters/);
 
+    // The default period fits the data, and a selected one does not.
+    assert.ok(await page.locator("#graph-answers .graph-area").first().evaluate((area) => area.getBBox().x < 12));
+    assert.deepEqual(await page.evaluate(findUnreadableLabels), []);
+    await page.locator("#graphs").getByRole("link", { name: "Hour" }).click();
+    await page.getByText("Last hour in steps of 10 s").waitFor();
+
     // Each cluster has its hue from the map, and the time before the start is a gap.
     const hues = await page.evaluate(() => {
       const hue = (element) => getComputedStyle(element).getPropertyValue("--hue");
@@ -78,7 +84,7 @@ async function main() {
     await page.close();
 
     const { page: phone } = await openPage(browser, address, { viewport: { width: 390, height: 844 }, colorScheme: "dark" });
-    for (const range of ["15m", "hour", "day", "week"]) {
+    for (const range of ["auto", "15m", "hour", "day", "week"]) {
       await phone.goto(`${address}/?range=${range}`);
       assert.deepEqual(await phone.evaluate(findUnreadableLabels), [], range);
       await screenshot(phone, `graphs-phone-${range}`);

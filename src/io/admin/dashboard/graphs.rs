@@ -31,9 +31,14 @@ use steerdns_core::observability::series::store::{SeriesRange, SeriesStore};
 use steerdns_core::observability::series::view::{ClusterSeries, SeriesRequest, SeriesView};
 use steerdns_core::observability::status::ClusterStatus;
 
+/// The shortest automatic period, two minutes, so that the first samples are not stretched across the graph.
+const MIN_AUTO_STEPS: usize = 12;
+
 /// A period that the graphs can show.
 #[derive(Clone, Copy, PartialEq)]
 enum GraphPeriod {
+    /// [`SeriesRange::Hour`] from its first sample, which may precede a restart.
+    Auto,
     /// The end of [`SeriesRange::Hour`], in which an outage of two minutes is a sliver.
     QuarterHour,
     Whole(SeriesRange),
@@ -41,7 +46,8 @@ enum GraphPeriod {
 
 impl GraphPeriod {
     /// All periods, each with its value of the `range` query parameter and its label.
-    const ALL: [(GraphPeriod, &str, &str); 4] = [
+    const ALL: [(GraphPeriod, &str, &str); 5] = [
+        (GraphPeriod::Auto, "", "Auto"),
         (GraphPeriod::QuarterHour, "15m", "15 min"),
         (GraphPeriod::Whole(SeriesRange::Hour), "hour", "Hour"),
         (GraphPeriod::Whole(SeriesRange::Day), "day", "Day"),
@@ -50,7 +56,24 @@ impl GraphPeriod {
 
     fn from_params(params: &DashboardParams) -> GraphPeriod {
         let selected = GraphPeriod::ALL.into_iter().find(|(_, name, _)| *name == params.get("range"));
-        selected.map_or(GraphPeriod::Whole(SeriesRange::default()), |(period, ..)| period)
+        selected.map_or(GraphPeriod::Auto, |(period, ..)| period)
+    }
+
+    fn range(self) -> SeriesRange {
+        match self {
+            GraphPeriod::Auto | GraphPeriod::QuarterHour => SeriesRange::Hour,
+            GraphPeriod::Whole(range) => range,
+        }
+    }
+
+    /// Returns how many of the last steps of `view`, which covers the whole range, are shown.
+    fn count_steps(self, view: &SeriesView) -> usize {
+        let steps = view.answers_per_s.iter();
+        match self {
+            GraphPeriod::Auto => steps.skip_while(|rate| rate.is_none()).count().max(MIN_AUTO_STEPS),
+            GraphPeriod::QuarterHour => steps.len() / 4,
+            GraphPeriod::Whole(_) => steps.len(),
+        }
     }
 }
 
@@ -71,20 +94,18 @@ impl Default for RecordedData {
 }
 
 impl RecordedData {
-    /// An unknown period selects the last hour, and an unknown cluster selects all. Reads the disk.
+    /// An unknown period selects the automatic one, and an unknown cluster selects all. Reads the disk.
     pub(crate) fn collect(
         backend: &dyn AdminBackend,
         params: &DashboardParams,
     ) -> Result<RecordedData, AdminError> {
-        let (range, steps) = match GraphPeriod::from_params(params) {
-            GraphPeriod::QuarterHour => (SeriesRange::Hour, SeriesRange::Hour.point_count() / 4),
-            GraphPeriod::Whole(range) => (range, range.point_count()),
-        };
+        let period = GraphPeriod::from_params(params);
+        let range = period.range();
         let cluster = Some(params.get("cluster")).filter(|name| !name.is_empty()).map(str::to_owned);
         let mut series = backend
             .series(&SeriesRequest { range, cluster })
             .or_else(|_| backend.series(&SeriesRequest { range, cluster: None }))?;
-        series.keep_last(steps);
+        series.keep_last(period.count_steps(&series));
         Ok(RecordedData { series, activity: backend.activity().map_err(|error| error.message) })
     }
 
@@ -96,7 +117,11 @@ impl RecordedData {
 pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let view = &data.recorded.series;
     let (axis, selected) = (TimeAxis::from_view(view), GraphPeriod::from_params(&data.params));
-    let length = if selected == GraphPeriod::QuarterHour { "15 minutes" } else { view.range.name() };
+    let length = if axis.steps < view.range.point_count() {
+        format_duration(axis.steps as u64 * view.step_s)
+    } else {
+        view.range.name().to_owned()
+    };
     let (answers, others) = match cluster {
         Some(cluster) => panels::build_cluster_charts(data, &cluster.cluster),
         None => panels::build_server_charts(data),
@@ -119,6 +144,40 @@ pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus
             div.graph-row {
                 @for chart in &others { (render_chart(chart, axis, &html! {})) }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `recorded` lists the steps that have data, of the hour's 360.
+    fn count_shown_steps(query: &str, recorded: impl Iterator<Item = usize>) -> usize {
+        let mut view = RecordedData::default().series;
+        for step in recorded {
+            view.answers_per_s[step] = Some(0.0);
+        }
+        GraphPeriod::from_params(&DashboardParams::parse(query)).count_steps(&view)
+    }
+
+    #[test]
+    fn default_period_grows_with_the_data_from_two_minutes_to_an_hour() {
+        let shown = [0_usize, 1, 12, 13, 200, 360].map(|count| count_shown_steps("", 360 - count..360));
+        assert_eq!(shown, [12, 12, 12, 13, 200, 360]);
+    }
+
+    #[test]
+    fn default_period_includes_the_data_from_before_a_restart() {
+        assert_eq!(count_shown_steps("", (100..200).chain(358..360)), 260);
+        assert_eq!(count_shown_steps("", 100..200), 260);
+    }
+
+    #[test]
+    fn selected_period_does_not_depend_on_the_data() {
+        for first in [0, 359] {
+            assert_eq!(count_shown_steps("range=15m", first..360), 90);
+            assert_eq!(count_shown_steps("range=hour", first..360), 360);
         }
     }
 }

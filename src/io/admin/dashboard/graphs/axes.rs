@@ -58,20 +58,26 @@ impl TimeAxis {
         format!("{:.2}%", 100.0 * steps / self.steps as f64)
     }
 
-    /// Returns the ticks at round times in UTC: every 2 or 10 minutes, every 3 hours, or every midnight.
+    /// Returns the ticks at round times in UTC: at least three, and at most eight.
     pub(super) fn ticks(self) -> Vec<TimeTick> {
         let interval_secs = match self.range {
-            SeriesRange::Hour if self.steps < self.range.point_count() => 120,
-            SeriesRange::Hour => 600,
+            SeriesRange::Hour => match self.steps as i64 * self.step_secs / 60 {
+                0..=2 => 30,
+                3..=7 => 60,
+                8..=15 => 120,
+                16..=39 => 300,
+                _ => 600,
+            },
             SeriesRange::Day => 3 * 3600,
             SeriesRange::Week => 86_400,
         };
+        let time_pattern = if interval_secs < 60 { "%H:%M:%S" } else { "%H:%M" };
         let tick = |step: usize| {
             let secs = self.secs_at(step);
             let is_date = self.range != SeriesRange::Hour && secs % 86_400 == 0;
             TimeTick {
                 x: self.format_position(step as f64),
-                label: format_utc(secs, if is_date { "%b %-d" } else { "%H:%M" }),
+                label: format_utc(secs, if is_date { "%b %-d" } else { time_pattern }),
                 is_minor: secs / interval_secs % 2 != 0,
             }
         };
@@ -146,6 +152,18 @@ mod tests {
         assert_eq!(labels(1700.0, 0.001), "0 500 1k 1.5k 2k");
         assert_eq!(labels(2.1e6, 0.001), "0 1M 2M 3M");
         assert_eq!(labels(f64::INFINITY, 1.0), "0 1");
+    }
+
+    #[test]
+    fn every_period_up_to_an_hour_has_a_readable_number_of_ticks() {
+        let ticks = |steps: usize| {
+            TimeAxis { range: SeriesRange::Hour, start_secs: 1_800_000_010, step_secs: 10, steps }.ticks()
+        };
+        for steps in 12..=360 {
+            assert!((3..=8).contains(&ticks(steps).len()), "{steps} steps");
+        }
+        let labels: Vec<String> = ticks(12).into_iter().map(|tick| tick.label).collect();
+        assert_eq!(labels, ["08:00:30", "08:01:00", "08:01:30", "08:02:00"]);
     }
 
     #[test]

@@ -10,8 +10,8 @@ use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::history::activity::{ActivityEvent, ActivitySubject};
 use steerdns_core::observability::status::ClusterStatus;
 
-/// Events of one kind within this many steps of the time axis share a mark, so that marks do not overlap.
-const STEPS_PER_MARK: usize = 6;
+/// Events of one kind in the same slot of the time axis share a mark, so that marks do not overlap.
+const MAX_MARK_SLOTS: usize = 60;
 /// How many events the tooltip of a mark lists.
 const MAX_EVENTS_PER_TOOLTIP: usize = 3;
 
@@ -90,7 +90,7 @@ pub(super) fn render_chart_marks(data: &DashboardData, cluster: Option<&ClusterS
     let axis = TimeAxis::from_view(&data.recorded.series);
     let mut marks: BTreeMap<(usize, ChangeMarkKind), Vec<&ActivityEvent>> = BTreeMap::new();
     for event in select_events(data, cluster, None) {
-        let slot = axis.step_at(event.ms) / STEPS_PER_MARK;
+        let slot = axis.step_at(event.ms) / axis.steps.div_ceil(MAX_MARK_SLOTS);
         marks.entry((slot, ChangeMarkKind::from_event(event))).or_default().push(event);
     }
     html! {
