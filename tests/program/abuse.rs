@@ -14,6 +14,7 @@ use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
 use crate::support::message::{ParsedMessage, parse_edns_options};
 use crate::support::report_skipped;
+use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until};
 use crate::support::stall_detector::StallDetector;
 use socket2::{Domain, Socket, Type};
@@ -98,7 +99,8 @@ fn exchange_tcp(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<Vec<u
 fn receive_until_idle(socket: &UdpSocket) -> Vec<Vec<u8>> {
     socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     let mut buf = [0; 4096];
-    std::iter::from_fn(|| socket.recv(&mut buf).ok().map(|len| buf[..len].to_vec())).collect()
+    std::iter::from_fn(|| retry_interrupted(|| socket.recv(&mut buf)).ok().map(|len| buf[..len].to_vec()))
+        .collect()
 }
 
 /// Returns the resident memory of the server process, in KiB.
@@ -171,7 +173,7 @@ fn messages_with_many_options_or_records_do_not_leak_memory() {
         for _ in 0..rounds {
             packets.iter().for_each(|packet| _ = socket.send(packet));
             // Every query gets a response.
-            (0..packets.len()).for_each(|_| _ = socket.recv(&mut [0; 2048]).unwrap());
+            (0..packets.len()).for_each(|_| _ = retry_interrupted(|| socket.recv(&mut [0; 2048])).unwrap());
         }
     };
     let measure_round = || {

@@ -12,6 +12,7 @@ use rustls::{
 };
 
 use super::fixture::ServerFixture;
+use super::retry_interrupted;
 use super::server_process::{ServerProcess, TEST_TIMEOUT};
 
 /// An `[https]` section with all listeners on free ports.
@@ -155,7 +156,7 @@ pub fn http_exchange(stream: &mut (impl Read + Write), request: &[u8]) -> (Strin
     // A server that rejects a request may close the connection before reading all of it.
     let _ = stream.write_all(request);
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
-    while let Ok(len @ 1..) = stream.read(&mut chunk) {
+    while let Ok(len @ 1..) = retry_interrupted(|| stream.read(&mut chunk)) {
         bytes.extend(&chunk[..len]);
     }
     let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else {

@@ -36,7 +36,7 @@ pub mod stall_detector;
 pub mod updates;
 pub mod web;
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::sync::Arc;
 
 use proptest::prelude::ProptestConfig;
@@ -86,6 +86,17 @@ pub fn current_test_name() -> String {
     let thread = std::thread::current();
     let name = thread.name().filter(|name| *name != "main");
     name.expect("cannot determine the test name: call this on the test's own thread").to_owned()
+}
+
+/// Repeats `read` while it fails with `EINTR`. Linux never restarts a read from a socket that has a timeout
+/// (signal(7)). `read_exact`, `read_to_end` and `read_line` already retry.
+pub fn retry_interrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
 }
 
 /// If this environment variable is 1, a missing program fails the test instead of skipping it.

@@ -16,6 +16,7 @@ use steerdns_core::dns::wire::name;
 use tempfile::TempDir;
 
 use super::ports::free_port;
+use super::retry_interrupted;
 
 /// The time in which a server must answer for all its zones.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -354,7 +355,7 @@ impl PeerServer {
         self.udp.send(&query)?;
         let mut buf = [0; 65_535];
         loop {
-            let len = self.udp.recv(&mut buf)?;
+            let len = retry_interrupted(|| self.udp.recv(&mut buf))?;
             if len >= 12 && buf[..2] == id {
                 return Ok(buf[..len].to_vec());
             }

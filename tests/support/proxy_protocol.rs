@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use socket2::{Domain, Socket, Type};
 
 use super::dns_client::{TestQuery, TestResponse};
+use super::retry_interrupted;
 use super::server_process::TEST_TIMEOUT;
 
 /// The source port of the client in every header.
@@ -24,7 +25,7 @@ pub(crate) fn encode_v2_header(client: &str) -> Vec<u8> {
 pub(crate) fn query_with_header(socket: &UdpSocket, client: &str, query: &TestQuery) -> TestResponse {
     socket.send(&[encode_v2_header(client), query.to_bytes()].concat()).unwrap();
     let mut buf = [0; 4096];
-    let len = socket.recv(&mut buf).unwrap();
+    let len = retry_interrupted(|| socket.recv(&mut buf)).unwrap();
     TestResponse::parse(&buf[..len], None)
 }
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::dns_client::{TestQuery, TestResponse};
+use super::retry_interrupted;
 
 /// The timeout for anything that a test waits for. Long enough for a busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -259,7 +260,7 @@ pub fn udp_exchange(socket: &UdpSocket, query: &[u8]) -> std::io::Result<Vec<u8>
     socket.send(query)?;
     let mut buf = [0; 4096];
     loop {
-        let len = socket.recv(&mut buf)?;
+        let len = retry_interrupted(|| socket.recv(&mut buf))?;
         if len >= 12 && buf[..2] == query[..2] {
             return Ok(buf[..len].to_vec());
         }

@@ -21,6 +21,7 @@ use crate::support::git::TestRepository;
 use crate::support::packet_server::RawResponse;
 use crate::support::ports::free_port;
 use crate::support::report_skipped;
+use crate::support::retry_interrupted;
 use crate::support::server_process::{
     POLL_INTERVAL, ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until,
 };
@@ -316,7 +317,7 @@ fn systemd_learns_the_new_main_process_which_then_pings_the_watchdog() {
     let (parent_tx, parents) = mpsc::channel();
     thread::spawn(move || {
         let mut buf = [0; 4096];
-        while let Ok(len) = socket.recv(&mut buf) {
+        while let Ok(len) = retry_interrupted(|| socket.recv(&mut buf)) {
             for line in String::from_utf8_lossy(&buf[..len]).lines() {
                 if let Some(pid) = line.strip_prefix("MAINPID=") {
                     let _ = parent_tx.send(read_parent_pid(pid));

@@ -11,6 +11,7 @@ use crate::support::fixture::{SERVER_TOML, SINGAPORE, ServerFixture, play_query}
 use crate::support::proxy_protocol::{
     CLIENT_PORT, connect_tcp_from, connect_udp_from, encode_v2_header, query_with_header,
 };
+use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, connect_udp, wait_until};
 
 const PROXY_TOML: &str = "[proxy_protocol]\nallow = [\"127.0.0.1\"]\n";
@@ -79,7 +80,7 @@ fn udp_header_is_accepted_only_from_listed_addresses_and_a_reload_changes_the_li
     let socket = connect_udp_from([127, 0, 0, 2], server.addresses[0]);
     socket.send(&[encode_v2_header(GERMAN_CLIENT), plain_play_query().to_bytes()].concat()).unwrap();
     let mut response = [0; 512];
-    assert!(socket.recv(&mut response).unwrap() >= 12);
+    assert!(retry_interrupted(|| socket.recv(&mut response)).unwrap() >= 12);
     assert_eq!(response[3] & 15, 4, "the header is read as a message with an unsupported opcode");
 
     let both = PROXY_TOML.replace("127.0.0.1", "127.0.0.0/30");

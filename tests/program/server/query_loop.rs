@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::fixture::{SERVICES_TOML, ServerFixture, ZONE_TEXT};
+use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, connect_udp, wait_until};
 
 /// Number of queries in flight. Both sockets' buffers hold more than this, so no query may be lost.
@@ -83,7 +84,7 @@ fn run_query_loop(server: &ServerProcess, done: &AtomicBool, latest: &AtomicU32)
             socket.send(query).unwrap();
             sent += 1;
         }
-        let len = socket.recv(&mut buf).expect("no query is lost");
+        let len = retry_interrupted(|| socket.recv(&mut buf)).expect("no query is lost");
         assert_eq!(buf[..2], (answered as u16).to_be_bytes(), "one socket's queries are answered in order");
         answered += 1;
         let current = match seen_responses.get(&buf[2..len]) {

@@ -16,6 +16,7 @@ use steerdns_io::admin::control;
 use crate::support::dns_client::TestResponse;
 use crate::support::fixture::{GERMANY, SERVER_TOML, ServerFixture, play_query};
 use crate::support::ports::free_port;
+use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, connect_udp, run_steerdns, wait_until};
 
 /// The number of UDP clients. The kernel distributes them by port, so that every socket gets queries.
@@ -118,7 +119,7 @@ fn send_queries(address: SocketAddr) -> Vec<UdpSocket> {
 fn assert_answered(clients: &[UdpSocket]) {
     for client in clients {
         let mut buf = [0; 4096];
-        let len = client.recv(&mut buf).expect("the query is answered");
+        let len = retry_interrupted(|| client.recv(&mut buf)).expect("the query is answered");
         assert!(!TestResponse::parse(&buf[..len], None).addresses().is_empty());
     }
 }

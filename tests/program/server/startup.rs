@@ -11,6 +11,7 @@ use crate::support::fixture::{
     SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_verdicts, play_query, resolve_play,
     wait_for_verdict,
 };
+use crate::support::retry_interrupted;
 use crate::support::server_process::{
     ServerProcess, TEST_TIMEOUT, connect_udp, run_steerdns, udp_exchange, wait_until, wait_until_equal,
 };
@@ -47,7 +48,7 @@ fn static_names_resolve_immediately_and_steered_ones_after_a_second_of_probing()
         let early = steered.recv(&mut buf);
         steered.set_nonblocking(false).unwrap();
         let static_came_first = early.is_err();
-        let len = early.or_else(|_| steered.recv(&mut buf)).unwrap();
+        let len = early.or_else(|_| retry_interrupted(|| steered.recv(&mut buf))).unwrap();
         assert_eq!(
             TestResponse::parse(&buf[..len], None).addresses().len(),
             2,
@@ -296,7 +297,11 @@ fn connections_over_the_limit_evict_the_longest_idle_one_with_all_engines() {
             query_over_stream(&mut stream, &query);
             stream
         });
-        assert_eq!(longest_idle.read(&mut [0]).ok(), Some(0), "{engine}: the connection is closed");
+        assert_eq!(
+            retry_interrupted(|| longest_idle.read(&mut [0])).ok(),
+            Some(0),
+            "{engine}: the connection is closed"
+        );
         query_over_stream(&mut other, &query);
         assert_eq!(server.metric("steerdns_tcp_closed_total{cause=\"evicted\"}"), 1.0, "{engine}");
     }

@@ -4,6 +4,7 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Instant;
 
 use crate::support::fixture::{SINGAPORE, ServerFixture, ZONE_TEXT, resolve_play};
+use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT};
 
 /// Returns the next notification that has a line starting with `prefix`.
@@ -11,8 +12,8 @@ fn wait_for_notification(socket: &UnixDatagram, prefix: &str) -> String {
     let (mut seen, mut buf, started) = (Vec::new(), [0; 4096], Instant::now());
     loop {
         assert!(started.elapsed() < TEST_TIMEOUT, "`{prefix}` is not in {seen:#?}");
-        let len =
-            socket.recv(&mut buf).unwrap_or_else(|error| panic!("{error}: `{prefix}` is not in {seen:#?}"));
+        let len = retry_interrupted(|| socket.recv(&mut buf))
+            .unwrap_or_else(|error| panic!("{error}: `{prefix}` is not in {seen:#?}"));
         let text = String::from_utf8(buf[..len].to_vec()).unwrap();
         if text.lines().any(|line| line.starts_with(prefix)) {
             return text;

@@ -10,6 +10,7 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, build_query, wait_until};
 use crate::support::current_test_name;
+use crate::support::retry_interrupted;
 use steerdns_core::authority::answer::counters::QueryEvent;
 use steerdns_net::stream::ConnectionLimits;
 
@@ -45,7 +46,7 @@ fn round_trip(client: &mut TcpStream, id: u16) -> io::Result<u16> {
 
 /// Blocks on a read and returns whether the server closed or reset the connection.
 fn is_closed_by_server(client: &mut TcpStream) -> bool {
-    match client.read(&mut [0]) {
+    match retry_interrupted(|| client.read(&mut [0])) {
         Ok(len) => len == 0,
         Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
     }
@@ -72,7 +73,7 @@ fn queries_from_one_segment_are_answered_in_order_in_one_segment() {
     for _ in 0..20 {
         client.write_all(&batch).unwrap();
         let mut bytes = [0; 4096];
-        let len = client.read(&mut bytes).unwrap();
+        let len = retry_interrupted(|| client.read(&mut bytes)).unwrap();
         let mut responses = &bytes[..len];
         for n in 0..30 {
             assert_eq!(read_response(&mut responses).map(|response| message_id(&response)).ok(), Some(n));
@@ -349,7 +350,9 @@ fn one_client_cannot_starve_another() {
             }
             let _ = writer.shutdown(Shutdown::Write);
         });
-        scope.spawn(|| while (&reader).read(&mut [0; 65_536]).is_ok_and(|len| len > 0) {});
+        scope.spawn(
+            || while retry_interrupted(|| (&reader).read(&mut [0; 65_536])).is_ok_and(|len| len > 0) {},
+        );
         let mut other = connect(server.address);
         let slowest = (0..100)
             .map(|n| {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, UdpEngine, build_query, wait_until};
+use crate::support::retry_interrupted;
 use crate::support::skip_without_ipv6;
 use steerdns_core::authority::answer::counters::QueryEvent;
 use steerdns_net::stream::ConnectionLimits;
@@ -22,7 +23,7 @@ fn connect(server: SocketAddr) -> UdpSocket {
 
 fn recv_response(client: &UdpSocket) -> Vec<u8> {
     let mut buf = [0; 4096];
-    let len = client.recv(&mut buf).expect("a response arrives");
+    let len = retry_interrupted(|| client.recv(&mut buf)).expect("a response arrives");
     buf[..len].to_vec()
 }
 
