@@ -15,7 +15,6 @@ from gen import configs, dnsmsg, policy as P  # noqa: E402
 
 Z = P.ZONE
 # What src/*.c are built with besides.
-TOOLS = {"pbframes": [], "pbload": [], "pbecho": [], "pbnodes": [], "pbfloors": ["-luring"] if os.path.exists("/usr/include/liburing.h") else []}
 MIXES = {
     "w1": ["m1", "m2", "m3", "m4", "m5"],
     "w2": ["m2", "m5"],
@@ -356,7 +355,7 @@ def build(a, tools):
     for name in tools:
         src, out = "%s/src/%s.c" % (HERE, name), "%s/%s" % (a.bin, name)
         if not os.path.exists(out) or os.path.getmtime(out) < os.path.getmtime(src):
-            subprocess.run(["gcc", "-O2", "-Wall", "-o", out, src] + TOOLS[name], check=True)
+            subprocess.run(["gcc", "-O2", "-Wall", "-o", out, src], check=True)
 
 
 def common(ap):

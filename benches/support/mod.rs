@@ -26,7 +26,7 @@ use steerdns_io::load::{ConfigLoader, LoadedConfig};
 /// country table.
 pub const CITY_DB_VAR: &str = "STEERDNS_CITY_DB";
 /// The number of client subnets that queries cycle through.
-pub const NETWORK_COUNT: usize = 100_000;
+const NETWORK_COUNT: usize = 100_000;
 /// The fixed wall-clock time.
 const UNIX_TIME_SECS: u64 = 1_800_000_000;
 /// The resolver's address.
@@ -263,7 +263,7 @@ pub struct QueryRunner<'w> {
 }
 
 /// Encodes the query of a case. Returns its bytes and, if it has a client subnet, the offset of that address.
-pub fn build_query(case: QueryCase) -> (Vec<u8>, Option<usize>) {
+fn build_query(case: QueryCase) -> (Vec<u8>, Option<usize>) {
     let mut query = vec![0x12, 0x34, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1];
     name::encode_name(case.qname.as_bytes(), None, &mut query).expect("the name is valid");
     query.extend(case.qtype.to_be_bytes());
@@ -305,11 +305,6 @@ impl<'w> QueryRunner<'w> {
             runner.answer_query();
         }
         runner
-    }
-
-    /// Returns the snapshot that queries are answered from.
-    pub fn snapshot(&self) -> &'w Snapshot {
-        self.snapshot
     }
 
     /// Returns the number of records in the answer section of the last response.
