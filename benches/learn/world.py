@@ -6,6 +6,7 @@
 
 It has 12 clusters, and 60 countries with towns and networks. One route in five between a country and a cluster takes a
 detour, so the nearest cluster is often not the fastest. Samples from a tenth of the networks have to reveal that.
+A detour adds 20 to 200 ms. GeoIP misplaces 10% of the 5,000 networks, including 3% that get a random location.
 """
 import argparse
 import csv

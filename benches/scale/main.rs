@@ -11,6 +11,9 @@
 //! Each configuration is written to a directory and loaded in its own process. Uses the built-in country
 //! table, because a City database costs the same for all of them (see `cargo bench --bench load`). Linux
 //! only. Responses take longer in large configurations because the data does not fit in the CPU caches.
+//!
+//! To time reloads with all crates optimized for speed, run
+//! `CARGO_PROFILE_RELEASE_OPT_LEVEL=3 cargo bench --profile release --bench scale -- platform`.
 #![allow(clippy::disallowed_methods, reason = "the benchmark uses the clock and the disk")]
 #![allow(unsafe_code, reason = "returns free memory to the OS before measuring, as the server does")]
 
