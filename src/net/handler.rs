@@ -24,7 +24,7 @@ pub const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The length of a DNS message header (RFC 1035 §4.1.1).
 pub(crate) const HEADER_LEN: usize = 12;
 
-/// A function with the signature of `answer::respond::respond`. Tests and benchmarks substitute their own.
+/// A function with the signature of `answer::respond::respond`. Tests substitute their own.
 ///
 /// It is a pointer rather than a type parameter so that the transports are compiled in this crate, which is
 /// optimized for speed, and not in the caller's.

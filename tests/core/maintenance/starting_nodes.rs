@@ -183,8 +183,10 @@ fn restart_keeps_which_nodes_have_been_up_even_after_their_verdicts_expire() {
     let (mut sim, targets) = start_with_booting_nodes("");
     // Only a peer has seen the first node up.
     receive_votes(&mut sim, &targets, [VoteStatus::Up, VoteStatus::Abstain]);
+    assert_eq!(answered(&sim), ["192.0.2.1"]);
     let plan = Arc::new(config_files("").load().unwrap().plan);
-    for (downtime_secs, expected) in [(5, DisplayState::Down), (3600, DisplayState::Unknown)] {
+    // The fleet's status is restored, so the node stays in the answers although the local probes failed.
+    for (downtime_secs, expected) in [(5, DisplayState::Suspect), (3600, DisplayState::Unknown)] {
         let now = sim.now + Duration::from_secs(downtime_secs);
         let stored = sim.publisher().health_table().to_stored(now);
         let memberships = sim.publisher().memberships().clone();

@@ -140,7 +140,7 @@ impl Publisher {
     ) -> Snapshot {
         let (plan, mut pools) = (&self.plan, self.pools.clone());
         let rebuild = |pools: &[Arc<ClusterPools>], cluster: ClusterId, region: Option<u8>| {
-            let spare_capacity = SpareCapacity { plan: &plan, pools, reranking: &self.reranking };
+            let spare_capacity = SpareCapacity { plan, pools, reranking: &self.reranking };
             let input = PoolInputs {
                 plan,
                 health_table: health,
