@@ -11,7 +11,7 @@
 //! confirmation. See `removal_guard`.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -85,9 +85,29 @@ pub(crate) struct ConfigReloader {
     pub(crate) removal_guard: RemovalGuard,
     /// The active files that were not empty, so that a reload can reject a file that has since been emptied.
     pub(crate) non_empty_files: Arc<FileEmptiness>,
+    pub(crate) known_notes: KnownNotes,
     pub(crate) stage: ReloadStage,
     /// Reloads waiting for the one in progress.
     pub(crate) queue: VecDeque<ReloadJob>,
+}
+
+/// The notes on the active configuration, by file and message. A reload reports only new notes.
+pub(crate) struct KnownNotes(HashSet<(Option<Arc<str>>, String)>);
+
+impl KnownNotes {
+    pub(crate) fn new(diagnostics: &[Diagnostic]) -> KnownNotes {
+        KnownNotes(diagnostics.iter().filter_map(KnownNotes::key).collect())
+    }
+
+    fn key(diagnostic: &Diagnostic) -> Option<(Option<Arc<str>>, String)> {
+        // Each commit is checked out in a directory of its own.
+        let file = diagnostic.span.as_ref().and_then(|span| span.source.path.rsplit('/').next());
+        (diagnostic.severity == Severity::Note).then(|| (file.map(Arc::from), diagnostic.message.clone()))
+    }
+
+    fn remove_from(&self, diagnostics: &mut Vec<Diagnostic>) {
+        diagnostics.retain(|diagnostic| KnownNotes::key(diagnostic).is_none_or(|key| !self.0.contains(&key)));
+    }
 }
 
 pub(crate) enum ReloadStage {
@@ -256,7 +276,8 @@ impl ConfigReloader {
             Ok(loaded) => {
                 self.activate_config(loaded, file_versions, removal_check, stale_serials, reload, publisher)
             }
-            Err(diagnostics) => {
+            Err(mut diagnostics) => {
+                self.known_notes.remove_from(&mut diagnostics);
                 let mut inputs = AlertInputs::clone(&self.alert_inputs.borrow());
                 if let Some(removals) = removal_check.pending_removals {
                     inputs = inputs.with_pending_removals(removals);
@@ -300,6 +321,8 @@ impl ConfigReloader {
             commit: loaded.plan.settings.commit.clone(),
             unusable_sources: loaded.unusable_files.clone(),
         });
+        let known_notes = std::mem::replace(&mut self.known_notes, KnownNotes::new(&loaded.diagnostics));
+        known_notes.remove_from(&mut loaded.diagnostics);
         self.non_empty_files = Arc::new(std::mem::take(&mut loaded.emptiness));
         let post_load_work =
             loaded.cache_update.take().filter(|_| confirmation != OperatorConfirmation::LastGood);
@@ -411,7 +434,7 @@ struct ReloadRemovals<'l> {
     destructive: Option<&'l LargeRemoval>,
 }
 
-/// Logs what a successful reload changes, and returns that text and the notes as the reply. Settings that differ from
+/// Logs what a successful reload changes, and returns that text as the reply. Settings that differ from
 /// `startup_config` and require a restart are listed, and recorded in `stats`.
 fn report_reload(
     loaded: &LoadedConfig,
@@ -457,24 +480,17 @@ fn report_reload(
         message += &format!("\n{}", destructive.format_warning());
     }
     let diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
-    let append_diagnostics = |diagnostics: &[Diagnostic]| {
-        let rendered = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
-        format!("{message}\n{rendered}").trim_end().to_owned()
-    };
+    let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short);
+    let reply = format!("{message}\n{rendered}").trim_end().to_owned();
     let has_removals = !removed_zones.is_empty()
         || !removals.services.is_empty()
         || !removals.records.is_empty()
         || !removals.overrides.is_empty()
         || removals.destructive.is_some();
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
-    let report = append_diagnostics(&without_notes(&diagnostics));
+    let report = reply.clone();
     stats.events().publish(unix_now(), &EventPayload::Reload { commit, removed_zones, report, has_removals });
-    append_diagnostics(&diagnostics)
-}
-
-/// Events omit notes, which would repeat with every reload.
-fn without_notes(diagnostics: &[Diagnostic]) -> Vec<Diagnostic> {
-    diagnostics.iter().filter(|diagnostic| diagnostic.severity > Severity::Note).cloned().collect()
+    reply
 }
 
 fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
@@ -495,8 +511,8 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
 /// reply.
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.metrics.record_reload(false, Instant::now());
-    let logged = render::render_diagnostics(&without_notes(diagnostics), render::DiagnosticFormat::Short);
-    let occasion = RejectionOccasion::Reload { diagnostics: logged.trim_end().into() };
+    let reply = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
+    let occasion = RejectionOccasion::Reload { diagnostics: reply.trim_end().into() };
     stats.events().publish(unix_now(), &EventPayload::Rejected { commit: None, occasion });
-    render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short)
+    reply
 }

@@ -5,6 +5,7 @@ use crate::alert_inputs::AlertInputs;
 use crate::config::file_watcher::WatchedFiles;
 use crate::config::initial_config::InitialConfig;
 use crate::config::post_load::LastGoodSource;
+use crate::config::reload::KnownNotes;
 use crate::dnssec::key_manager::KeyManager;
 use crate::error::StartError;
 use crate::fleet::FleetHandle;
@@ -48,6 +49,7 @@ pub(super) struct RestoredState {
     pub(super) removal_guard: RemovalGuard,
     pub(super) alert_inputs: AlertInputs,
     pub(super) non_empty_files: FileEmptiness,
+    pub(super) known_notes: KnownNotes,
     pub(super) store: JournalStore,
     pub(super) fleet: FleetHandle,
     pub(super) publisher: Publisher,
@@ -82,6 +84,7 @@ pub(super) fn restore_state(
         databases,
         unusable_files: unusable,
         emptiness: non_empty_files,
+        diagnostics,
         ..
     } = loaded;
     stats.metrics.register_plan(&mut plan);
@@ -113,6 +116,7 @@ pub(super) fn restore_state(
         removal_guard,
         alert_inputs,
         non_empty_files,
+        known_notes: KnownNotes::new(&diagnostics),
         store,
         fleet,
         publisher,

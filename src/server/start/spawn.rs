@@ -83,6 +83,7 @@ pub(super) fn spawn_tasks(
         removal_guard,
         alert_inputs,
         non_empty_files,
+        known_notes,
         store,
         fleet,
         mut publisher,
@@ -179,6 +180,7 @@ pub(super) fn spawn_tasks(
         active_config: config,
         removal_guard,
         non_empty_files: Arc::new(non_empty_files),
+        known_notes,
         stage: ReloadStage::Idle,
         queue: VecDeque::new(),
     };

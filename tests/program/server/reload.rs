@@ -276,7 +276,7 @@ fn pipes_and_devices_are_rejected_without_blocking_the_reload() {
 }
 
 #[test]
-fn notes_are_in_the_reply_to_a_reload_but_not_in_its_event() {
+fn a_reload_reports_only_new_notes() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
     let digest = "0".repeat(96);
@@ -284,5 +284,8 @@ fn notes_are_in_the_reply_to_a_reload_but_not_in_its_event() {
     let log_start = server.log_line_count();
     assert!(server.cli_stdout(&["reload"]).contains("note: "));
     let logged = server.wait_for_log(log_start, "reloaded");
-    assert!(!logged.contains("note: "), "{logged}");
+    assert!(logged.contains("note: "), "{logged}");
+    assert!(!server.cli_stdout(&["reload"]).contains("note: "));
+    drop(server);
+    assert!(!fixture.start_warm_server().cli_stdout(&["reload"]).contains("note: "));
 }
