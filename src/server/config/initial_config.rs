@@ -34,6 +34,9 @@ use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::{self, LoadedConfig, TrackedLoad};
 use steerdns_io::state::{self, StoredCommits};
 
+/// `reload` cannot confirm a commit before the first fetch.
+const FIRST_COMMIT_HINT: &str = "the first commit cannot be confirmed: push one that matches the running zones, and make the change afterward";
+
 /// The configuration that a server starts with.
 #[derive(Debug)]
 pub struct InitialConfig {
@@ -138,24 +141,27 @@ pub(crate) fn load_without_fallback(
     // A first commit that fails these checks must not become active, or the next attempt would not fetch its fix.
     let strict_loader: ConfigLoadFn = Arc::new(move |tree: Option<&Path>| {
         let TrackedLoad { result, stamps } = loader(tree);
-        TrackedLoad { result: result.and_then(|loaded| check_as_reload(&path, loaded)), stamps }
+        let removal_hint = tree.map(|_| FIRST_COMMIT_HINT);
+        TrackedLoad { result: result.and_then(|loaded| check_as_reload(&path, loaded, removal_hint)), stamps }
     });
-    ensure_git_checkout(config_path, &strict_loader).map_err(|StartError(mut message)| {
-        // `reload` cannot confirm a commit before the first fetch.
-        if message.contains("--accept-losses") {
-            message.push_str("\nthe first commit cannot be confirmed: push one that matches the running zones, and make the change afterward");
-        }
-        StartError(message)
-    })?;
+    ensure_git_checkout(config_path, &strict_loader)?;
     InitialConfig::from_load(strict_loader(None))
 }
 
-/// Rejects a configuration that an unconfirmed reload would reject.
-fn check_as_reload(config_path: &Path, loaded: LoadedConfig) -> Result<LoadedConfig, Vec<Diagnostic>> {
+/// Rejects a configuration that an unconfirmed reload would reject. `removal_hint` replaces the advice to
+/// confirm a destructive change.
+fn check_as_reload(
+    config_path: &Path,
+    loaded: LoadedConfig,
+    removal_hint: Option<&str>,
+) -> Result<LoadedConfig, Vec<Diagnostic>> {
     let loaded = reject_emptied_files(config_path, loaded.require_expectations_met()?)?;
     let loaded = check_stored_record_limits(loaded)?;
     let mut errors = find_unsigned_too_early(&loaded);
-    errors.extend(find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| removals));
+    let removals = find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| removals);
+    errors.extend(
+        removals.map(|error| Diagnostic { hint: removal_hint.map(Into::into).or(error.hint), ..error }),
+    );
     if errors.is_empty() { Ok(loaded) } else { Err(errors) }
 }
 

@@ -232,6 +232,11 @@ class GitHostTests:
         self.assertFalse(run.passed, run.log)
         self.assertRegex(self.comment_body(), r"(?s)commit \w+ failed.*gets `sin`.*\| fra \| sin \|")
 
+    def test_a_label_does_not_accept_zones_that_were_not_checked(self) -> None:
+        run = self.review(PullRequest({"steerdns.toml": '[git]\nrepository = "zones.git"\n'}, labels=[LABEL]))
+        self.assertFalse(run.passed, run.log)
+        self.assertIn("--tree", self.comment_body())
+
     def test_a_shallow_clone_fetches_its_history_or_explains_the_fix(self) -> None:
         run = self.review(PullRequest(SMALL_MOVE, depth=1))
         self.assertTrue(run.passed and "| sin | fra |" in self.comment_body(), run.log)
