@@ -23,12 +23,13 @@ use crate::base::time::CurrentTime;
 use crate::observability::alert::active::ActiveAlerts;
 use crate::observability::alert::batch::ConditionBatch;
 use crate::observability::alert::condition::AlertCondition;
-use crate::observability::alert::evaluate::{HealthConditions, is_back_in_rotation};
+use crate::observability::alert::evaluate::HealthConditions;
 use crate::observability::alert::expiry::{certificate_expiry_conditions, override_expiry_conditions};
 use crate::observability::alert::flapping::FlapMonitor;
 use crate::observability::alert::incident_keys::OpenIncidents;
 use crate::observability::alert::manager::{AlertManager, StoredAlert};
 use crate::observability::alert::notification::{Alert, Notification};
+use crate::observability::alert::recovery::has_recovered;
 use crate::observability::alert::timing::AlertTiming;
 use crate::observability::alert::traffic_share::add_traffic_shares;
 
@@ -190,7 +191,7 @@ impl AlertCoordinator {
         let mut batches = health.nodes.clone();
         batches.extend([Arc::clone(certificates), others.into()]);
         self.manager.update_batches(batches, unix_time);
-        self.manager.check_recoveries(|key| is_back_in_rotation(snapshot, key));
+        self.manager.check_recoveries(|key| has_recovered(snapshot, key));
     }
 }
 

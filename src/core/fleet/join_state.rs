@@ -113,14 +113,11 @@ impl JoinState {
                 FleetFault::NotJoined | FleetFault::NotListening => AlertKind::NameserverAlone,
                 FleetFault::UnusableCertificate => AlertKind::FleetCertificate,
             };
-            AlertCondition {
-                facts: None,
-                identity: AlertKey { kind, labels: vec![(AlertLabel::Nameserver, Arc::clone(&self.server))] },
-                summary: sanitize_line(&self.format_fault(*fault, reason)),
-                since: *since,
-                place: None,
-                is_inhibited: false,
-            }
+            AlertCondition::new(
+                AlertKey { kind, labels: vec![(AlertLabel::Nameserver, Arc::clone(&self.server))] },
+                sanitize_line(&self.format_fault(*fault, reason)),
+                *since,
+            )
         });
         let mut conditions: Vec<AlertCondition> = Vec::new();
         for condition in own.chain(others) {

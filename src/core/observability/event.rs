@@ -1,6 +1,7 @@
 //! What can happen on a server. An event's message, log line, JSON and history entry all derive from its
 //! [`EventPayload`], and readers decide by the payload, never by the message.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::health::target::ProbeSpec;
 use crate::observability::alert::git_sync::short_commit_id;
 use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
 use crate::observability::alert::notification::AlertEvent;
+use crate::observability::alert::subject::AlertSubject;
 
 /// The kind of an event and its details, as `/events` serializes them. Skipped fields only go into the message
 /// and the log line, so a deserialized payload cannot reproduce its message.
@@ -72,7 +74,7 @@ pub enum EventPayload {
         commit: Option<String>,
         #[serde(rename = "gone")]
         removed_zones: Vec<String>,
-        /// The reply to the operator, without notes.
+        /// The reply to the operator.
         #[serde(skip)]
         report: String,
         #[serde(skip)]
@@ -99,6 +101,11 @@ pub enum EventPayload {
         severity: String,
         group: String,
         count: usize,
+        /// [`AlertSubject::targets`].
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        targets: BTreeSet<String>,
+        #[serde(skip)]
+        subject: Box<AlertSubject>,
         #[serde(skip)]
         summary: String,
     },

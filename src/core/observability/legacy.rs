@@ -1,10 +1,13 @@
-//! Extracts from the messages of releases up to ec4b947 what later releases put into fields. Call these
+//! Extracts from the messages of earlier releases what later releases put into fields. Call these
 //! functions only for a stored entry or a reply that lacks the field. The texts here belong to those releases,
 //! and must not follow a rewording.
 
 use crate::authority::publisher::changes::MembershipEvent;
+use crate::dns::wire::digest::stable_digest;
 use crate::health::overrides::OverrideStage;
+use crate::observability::alert::legacy::DRILL_PREFIX;
 use crate::observability::alert::message::humanize_rfc3339;
+use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
 
 /// Parses the message of a history entry about an override or an inventory. Other kinds yield `None`.
@@ -89,4 +92,31 @@ pub fn is_confirmation_error(message: &str) -> bool {
 /// Returns the abbreviated ID that starts the outcome of a rollback: `commit c0ffee …`.
 pub fn parse_pinned_commit(outcome: &str) -> Option<&str> {
     outcome.split(' ').nth(1)
+}
+
+/// The first clause of a summary identifies an alert, and its figures follow.
+pub(super) fn parse_alert_subject(summary: &str) -> AlertSubject {
+    let summary = summary.trim_start_matches("resolved: ").trim_start_matches(DRILL_PREFIX);
+    let clause = text_before(summary, &[": ", "; ", " (and "]);
+    // The start and the end of an outage have different verbs.
+    let (subject, families) = clause.find(" for IPv").map_or((clause, ""), |start| {
+        (text_before(clause, &[" is ", " are ", " has "]), text_before(&clause[start..], &[" after "]))
+    });
+    // Such as `sin: 2 of 8 nodes down`.
+    let is_group = !subject.contains(' ');
+    AlertSubject {
+        scope: subject.split(' ').skip_while(|word| *word != "cluster").nth(1).unwrap_or(subject).into(),
+        ids: Vec::from_iter((!is_group).then(|| stable_digest([subject, families].map(str::as_bytes)))),
+        is_ongoing: is_group && summary.contains(" still "),
+        ..AlertSubject::default()
+    }
+}
+
+fn text_before<'t>(text: &'t str, separators: &[&str]) -> &'t str {
+    &text[..separators.iter().filter_map(|separator| text.find(separator)).min().unwrap_or(text.len())]
+}
+
+/// Returns whether the message of an alert names `cluster`.
+pub fn mentions_cluster(message: &str, cluster: &str) -> bool {
+    message.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_').any(|word| word == cluster)
 }

@@ -105,15 +105,13 @@ mod tests {
     fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });
         let condition = AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::NodeDown,
-                labels: vec![(AlertLabel::Cluster, "sin".into())],
-            },
-            summary,
-            since: Duration::from_millis(1_795_000_000_123),
             place: Some(AffectedCluster { cluster: "sin".into(), nodes: 4, region }),
             is_inhibited: true,
+            ..AlertCondition::new(
+                AlertKey { kind: AlertKind::NodeDown, labels: vec![(AlertLabel::Cluster, "sin".into())] },
+                summary,
+                Duration::from_millis(1_795_000_000_123),
+            )
         };
         let group =
             AlertGroup { name: "NodeDown/sin/1".into(), scope: Some(AlertScope::Cluster("sin".into())) };

@@ -81,14 +81,11 @@ impl Fleet {
                 self.signer.name
             );
             let labels = vec![(AlertLabel::Nameserver, self.name())];
-            conditions.push(AlertCondition {
-                facts: None,
-                identity: AlertKey { kind: AlertKind::FleetCertificate, labels },
-                summary: sanitize_line(&summary),
-                since: unix_time.saturating_sub(RENEWAL_WINDOW - RENEWAL_GRACE_PERIOD - remaining),
-                place: None,
-                is_inhibited: false,
-            });
+            conditions.push(AlertCondition::new(
+                AlertKey { kind: AlertKind::FleetCertificate, labels },
+                sanitize_line(&summary),
+                unix_time.saturating_sub(RENEWAL_WINDOW - RENEWAL_GRACE_PERIOD - remaining),
+            ));
         }
         conditions
     }

@@ -9,6 +9,7 @@ use steerdns_core::base::text::format_and_more;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::alert::condition::{AlertKey, sanitize_line};
 use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
+use steerdns_core::observability::alert::subject::AlertSubject;
 use steerdns_core::observability::history::entry::{
     AlertRecord, DeliveryOutcome, DeliveryRecord, HistoryEvent,
 };
@@ -68,7 +69,11 @@ pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notificati
 /// Also returns when the alert's condition started, in Unix milliseconds.
 fn summarize_notification(notification: &Notification) -> (AlertRecord, u64) {
     let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
-    (AlertRecord { alert, event: notification.event, summary }, duration_to_millis(notification.since))
+    let subject = Some(AlertSubject::from_notification(notification));
+    (
+        AlertRecord { alert, event: notification.event, summary, subject },
+        duration_to_millis(notification.since),
+    )
 }
 
 /// What has already been recorded for one receiver.
@@ -102,8 +107,9 @@ impl DeliveryTracker {
                 let prefix = if is_resolved { "resolved: " } else { "" };
                 let more = format_and_more(new.len() - 1);
                 let summary = sanitize_line(&format!("{prefix}{}{more}", most_severe.summary));
+                let subject = Some(AlertSubject::from_alert(most_severe));
                 Some((
-                    AlertRecord { alert: most_severe.identity.kind.name().into(), event, summary },
+                    AlertRecord { alert: most_severe.identity.kind.name().into(), event, summary, subject },
                     duration_to_millis(most_severe.since),
                 ))
             },

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
-use steerdns_core::observability::alert::evaluate::{health_conditions, is_back_in_rotation};
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKey, AlertKind};
+use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::message::{MessageContext, format_bot_message, placeholder_value};
 use steerdns_core::observability::alert::notification::Notification;
+use steerdns_core::observability::alert::recovery::has_recovered;
 use steerdns_core::observability::alert::runbook::RunbookLink;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
@@ -83,7 +85,7 @@ fn next_message(sim: &mut SimServer, manager: &mut AlertManager) -> String {
         sim.advance(Duration::from_secs(1));
         let now = Duration::from_secs(1_800_000_000) + sim.uptime();
         manager.update_conditions(health_conditions(&sim.snapshot, sim.now, now).unwrap(), now);
-        manager.check_recoveries(|key| is_back_in_rotation(&sim.snapshot, key));
+        manager.check_recoveries(|key| has_recovered(&sim.snapshot, key));
         manager.tick(now).into_iter().find(|notification| notification.kind.name() == "ClusterDown")
     });
     placeholder_value("message", &notification.unwrap(), context, None).unwrap()
@@ -121,15 +123,18 @@ fn drill_comes_first_until_the_outage_is_real() {
 
 #[test]
 fn resolution_says_that_a_cluster_is_back_only_if_it_is() {
-    for (is_drained, expected) in
-        [(false, "is back up for IPv4 after "), (true, "is no longer alerting for IPv4 after ")]
+    let (back, not_back) = ("is back up for IPv4 after ", "is no longer alerting for IPv4 after ");
+    for (verdict, expected) in
+        [(None, back), (Some("drain"), not_back), (Some("up"), not_back), (Some("up"), back)]
     {
         let (mut sim, mut manager) =
             (start_with_failures(|check, is_ipv4| check == "ingest" && is_ipv4), AlertManager::default());
         next_message(&mut sim, &mut manager);
-        match is_drained {
-            true => sim.apply_override("drain", "sin", None).unwrap(),
-            false => sim.bring_all_up(),
+        if let Some(verdict) = verdict {
+            sim.apply_override(verdict, "sin", None).unwrap();
+        }
+        if expected == back {
+            sim.bring_all_up();
         }
         let message = next_message(&mut sim, &mut manager);
         assert!(
@@ -137,5 +142,46 @@ fn resolution_says_that_a_cluster_is_back_only_if_it_is() {
                 && message.contains(" s (health check \"ingest\")"),
             "{message}"
         );
+    }
+}
+
+#[test]
+fn overrides_are_no_recovery_for_nodes_clusters_or_services() {
+    for verdict in ["up", "drain"] {
+        let mut sim = start_with_failures(|_, _| true);
+        sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
+        let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
+        let recovered = |sim: &SimServer| {
+            let keys = conditions.iter().map(|condition| &condition.identity);
+            let mut kinds: Vec<_> =
+                keys.filter(|key| has_recovered(&sim.snapshot, key)).map(|key| key.kind.name()).collect();
+            kinds.dedup();
+            kinds
+        };
+        sim.apply_override(verdict, "*", None).unwrap();
+        assert_eq!(recovered(&sim), [""; 0], "{verdict}");
+        sim.bring_all_up();
+        let expected: &[&str] =
+            if verdict == "up" { &["AllDown", "ClusterDown", "NodeDown"] } else { &["NodeDown"] };
+        assert_eq!(recovered(&sim), expected);
+    }
+}
+
+#[test]
+fn drill_is_recognized_by_its_field_or_by_the_summary_of_an_earlier_release() {
+    let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+    let text = "this is a drill: down";
+    for (summary, is_drill, expected) in
+        [("down", Some(true), true), (text, Some(false), false), (text, None, true), ("down", None, false)]
+    {
+        let key = AlertKey { kind: AlertKind::NodeDown, labels: Vec::new() };
+        let real = AlertCondition::new(key, summary.into(), Duration::ZERO);
+        let (mut manager, mut times) = (AlertManager::default(), (0..200).map(Duration::from_secs));
+        let [fired, reminder] = [AlertCondition { is_drill, ..real.clone() }, real].map(|condition| {
+            manager.update_conditions(vec![condition], times.next().unwrap());
+            times.find_map(|now| manager.tick(now).pop())
+        });
+        let message = placeholder_value("message", &fired.unwrap(), context, None).unwrap();
+        assert_eq!((message == summary, reminder.is_some()), (expected, expected), "{summary} {is_drill:?}");
     }
 }

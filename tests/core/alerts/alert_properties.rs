@@ -37,52 +37,31 @@ fn node_down(cluster: &str, number: usize) -> AlertCondition {
     let name = format!("{cluster}-{number}");
     let labels = vec![(AlertLabel::Cluster, Arc::from(cluster)), (AlertLabel::Node, Arc::from(&*name))];
     AlertCondition {
-        facts: None,
-        identity: AlertKey { kind: AlertKind::NodeDown, labels },
-        summary: format!("{name} is down"),
-        since: START,
         place: Some(cluster_location(cluster)),
-        is_inhibited: false,
+        ..AlertCondition::new(
+            AlertKey { kind: AlertKind::NodeDown, labels },
+            format!("{name} is down"),
+            START,
+        )
     }
 }
 
 fn cluster_down(key: &str) -> AlertCondition {
     let identity = AlertKey { kind: AlertKind::ClusterDown, labels: vec![(AlertLabel::Cluster, key.into())] };
     let summary = format!("{key} has no IPv4 address up");
-    AlertCondition {
-        facts: None,
-        identity,
-        summary,
-        since: START,
-        place: Some(cluster_location(key)),
-        is_inhibited: false,
-    }
+    AlertCondition { place: Some(cluster_location(key)), ..AlertCondition::new(identity, summary, START) }
 }
 
 fn all_down(service: &str) -> AlertCondition {
     let identity = AlertKey { kind: AlertKind::AllDown, labels: vec![(AlertLabel::Service, service.into())] };
-    AlertCondition {
-        facts: None,
-        identity,
-        summary: format!("{service} is down"),
-        since: START,
-        place: None,
-        is_inhibited: false,
-    }
+    AlertCondition::new(identity, format!("{service} is down"), START)
 }
 
 /// Returns a condition of the given kind for an expiring or expired override.
 fn override_condition(kind: AlertKind) -> AlertCondition {
     let labels = vec![(AlertLabel::Target, Arc::from("sin")), (AlertLabel::Verdict, Arc::from("drain"))];
     let identity = AlertKey { kind, labels };
-    AlertCondition {
-        facts: None,
-        identity,
-        summary: "the override".into(),
-        since: START,
-        place: None,
-        is_inhibited: false,
-    }
+    AlertCondition::new(identity, "the override".into(), START)
 }
 
 /// Drives an alert manager in virtual time, one second at a time.

@@ -475,6 +475,33 @@ fn alert_rows_end_whether_nodes_recover_together_or_one_by_one() {
 }
 
 #[test]
+fn alert_rows_end_by_their_subjects_whatever_the_summaries_say() {
+    let alert = |event: &str, ids: &[u64], is_ongoing: bool| {
+        let subject = json!({ "scope": "sin", "ids": ids, "is_ongoing": is_ongoing });
+        json!({ "kind": "alert", "alert": "NodeDown", "event": event, "summary": "sin: text", "subject": subject })
+    };
+    let resolved = |entries: &[_]| -> Vec<String> {
+        let report = IncidentReport::from_logs(&[server_log("ns1", entries)], &[], period(0, 10));
+        let sections = build_report_document(&report, 0).sections.into_iter();
+        let rows = sections.filter(|section| section.title == "Alerts").flat_map(|section| section.rows);
+        rows.map(|row| row.cells[3].clone()).collect()
+    };
+    let entries = [
+        (1, alert("fired", &[1, u64::MAX], true)),
+        (2, alert("fired", &[3], true)),
+        (3, alert("fired", &[], true)),
+        (4, alert("resolved", &[1], true)),
+        (5, alert("resolved", &[3], true)),
+        (6, alert("resolved", &[u64::MAX], true)),
+        (7, alert("resolved", &[], false)),
+    ];
+    assert_eq!(resolved(&entries), ["08:00:06", "08:00:05", "08:00:07", "08:00:04"]);
+    let before_upgrade =
+        json!({ "kind": "alert", "alert": "NodeDown", "event": "fired", "summary": "sin: text" });
+    assert_eq!(resolved(&[(1, before_upgrade), (2, alert("resolved", &[1], false))]), ["08:00:02"]);
+}
+
+#[test]
 fn alert_of_a_fleet_has_one_row_that_names_the_servers_on_which_it_still_fires() {
     let alert = |event: &str, summary: &str| json!({ "kind": "alert", "alert": "ClusterDown", "event": event, "summary": summary });
     let ns1 =

@@ -224,3 +224,25 @@ fn page_stays_small_when_500_clusters_and_5000_nodes_are_down() {
         assert!(page.contains("Markers show 40 of 500 clusters"));
     }
 }
+
+#[test]
+fn cluster_page_lists_alerts_and_drills_by_their_targets() {
+    let alert = |target: &str, what: &str| {
+        json!({
+            "kind": "alert", "alert": "ClusterLimited", "event": "fired", "severity": "warning", "group": "a", "count": 1,
+            "targets": [target], "what": what,
+        })
+    };
+    let drill = |kill: &str, what: &str| json!({ "kind": "drill", "kill": kill, "who": "ana", "what": what });
+    let events = vec![
+        alert("sin", "own"),
+        drill("fra, region:asia", "own"),
+        alert("fra", "not sin"),
+        drill("fra", "not sin"),
+    ];
+    let status = parse_status(json!({ "clusters": [cluster_json("sin", "asia", &["up"])] }));
+    let params = DashboardParams::parse("cluster=sin");
+    let page = render_dashboard(&DashboardData { status, params, events, ..empty_view() }).into_string();
+    let events = text_between(&page, "<ol class=\"events\">", "</ol>");
+    assert_eq!([events.matches("<li>").count(), events.matches(">own<").count()], [2, 2], "{events}");
+}

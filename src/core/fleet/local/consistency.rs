@@ -226,14 +226,11 @@ impl LocalMember {
     pub fn alert_conditions(&mut self, digests: &RecordDigests, time: CurrentTime) -> Vec<AlertCondition> {
         let (now, mut conditions) = (time.instant, Vec::new());
         let mut report = |kind, label, age: Duration, summary: String| {
-            conditions.push(AlertCondition {
-                facts: None,
-                identity: AlertKey { kind, labels: vec![label] },
-                summary: sanitize_line(&summary),
-                since: time.unix_time.saturating_sub(age),
-                place: None,
-                is_inhibited: false,
-            });
+            conditions.push(AlertCondition::new(
+                AlertKey { kind, labels: vec![label] },
+                sanitize_line(&summary),
+                time.unix_time.saturating_sub(age),
+            ));
         };
         let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let silence =

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::legacy;
 use super::outage_text::{AlertText, OutageFacts, deserialize_known_facts};
 use crate::base::text::to_single_line;
+use crate::dns::wire::digest::stable_digest;
 
 /// How urgent a condition is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -300,6 +302,11 @@ impl AlertKey {
         format!("Identity {{ kind: {:?}, labels: {:?} }}", self.kind, self.labels)
     }
 
+    /// Identifies the alert on all members of a fleet, and in the history.
+    pub fn id(&self) -> u64 {
+        stable_digest([self.digest_text().as_bytes()])
+    }
+
     pub fn label(&self, label: AlertLabel) -> Option<&Arc<str>> {
         self.labels.iter().find(|(other, _)| *other == label).map(|(_, value)| value)
     }
@@ -340,25 +347,33 @@ pub struct AlertCondition {
     /// uses the older name `is_said`.
     #[serde(rename = "is_said")]
     pub is_inhibited: bool,
+    /// Whether a drill is the only cause. Earlier releases omit it.
+    pub is_drill: Option<bool>,
 }
 
 impl AlertCondition {
+    pub fn new(identity: AlertKey, summary: String, since: Duration) -> AlertCondition {
+        let is_drill = Some(false);
+        AlertCondition { identity, summary, facts: None, since, place: None, is_inhibited: false, is_drill }
+    }
+
     /// Creates a condition without labels. `since` is Unix time.
     pub(super) fn server_wide(kind: AlertKind, summary: String, since: Duration) -> AlertCondition {
-        AlertCondition {
-            facts: None,
-            identity: AlertKey { kind, labels: Vec::new() },
-            summary,
-            since,
-            place: None,
-            is_inhibited: false,
-        }
+        AlertCondition::new(AlertKey { kind, labels: Vec::new() }, summary, since)
     }
 
     /// Creates a condition whose summary states `facts`.
     pub(super) fn outage(identity: AlertKey, facts: OutageFacts, since: Duration) -> AlertCondition {
-        let (summary, facts) = (sanitize_line(&facts.summary(&identity)), Some(Arc::new(facts)));
-        AlertCondition { identity, summary, facts, since, place: None, is_inhibited: false }
+        let (summary, is_drill) = (sanitize_line(&facts.summary(&identity)), Some(facts.is_only_drill()));
+        AlertCondition {
+            facts: Some(Arc::new(facts)),
+            is_drill,
+            ..AlertCondition::new(identity, summary, since)
+        }
+    }
+
+    pub(super) fn is_drill(&self) -> bool {
+        self.is_drill.unwrap_or_else(|| legacy::is_drill_summary(&self.summary))
     }
 
     pub(super) fn text(&self) -> AlertText<'_> {
@@ -370,7 +385,7 @@ impl AlertCondition {
     }
 }
 
-const MAX_SUMMARY_CHARS: usize = 300;
+pub(super) const MAX_SUMMARY_CHARS: usize = 300;
 
 /// Truncates `text` and replaces its control characters with spaces, which yields one short line. The text
 /// may come from the network.

@@ -158,21 +158,20 @@ pub fn stale_database_conditions(
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
     let stale = databases.iter().filter(|database| unix_time.saturating_sub(database.built_at) > max_age);
-    let condition = |database: &DatabaseBuildDate| AlertCondition {
-        facts: None,
-        identity: AlertKey {
-            kind: AlertKind::DatabaseTooOld,
-            labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
-        },
-        summary: sanitize_line(&format!(
-            "GeoIP database {} is out of date: built on {}, more than {} days ago",
-            database.name,
-            format_date(database.built_at),
-            max_age.as_secs() / 86_400
-        )),
-        since: database.built_at.saturating_add(max_age),
-        place: None,
-        is_inhibited: false,
+    let condition = |database: &DatabaseBuildDate| {
+        AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::DatabaseTooOld,
+                labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
+            },
+            sanitize_line(&format!(
+                "GeoIP database {} is out of date: built on {}, more than {} days ago",
+                database.name,
+                format_date(database.built_at),
+                max_age.as_secs() / 86_400
+            )),
+            database.built_at.saturating_add(max_age),
+        )
     };
     stale.map(condition).collect()
 }
@@ -187,19 +186,18 @@ pub fn stale_measurement_conditions(
     let tables = plan.policies.iter().filter_map(|policy| policy.rtt_date.as_deref());
     let stale = tables.filter(|table| unix_time.saturating_sub(table.measured_until) > max_age);
     let stale: BTreeMap<&Arc<str>, &RttTableDate> = stale.map(|table| (&table.file, table)).collect();
-    let condition = |(file, table): (&Arc<str>, &RttTableDate)| AlertCondition {
-        facts: None,
-        identity: AlertKey {
-            kind: AlertKind::MeasurementsTooOld,
-            labels: vec![(AlertLabel::File, Arc::clone(file))],
-        },
-        summary: sanitize_line(&format!(
-            "RTT table {file} is out of date: the newest measurement is {} old",
-            table.format_age(unix_time)
-        )),
-        since: table.measured_until.saturating_add(max_age),
-        place: None,
-        is_inhibited: false,
+    let condition = |(file, table): (&Arc<str>, &RttTableDate)| {
+        AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::MeasurementsTooOld,
+                labels: vec![(AlertLabel::File, Arc::clone(file))],
+            },
+            sanitize_line(&format!(
+                "RTT table {file} is out of date: the newest measurement is {} old",
+                table.format_age(unix_time)
+            )),
+            table.measured_until.saturating_add(max_age),
+        )
     };
     stale.into_iter().map(condition).collect()
 }
@@ -270,34 +268,6 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
      {shortfall:.0} capacity units"
     );
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
-}
-
-/// Returns whether the pool or service of an [outage alert](super::outage_text) has healthy nodes in rotation.
-pub fn is_back_in_rotation(snapshot: &Snapshot, key: &AlertKey) -> bool {
-    let (plan, label) = (&*snapshot.plan, |label| key.label(label).map_or("", |value| &**value));
-    let has_family =
-        |kind: u16| plan.pool_kinds[usize::from(kind)].family.label() == label(AlertLabel::Family);
-    if key.kind == AlertKind::AllDown {
-        let has_service = |group: &ServiceGroup| {
-            group
-                .services
-                .iter()
-                .any(|id| plan.services[id.0 as usize].owner.to_string() == label(AlertLabel::Service))
-        };
-        let mut groups = plan.groups.iter().zip(&snapshot.all_down);
-        return groups.any(|(group, is_down)| !is_down && has_family(group.kind) && has_service(group));
-    }
-    let Some(id) = plan.inventory.find_id(label(AlertLabel::Cluster)) else { return false };
-    plan.pool_kinds.iter().zip(&snapshot.pools[usize::from(id.0)].pools).zip(0..).any(
-        |((kind, pool), index)| {
-            let check = kind.effective_check(plan.inventory.cluster(id));
-            pool.pool.status == PoolStatus::Up
-                && pool.failback_pending.is_none()
-                && has_family(index)
-                && check
-                    .is_some_and(|check| *plan.checks[usize::from(check.0)].key == *label(AlertLabel::Check))
-        },
-    )
 }
 
 /// A cluster that has no usable addresses, or fewer nodes than it needs.
@@ -423,7 +393,7 @@ fn predict_failover(
     }
 }
 
-fn candidate_keys<'s>(
+pub(super) fn candidate_keys<'s>(
     snapshot: &'s Snapshot,
     group: &'s ServiceGroup,
 ) -> impl Iterator<Item = (ClusterId, CheckId, IpFamily)> + 's {
@@ -524,8 +494,8 @@ fn node_condition(
         AlertKind::NodePartlyFailing => ", but remains in rotation because too few other nodes are healthy",
         _ => "",
     };
-    let drill =
-        if pool.failing_layers(member).all(|state| state.health.is_drilled()) { DRILL_PREFIX } else { "" };
+    let is_drill = pool.failing_layers(member).all(|state| state.health.is_drilled());
+    let drill = if is_drill { DRILL_PREFIX } else { "" };
     let names_note = match analyzer.names_losing_cluster(pool.id, member.node) {
         None => String::new(),
         Some(names) => {
@@ -542,16 +512,13 @@ fn node_condition(
         (AlertLabel::Address, address.as_str().into()),
         (AlertLabel::Check, Arc::clone(check)),
     ];
-    AlertCondition {
-        facts: None,
-        identity: AlertKey { kind, labels },
-        summary: sanitize_line(&format!(
-            "{drill}node {node} ({address}) in cluster {cluster} {status}{rotation_note}{names_note} \
+    let summary = sanitize_line(&format!(
+        "{drill}node {node} ({address}) in cluster {cluster} {status}{rotation_note}{names_note} \
              (health check \"{check}\"{probe}){causes}"
-        )),
-        since: Duration::ZERO,
-        place: None,
-        is_inhibited: false,
+    ));
+    AlertCondition {
+        is_drill: Some(is_drill),
+        ..AlertCondition::new(AlertKey { kind, labels }, summary, Duration::ZERO)
     }
 }
 

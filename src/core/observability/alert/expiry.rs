@@ -111,12 +111,12 @@ fn certificate_conditions(
     ];
     let is_critical = remaining < critical_within;
     let condition = move |kind: AlertKind, within: Duration, is_inhibited: bool| AlertCondition {
-        facts: None,
-        identity: AlertKey { kind, labels: labels.clone() },
-        summary: summary.clone(),
-        since: unix_time.saturating_sub(within.saturating_sub(remaining)),
-        place: None,
         is_inhibited,
+        ..AlertCondition::new(
+            AlertKey { kind, labels: labels.clone() },
+            summary.clone(),
+            unix_time.saturating_sub(within.saturating_sub(remaining)),
+        )
     };
     let critical = is_critical.then(|| condition(AlertKind::CertificateLastDays, critical_within, false));
     critical.into_iter().chain([condition(AlertKind::CertificateExpiring, within, is_critical)])
@@ -130,20 +130,17 @@ fn override_condition(
     since: Duration,
 ) -> AlertCondition {
     let (target, verdict) = (live.target.to_string(), live.kind.keyword());
-    AlertCondition {
-        facts: None,
-        summary: sanitize_line(&format!(
+    AlertCondition::new(
+        AlertKey {
+            kind,
+            labels: vec![(AlertLabel::Target, target.as_str().into()), (AlertLabel::Verdict, verdict.into())],
+        },
+        sanitize_line(&format!(
             "the `{verdict}` override for {target} {status} (set by {}: {})",
             live.operator, live.reason
         )),
-        identity: AlertKey {
-            kind,
-            labels: vec![(AlertLabel::Target, target.into()), (AlertLabel::Verdict, verdict.into())],
-        },
         since,
-        place: None,
-        is_inhibited: false,
-    }
+    )
 }
 
 /// Returns zero if the override has no expiry.

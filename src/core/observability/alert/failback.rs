@@ -22,18 +22,18 @@ pub(super) fn pending_failback_conditions(
         let qualifier = if pools.pools.iter().any(is_serving) { "some of its" } else { "its" };
         let key = &affected.cluster;
         Some(AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::ClusterHeldBack,
-                labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
-            },
-            summary: sanitize_line(&format!(
-                "cluster {key} has recovered and is awaiting manual failback; {qualifier} traffic stays on \
-                 other clusters until you run `steerdns clear {key}`"
-            )),
-            since: to_unix_time(since),
             place: Some(affected.clone()),
-            is_inhibited: false,
+            ..AlertCondition::new(
+                AlertKey {
+                    kind: AlertKind::ClusterHeldBack,
+                    labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
+                },
+                sanitize_line(&format!(
+                    "cluster {key} has recovered and is awaiting manual failback; {qualifier} traffic stays on \
+                 other clusters until you run `steerdns clear {key}`"
+                )),
+                to_unix_time(since),
+            )
         })
     };
     clusters.filter_map(condition).collect()

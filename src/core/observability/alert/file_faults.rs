@@ -29,16 +29,15 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
 }
 
 pub fn lost_state_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
-    faults.iter().map(|fault| AlertCondition {
-        facts: None,
-        identity: AlertKey {
-            kind: AlertKind::StateLost,
-            labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
-        },
-        summary: sanitize_line(&fault.reason),
-        since: fault.since,
-        place: None,
-        is_inhibited: false,
+    faults.iter().map(|fault| {
+        AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::StateLost,
+                labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
+            },
+            sanitize_line(&fault.reason),
+            fault.since,
+        )
     })
 }
 
@@ -73,19 +72,18 @@ pub fn listener_certificate_condition(
 }
 
 pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
-    faults.iter().map(|fault| AlertCondition {
-        facts: None,
-        identity: AlertKey {
-            kind: AlertKind::SourceUnusable,
-            labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
-        },
-        summary: sanitize_line(&format!(
-            "using the last known good version of {} because the current file is unusable: {}",
-            fault.file, fault.reason
-        )),
-        since: fault.since,
-        place: None,
-        is_inhibited: false,
+    faults.iter().map(|fault| {
+        AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::SourceUnusable,
+                labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
+            },
+            sanitize_line(&format!(
+                "using the last known good version of {} because the current file is unusable: {}",
+                fault.file, fault.reason
+            )),
+            fault.since,
+        )
     })
 }
 

@@ -118,18 +118,18 @@ fn flapping_condition(
     unix_time: Duration,
 ) -> AlertCondition {
     AlertCondition {
-        facts: None,
-        identity: AlertKey {
-            kind: AlertKind::ClusterFlapping,
-            labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
-        },
-        summary: format!(
-            "cluster {cluster} is flapping: it went down {failure_count} times within 30 minutes, and its \
-             traffic fails over each time"
-        ),
-        since: unix_time,
         place: last_outage.place.clone(),
-        is_inhibited: false,
+        ..AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::ClusterFlapping,
+                labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
+            },
+            format!(
+                "cluster {cluster} is flapping: it went down {failure_count} times within 30 minutes, and its \
+             traffic fails over each time"
+            ),
+            unix_time,
+        )
     }
 }
 

@@ -9,17 +9,14 @@ use crate::topology::cluster::NodeOrigin;
 
 /// `since` is the Unix time of the first fetch that had a problem.
 pub fn unusable_inventory_condition(cluster: &Arc<str>, problem: &str, since: Duration) -> AlertCondition {
-    AlertCondition {
-        facts: None,
-        identity: AlertKey {
+    AlertCondition::new(
+        AlertKey {
             kind: AlertKind::InventoryUnusable,
             labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
         },
-        summary: sanitize_line(problem),
+        sanitize_line(problem),
         since,
-        place: None,
-        is_inhibited: false,
-    }
+    )
 }
 
 /// Adds a condition for each cluster that has retained nodes for longer than its `drain` time, unless `conditions`

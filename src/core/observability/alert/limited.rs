@@ -46,19 +46,19 @@ pub(super) fn prolonged_limit_conditions(
         };
         let restore = name_largest(all_clusters, &sources).map(|sources| format!("restore {sources}, or "));
         Some(AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::ClusterLimited,
-                labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
-            },
-            summary: sanitize_line(&format!(
-                "cluster {key} is limited to {percent:.0}% of its clients to prevent an overload, and {rest}; \
-                 {}add capacity to {key}",
-                restore.unwrap_or_default()
-            )),
-            since: to_unix_time(since),
             place: Some(affected.clone()),
-            is_inhibited: false,
+            ..AlertCondition::new(
+                AlertKey {
+                    kind: AlertKind::ClusterLimited,
+                    labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
+                },
+                sanitize_line(&format!(
+                    "cluster {key} is limited to {percent:.0}% of its clients to prevent an overload, and {rest}; \
+                 {}add capacity to {key}",
+                    restore.unwrap_or_default()
+                )),
+                to_unix_time(since),
+            )
         })
     };
     snapshot.plan.inventory.ids().zip(all_clusters).filter_map(condition).collect()

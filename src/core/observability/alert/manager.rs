@@ -26,7 +26,7 @@ use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
     cluster_and_node, format_summary,
 };
-use super::outage_text::{DRILL_PREFIX, OutageEnd};
+use super::outage_text::OutageEnd;
 use super::timing::AlertTiming;
 
 /// A larger step between two calls means that the clock was changed or the machine was suspended. Such a step
@@ -125,10 +125,10 @@ impl AlertManager {
         AlertManager { timing, ..AlertManager::default() }
     }
 
-    /// Call this before [`AlertManager::tick`]. A resolution says that a cluster or service is back only if it is.
+    /// Call this before [`AlertManager::tick`]. A resolution says that a node, cluster or service is back only if it is.
     pub fn check_recoveries(&mut self, is_back: impl Fn(&AlertKey) -> bool) {
         let cleared = self.alerts.iter().filter(|(_, alert)| {
-            alert.condition.facts.is_some()
+            (alert.condition.facts.is_some() || alert.condition.identity.kind == AlertKind::NodeDown)
                 && matches!(alert.phase, AlertPhase::Reported { cleared_at: Some(_), .. })
         });
         self.unrecovered = cleared.map(|(key, _)| key).filter(|key| !is_back(key)).cloned().collect();
@@ -194,9 +194,7 @@ impl AlertManager {
                 AlertPhase::Pending { .. } => {}
                 AlertPhase::Reported { cleared_at, group, .. } => {
                     *cleared_at = None;
-                    if alert.condition.summary.starts_with(DRILL_PREFIX)
-                        && !condition.summary.starts_with(DRILL_PREFIX)
-                    {
+                    if alert.condition.is_drill() && !condition.is_drill() {
                         no_longer_drills.insert(Arc::clone(group));
                     }
                 }
@@ -538,11 +536,14 @@ impl AlertManager {
         let down = group.scope.as_ref().and_then(|scope| counts.down.get(&(kind, scope.clone())).copied());
         let scope = group.scope.as_ref().map(AlertScope::key);
         let reported = counts.reported.get(group).copied().unwrap_or_default();
+        let is_recovery = members.iter().all(|key| !self.unrecovered.contains(key));
+        let (summary, facts) = format_summary(event, scope.map(|key| &**key), &conditions, down, is_recovery);
         Notification {
             event,
             kind,
             group: (**group).clone(),
-            summary: format_summary(event, kind, scope.map(|key| &**key), &conditions, down),
+            summary,
+            facts: Some(facts),
             alerts: conditions
                 .iter()
                 .take(MAX_LISTED_ALERTS)
@@ -588,12 +589,13 @@ mod tests {
     fn node_down(number: usize, is_inhibited: bool) -> AlertCondition {
         let labels = vec![(AlertLabel::Node, number.to_string().into())];
         AlertCondition {
-            facts: None,
-            identity: AlertKey { kind: AlertKind::NodeDown, labels },
-            summary: String::new(),
-            since: Duration::ZERO,
             place: Some(AffectedCluster { cluster: (number / 4).to_string().into(), nodes: 4, region: None }),
             is_inhibited,
+            ..AlertCondition::new(
+                AlertKey { kind: AlertKind::NodeDown, labels },
+                String::new(),
+                Duration::ZERO,
+            )
         }
     }
 

@@ -69,17 +69,14 @@ fn scan_zone(
             (AlertLabel::Zone, zone.origin().to_string().into()),
             (AlertLabel::Name, name.to_string().into()),
         ];
-        let condition = AlertCondition {
-            facts: None,
-            identity: AlertKey { kind: AlertKind::WildcardMasked, labels },
-            summary: sanitize_line(&format!(
+        let condition = AlertCondition::new(
+            AlertKey { kind: AlertKind::WildcardMasked, labels },
+            sanitize_line(&format!(
                 "queries for {name}{more} get empty answers because a record below that name, such as an ACME \
                  challenge, prevents the wildcard {wildcard} from matching"
             )),
-            since: earlier(name).map_or(unix_time, |earlier| earlier.since),
-            place: None,
-            is_inhibited: false,
-        };
+            earlier(name).map_or(unix_time, |earlier| earlier.since),
+        );
         (name.clone(), condition)
     };
     masked.into_iter().take(MAX_ALERTS_PER_ZONE).map(condition).collect()

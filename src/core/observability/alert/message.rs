@@ -6,8 +6,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::notification::{Alert, AlertEvent, Notification};
-use super::outage_text::{DRILL_PREFIX, merge_alerts};
+use super::notification::{Alert, AlertEvent, Notification, SummaryFacts};
+use super::outage_text::merge_alerts;
 use super::receiver::SecretString;
 use super::runbook::RunbookLink;
 
@@ -105,7 +105,7 @@ pub fn placeholder_value(
 
 /// Returns a text such as "critical: ". A resolution or a drill has none, because its summary starts by saying so.
 fn severity_label(notification: &Notification) -> String {
-    match notification.event == AlertEvent::Resolved || notification.summary.starts_with(DRILL_PREFIX) {
+    match notification.event == AlertEvent::Resolved || notification.is_drill() {
         true => String::new(),
         false => format!("{}: ", notification.kind.severity().name()),
     }
@@ -169,13 +169,7 @@ fn format_details(notification: &Notification) -> String {
 
 /// Returns whether the notification has one alert, which its summary quotes instead of counting it.
 fn is_stated_by_summary(notification: &Notification) -> bool {
-    let summary = notification.summary.strip_prefix("resolved: ").unwrap_or(&notification.summary);
-    // Either text may be truncated. The facts of an outage must not be lost that way.
-    let quotes = |alert: &Alert| {
-        summary.starts_with(&alert.summary)
-            || alert.facts.is_none() && alert.summary.starts_with(summary.trim_end_matches('…'))
-    };
-    matches!(&notification.alerts[..], [only] if quotes(only))
+    notification.alerts.len() == 1 && notification.facts.is_some_and(|facts| facts.is_quote)
 }
 
 /// Formats the summary, followed by one line per alert unless it states the only one. Neutralizes anything that chat
@@ -313,6 +307,7 @@ pub fn test_notifications(now: Duration) -> [Notification; 2] {
             scope: None,
         },
         summary: summary.into(),
+        facts: Some(SummaryFacts::SINGLE_ALERT),
         alerts: vec![alert],
         count: 1,
         firing: 1,
@@ -401,6 +396,7 @@ mod tests {
                 scope: Some(AlertScope::Cluster("sin".into())),
             },
             summary: summary.into(),
+            facts: Some(SummaryFacts::SINGLE_ALERT),
             alerts: vec![alert; count.min(50)],
             count,
             firing,

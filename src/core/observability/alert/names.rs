@@ -42,15 +42,15 @@ pub(super) fn names_down_conditions(
         let (names, verb) = down.format_subject();
         let allowed = if down.is_by_rule { " that the affected clients are allowed to use" } else { "" };
         AlertCondition {
-            facts: None,
-            identity: AlertKey { kind: AlertKind::NamesDown, labels },
-            summary: sanitize_line(&format!(
-                "{names} {verb} no healthy {} address in any cluster{allowed}",
-                family.name()
-            )),
-            since: unix_time,
-            place: None,
             is_inhibited: !down.needs_alert,
+            ..AlertCondition::new(
+                AlertKey { kind: AlertKind::NamesDown, labels },
+                sanitize_line(&format!(
+                    "{names} {verb} no healthy {} address in any cluster{allowed}",
+                    family.name()
+                )),
+                unix_time,
+            )
         }
     };
     by_zone.into_iter().map(condition).collect()
@@ -100,20 +100,14 @@ pub(super) fn incomplete_ipv6_conditions(
     let condition = |(zone, groups): (u32, Vec<&NameGroup>)| {
         let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let (names, verb) = format_names_subject(groups);
-        AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::Ipv6Incomplete,
-                labels: vec![(AlertLabel::Zone, origin.into())],
-            },
-            summary: sanitize_line(&format!(
+        AlertCondition::new(
+            AlertKey { kind: AlertKind::Ipv6Incomplete, labels: vec![(AlertLabel::Zone, origin.into())] },
+            sanitize_line(&format!(
                 "{names} {verb} IPv6 addresses in only some clusters, so dual-stack clients may be routed to \
                  a distant cluster; set `ipv6` to \"off\" or \"far\" in `[dynamic.service]`"
             )),
-            since: unix_time,
-            place: None,
-            is_inhibited: false,
-        }
+            unix_time,
+        )
     };
     by_zone.into_iter().map(condition).collect()
 }

@@ -32,6 +32,7 @@ pub(super) struct PoolEvaluation<'s> {
     pub(super) check: CheckId,
     pub(super) family: IpFamily,
     pub(super) status: PoolStatus,
+    pub(super) is_failback_pending: bool,
     /// Whether any service selects this cluster by this check. If not, its state affects no viewer.
     pub(super) is_used: bool,
     /// The members from an inventory that have never been up, as a mask in which bit n is member n.
@@ -86,39 +87,50 @@ fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
 
 impl<'s> PoolEvaluation<'s> {
     pub(super) fn evaluate_all(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
-        let plan = &*snapshot.plan;
-        let (used, mut evaluations) = (used_pool_keys(plan), Vec::new());
-        for (id, pools) in plan.inventory.ids().zip(&snapshot.pools) {
-            let cluster = plan.inventory.cluster(id);
-            let mut seen = BTreeSet::new();
-            for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
-                let Some(check) = kind.effective_check(cluster) else { continue };
-                // Kinds that differ only in the number of answers have the same members.
-                if !seen.insert((check, kind.family)) {
-                    continue;
-                }
-                let (family, status) = (kind.family, live.pool.status);
-                let target_states =
-                    pools.targets.iter().filter(|target_states| target_states.target.family() == family);
-                let target_states = target_states
-                    .map(|target_states| {
-                        ((target_states.target.check, target_states.target.member), target_states)
-                    })
-                    .collect();
-                let is_used = used.contains(&(id, check, family));
-                evaluations.push(PoolEvaluation {
-                    id,
-                    cluster,
-                    check,
-                    family,
-                    status,
-                    is_used,
-                    starting: live.starting,
-                    plan,
-                    pools,
-                    target_states,
-                });
+        let used = used_pool_keys(&snapshot.plan);
+        snapshot
+            .plan
+            .inventory
+            .ids()
+            .flat_map(|id| PoolEvaluation::evaluate_cluster(snapshot, id, &used))
+            .collect()
+    }
+
+    pub(super) fn evaluate_cluster(
+        snapshot: &'s Snapshot,
+        id: ClusterId,
+        used: &BTreeSet<EvaluationKey>,
+    ) -> Vec<PoolEvaluation<'s>> {
+        let (plan, pools) = (&*snapshot.plan, &snapshot.pools[usize::from(id.0)]);
+        let (cluster, mut seen, mut evaluations) = (plan.inventory.cluster(id), BTreeSet::new(), Vec::new());
+        for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
+            let Some(check) = kind.effective_check(cluster) else { continue };
+            // Kinds that differ only in the number of answers have the same members.
+            if !seen.insert((check, kind.family)) {
+                continue;
             }
+            let (family, status) = (kind.family, live.pool.status);
+            let target_states =
+                pools.targets.iter().filter(|target_states| target_states.target.family() == family);
+            let target_states = target_states
+                .map(|target_states| {
+                    ((target_states.target.check, target_states.target.member), target_states)
+                })
+                .collect();
+            let is_used = used.contains(&(id, check, family));
+            evaluations.push(PoolEvaluation {
+                id,
+                cluster,
+                check,
+                family,
+                status,
+                is_failback_pending: live.failback_pending.is_some(),
+                is_used,
+                starting: live.starting,
+                plan,
+                pools,
+                target_states,
+            });
         }
         evaluations
     }

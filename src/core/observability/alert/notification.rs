@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::condition::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use super::condition::{
+    AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, MAX_SUMMARY_CHARS, sanitize_line,
+};
+use super::legacy;
 use super::outage_text::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
 use crate::base::text::format_and_more;
 
@@ -32,6 +35,8 @@ pub struct Notification {
     pub group: AlertGroup,
     /// A one-line description for operators.
     pub summary: String,
+    /// Earlier releases omit it.
+    pub facts: Option<SummaryFacts>,
     /// The first [`MAX_LISTED_ALERTS`] alerts.
     pub alerts: Vec<Alert>,
     /// The total number of alerts, including unlisted ones.
@@ -44,6 +49,28 @@ pub struct Notification {
     /// `None`, the key is built from this server's name and the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<Arc<str>>,
+}
+
+impl Notification {
+    pub(super) fn is_drill(&self) -> bool {
+        self.facts.map_or_else(|| legacy::is_drill_summary(&self.summary), |facts| facts.is_drill)
+    }
+}
+
+/// What the summary of a notification says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SummaryFacts {
+    /// Whether a drill is the only cause of all alerts.
+    pub is_drill: bool,
+    /// Whether it quotes an alert, instead of counting the alerts.
+    pub is_quote: bool,
+    /// Whether alerts of this kind are still firing in the cluster or region.
+    pub is_scope_affected: bool,
+}
+
+impl SummaryFacts {
+    pub const SINGLE_ALERT: SummaryFacts =
+        SummaryFacts { is_drill: false, is_quote: true, is_scope_affected: false };
 }
 
 /// Alerts that were first reported together. Receivers treat them as one incident until the last of them
@@ -117,19 +144,26 @@ pub(super) struct AffectedCount {
     pub(super) total: usize,
 }
 
-/// `conditions` are all of `kind`. `scope` is the name of their cluster or region.
+/// `conditions` are not empty, and all of one kind. `scope` is the name of their cluster or region.
+/// `is_recovery` is false if an alert resolves although the failure persists.
 pub(super) fn format_summary(
     event: AlertEvent,
-    kind: AlertKind,
     scope: Option<&str>,
     conditions: &[&AlertCondition],
     counts: Option<AffectedCount>,
-) -> String {
+    is_recovery: bool,
+) -> (String, SummaryFacts) {
+    let kind = conditions[0].identity.kind;
     let sentences = merge_alerts(conditions.iter().map(|condition| condition.text()));
-    let first = sentences
-        .iter()
-        .min_by_key(|(_, sentence)| sentence.starts_with(DRILL_PREFIX))
-        .map_or(kind.name(), |(_, sentence)| sentence);
+    let first = sentences.iter().min_by_key(|(index, _)| conditions[*index].is_drill());
+    let first = first.map_or(kind.name(), |(_, sentence)| sentence);
+    let prefix = if event == AlertEvent::Resolved { "resolved: " } else { "" };
+    let mut facts = SummaryFacts {
+        is_drill: conditions.iter().all(|condition| condition.is_drill()),
+        // A truncated sentence would lose the facts of an outage.
+        is_quote: conditions[0].facts.is_none() || prefix.len() + first.chars().count() <= MAX_SUMMARY_CHARS,
+        is_scope_affected: counts.is_some_and(|counts| counts.affected > 0),
+    };
     let sentence = match (conditions, scope, counts) {
         ([_], _, None | Some(AffectedCount { affected: 0, .. })) => first.to_owned(),
         ([_], _, Some(AffectedCount { affected: 1, .. })) if event != AlertEvent::Resolved => {
@@ -140,14 +174,13 @@ pub(super) fn format_summary(
             format!("{first}; {scope}: {affected} of {total} {plural_noun} {firing_state}")
         }
         (_, Some(scope), Some(counts)) => {
-            let is_drill = conditions.iter().all(|condition| condition.summary.starts_with(DRILL_PREFIX));
-            let drill = if is_drill { DRILL_PREFIX } else { "" };
-            format!("{drill}{}", format_count_summary(event, kind, scope, conditions, counts))
+            facts.is_quote = false;
+            let drill = if facts.is_drill { DRILL_PREFIX } else { "" };
+            format!("{drill}{}", format_count_summary(event, kind, scope, conditions, counts, is_recovery))
         }
         _ => format!("{first}{}", format_and_more(sentences.len().saturating_sub(1))),
     };
-    let prefix = if event == AlertEvent::Resolved { "resolved: " } else { "" };
-    sanitize_line(&format!("{prefix}{sentence}"))
+    (sanitize_line(&format!("{prefix}{sentence}")), facts)
 }
 
 /// Formats a summary such as "sin: 2 of 8 nodes down" or, for resolved alerts, how many recovered.
@@ -157,12 +190,14 @@ fn format_count_summary(
     scope: &str,
     conditions: &[&AlertCondition],
     counts: AffectedCount,
+    is_recovery: bool,
 ) -> String {
     let subjects: BTreeSet<_> =
         conditions.iter().filter_map(|condition| cluster_and_node(condition)).collect();
     let CountPhrases { plural_noun, firing_state, resolved_state } = CountPhrases::for_kind(kind);
     let AffectedCount { affected, total } = counts;
     if event == AlertEvent::Resolved {
+        let resolved_state = if is_recovery { resolved_state } else { "no longer alerting" };
         let (count, noun) = (
             subjects.len(),
             if subjects.len() == 1 { &plural_noun[..plural_noun.len() - 1] } else { plural_noun },

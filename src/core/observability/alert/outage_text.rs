@@ -15,7 +15,7 @@ use crate::topology::cluster::IpFamily;
 pub(super) const OUTAGE_KINDS: [AlertKind; 3] =
     [AlertKind::AllDown, AlertKind::ClusterDown, AlertKind::ClusterShort];
 /// Starts the summary of an alert that a drill has caused.
-pub const DRILL_PREFIX: &str = "this is a drill: ";
+pub(super) const DRILL_PREFIX: &str = "this is a drill: ";
 const SHARED_CAUSE_HINT: &str = "the nodes respond but fail alike, so check what they share, such as a monitor stream, certificate or backend";
 const MAX_NAMED_DESTINATIONS: usize = 5;
 
@@ -79,7 +79,7 @@ pub struct OutageTraffic {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutageEnd {
     pub duration: Duration,
-    /// An alert also resolves if the failed cluster is drained or removed.
+    /// An alert also resolves if the failed cluster is drained, forced up or removed.
     pub is_back: bool,
 }
 
@@ -95,6 +95,8 @@ pub(super) type AlertText<'a> = (&'a AlertKey, &'a str, Option<&'a OutageFacts>)
 
 /// The alerts that one sentence states.
 struct Outage<'a> {
+    /// The key of any of the alerts.
+    key: &'a AlertKey,
     families: BTreeSet<IpFamily>,
     /// By health check. The name is empty for a service.
     facts: BTreeMap<&'a str, Vec<&'a OutageFacts>>,
@@ -103,10 +105,10 @@ struct Outage<'a> {
 impl OutageFacts {
     pub fn summary(&self, key: &AlertKey) -> String {
         let families = family_of(key).into_iter().collect();
-        Outage { families, facts: BTreeMap::from([(check_of(key), vec![self])]) }.describe()
+        Outage { key, families, facts: BTreeMap::from([(check_of(key), vec![self])]) }.describe()
     }
 
-    fn is_only_drill(&self) -> bool {
+    pub(super) fn is_only_drill(&self) -> bool {
         self.is_drill && self.cause.is_none()
     }
 
@@ -147,12 +149,12 @@ pub(super) fn merge_alerts<'a>(alerts: impl Iterator<Item = AlertText<'a>>) -> V
             continue;
         };
         let entry = by_check.entry((facts.common_part(), check_of(key)));
-        let (_, families, all) = entry.or_insert((index, BTreeSet::new(), Vec::new()));
+        let (_, _, families, all) = entry.or_insert((index, key, BTreeSet::new(), Vec::new()));
         families.extend(family_of(key));
         all.push(facts);
     }
-    for ((common, check), (index, families, facts)) in by_check {
-        let new = (index, Outage { families: families.clone(), facts: BTreeMap::new() });
+    for ((common, check), (index, key, families, facts)) in by_check {
+        let new = (index, Outage { key, families: families.clone(), facts: BTreeMap::new() });
         let (first, outage) = outages.entry((common, families)).or_insert(new);
         *first = index.min(*first);
         outage.facts.insert(check, facts);
@@ -179,7 +181,7 @@ impl Outage<'_> {
             return match end.is_back {
                 true => format!("{subject_is} back up for {families} after {duration}"),
                 false => format!(
-                    "{subject_is} no longer alerting for {families} after {duration}, but is not back in rotation"
+                    "{subject_is} no longer alerting for {families} after {duration}, but too few healthy nodes are in rotation"
                 ),
             };
         }
@@ -200,7 +202,7 @@ impl Outage<'_> {
             ),
         };
         let traffic = common.traffic.as_ref().map(|OutageTraffic { share, measured }| {
-            let cluster = subject.rsplit(' ').next().unwrap_or_default();
+            let cluster = self.key.label(AlertLabel::Cluster).map_or(&**subject, |cluster| cluster);
             format!(
                 "{cluster} had {share}{}",
                 measured.as_ref().map(|clause| format!(", {clause}")).unwrap_or_default()

@@ -25,18 +25,18 @@ pub(super) fn overload_conditions(
             return None;
         }
         Some(AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::ClusterOverloaded,
-                labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
-            },
-            summary: sanitize_line(&format!(
-                "cluster {key} is overloaded: its nodes report a load of {:.0}% of capacity",
-                100.0 * utilization
-            )),
-            since: unix_time,
             place: Some(affected.clone()),
-            is_inhibited: false,
+            ..AlertCondition::new(
+                AlertKey {
+                    kind: AlertKind::ClusterOverloaded,
+                    labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
+                },
+                sanitize_line(&format!(
+                    "cluster {key} is overloaded: its nodes report a load of {:.0}% of capacity",
+                    100.0 * utilization
+                )),
+                unix_time,
+            )
         })
     };
     all_clusters.iter().enumerate().filter_map(condition).collect()

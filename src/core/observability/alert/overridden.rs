@@ -61,13 +61,9 @@ pub(super) fn all_overridden_conditions(
         let key = AlertKey { kind: AlertKind::AllOverridden, labels };
         by_key.entry(key).or_insert((since, BTreeSet::new())).1.extend(&group.services);
     }
-    let condition = |(key, (since, services)): (AlertKey, (Instant, BTreeSet<ServiceId>))| AlertCondition {
-        facts: None,
-        summary: format_summary(snapshot, &key, &services),
-        identity: key,
-        since: to_unix_time(since),
-        place: None,
-        is_inhibited: false,
+    let condition = |(key, (since, services)): (AlertKey, (Instant, BTreeSet<ServiceId>))| {
+        let summary = format_summary(snapshot, &key, &services);
+        AlertCondition::new(key, summary, to_unix_time(since))
     };
     by_key.into_iter().map(condition).collect()
 }

@@ -91,6 +91,7 @@ mod tests {
             kind: AlertKind::Test,
             group: AlertGroup { name: group.to_string().into(), scope: None },
             summary: String::new(),
+            facts: None,
             alerts: Vec::new(),
             count: 1,
             firing: usize::from(event != AlertEvent::Resolved),

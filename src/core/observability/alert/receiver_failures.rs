@@ -76,16 +76,15 @@ impl ReceiverFailureMonitor {
         let is_failing = dropped_at.is_some()
             || *count >= MIN_FAILED_ATTEMPTS
             || now.saturating_sub(*since) >= MIN_FAILING_TIME;
-        is_failing.then(|| AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::ReceiverFailing,
-                labels: vec![(AlertLabel::Receiver, Arc::clone(destination))],
-            },
-            summary: sanitize_line(&format!("cannot deliver alerts to receiver {destination}: {last_error}")),
-            since: *since,
-            place: None,
-            is_inhibited: false,
+        is_failing.then(|| {
+            AlertCondition::new(
+                AlertKey {
+                    kind: AlertKind::ReceiverFailing,
+                    labels: vec![(AlertLabel::Receiver, Arc::clone(destination))],
+                },
+                sanitize_line(&format!("cannot deliver alerts to receiver {destination}: {last_error}")),
+                *since,
+            )
         })
     }
 }

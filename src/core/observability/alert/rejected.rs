@@ -109,15 +109,12 @@ fn rejection_condition(
         Some(cluster) => format!("cluster {cluster} (key {key})"),
         None => format!("key {key}"),
     };
-    AlertCondition {
-        facts: None,
-        identity: AlertKey { kind: AlertKind::UpdatesRejected, labels },
-        summary: sanitize_line(&format!(
+    AlertCondition::new(
+        AlertKey { kind: AlertKind::UpdatesRejected, labels },
+        sanitize_line(&format!(
             "dynamic updates from {sender} to zone {zone} are being rejected: {}",
             streak.reason
         )),
-        since: streak.since,
-        place: None,
-        is_inhibited: false,
-    }
+        streak.since,
+    )
 }

@@ -74,14 +74,11 @@ fn secondary_condition(
             other_zones => format!("; {other_zones} other zones are also affected"),
         },
     );
-    AlertCondition {
-        facts: None,
-        summary: sanitize_line(&format!("secondary {address} {description}{more}")),
-        identity: AlertKey { kind, labels: vec![(AlertLabel::Secondary, address.into())] },
+    AlertCondition::new(
+        AlertKey { kind, labels: vec![(AlertLabel::Secondary, address.as_str().into())] },
+        sanitize_line(&format!("secondary {address} {description}{more}")),
         since,
-        place: None,
-        is_inhibited: false,
-    }
+    )
 }
 
 /// Alerts about secondaries that were reported before a restart. They stay active until the restarted server

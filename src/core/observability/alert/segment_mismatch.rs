@@ -60,13 +60,8 @@ impl SegmentMismatches {
     }
 
     pub fn conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
-        let condition = |(identity, summary): (&AlertKey, &String)| AlertCondition {
-            facts: None,
-            identity: identity.clone(),
-            summary: sanitize_line(summary),
-            since: unix_time,
-            place: None,
-            is_inhibited: false,
+        let condition = |(identity, summary): (&AlertKey, &String)| {
+            AlertCondition::new(identity.clone(), sanitize_line(summary), unix_time)
         };
         self.summaries.iter().take(MAX_MISMATCH_CONDITIONS).map(condition).collect()
     }

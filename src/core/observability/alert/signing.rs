@@ -17,12 +17,11 @@ pub struct SigningFault {
 }
 
 pub fn signing_conditions(faults: &[SigningFault]) -> impl Iterator<Item = AlertCondition> {
-    faults.iter().map(|fault| AlertCondition {
-        facts: None,
-        identity: AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },
-        summary: sanitize_line(&fault.description),
-        since: fault.since,
-        place: None,
-        is_inhibited: false,
+    faults.iter().map(|fault| {
+        AlertCondition::new(
+            AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },
+            sanitize_line(&fault.description),
+            fault.since,
+        )
     })
 }

@@ -59,17 +59,11 @@ pub(super) fn unprobeable_check_conditions(
             cause.map(|cause| format!(": {}", cause.message)).unwrap_or_default(),
             first.other_family_notice().map(|notice| format!("; this address {notice}")).unwrap_or_default()
         );
-        Some(AlertCondition {
-            facts: None,
-            identity: AlertKey {
-                kind: AlertKind::CheckBlind,
-                labels: vec![(AlertLabel::Check, Arc::clone(check))],
-            },
-            summary: sanitize_line(&summary),
-            since: counts.since,
-            place: None,
-            is_inhibited: false,
-        })
+        Some(AlertCondition::new(
+            AlertKey { kind: AlertKind::CheckBlind, labels: vec![(AlertLabel::Check, Arc::clone(check))] },
+            sanitize_line(&summary),
+            counts.since,
+        ))
     };
     checks.into_iter().filter_map(condition).collect()
 }

@@ -58,8 +58,10 @@ pub enum ActivitySubject {
     },
     /// An override of these nodes was set, was cleared or expired.
     Override(NodeSelector),
-    /// The alert with this name fired or resolved.
-    Alert(String),
+    /// The alert with this name fired or resolved for these nodes, which earlier releases did not store.
+    Alert(String, Option<Vec<NodeSelector>>),
+    /// A drill on these nodes started or ended.
+    Drill(Vec<NodeSelector>),
 }
 
 impl ActivitySubject {
@@ -70,7 +72,10 @@ impl ActivitySubject {
                 ActivitySubject::Health { cluster: target.cluster, node: target.node, to, cause }
             }
             EventPayload::Override { target, .. } => ActivitySubject::from_override_target(&target),
-            EventPayload::Alert { alert, .. } => ActivitySubject::Alert(alert),
+            EventPayload::Alert { alert, targets, .. } => {
+                ActivitySubject::Alert(alert, Some(parse_selectors(targets)))
+            }
+            EventPayload::Drill { kill, .. } => ActivitySubject::Drill(parse_selectors(kill.split(", "))),
             EventPayload::Failback { cluster, .. } | EventPayload::Eviction { cluster, .. } => {
                 ActivitySubject::Cluster(cluster)
             }
@@ -83,6 +88,10 @@ impl ActivitySubject {
     fn from_override_target(target: &str) -> ActivitySubject {
         NodeSelector::parse(target).map_or(ActivitySubject::Server, ActivitySubject::Override)
     }
+}
+
+fn parse_selectors(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<NodeSelector> {
+    texts.into_iter().filter_map(|text| NodeSelector::parse(text.as_ref()).ok()).collect()
 }
 
 /// The cluster, node, address and health check that an outage is about.
@@ -140,7 +149,8 @@ impl ActivityIndex {
             HistoryEvent::Change(change) => self.add_change(ms, *change),
             HistoryEvent::Event(event) => self.add_stored_event(ms, *event),
             HistoryEvent::Alert(alert) => {
-                let subject = ActivitySubject::Alert(alert.alert);
+                let targets = alert.subject.map(|subject| parse_selectors(subject.targets));
+                let subject = ActivitySubject::Alert(alert.alert, targets);
                 self.add_event(ActivityEvent { ms, kind: "alert".into(), message: alert.summary, subject });
             }
             _ => {}

@@ -10,6 +10,7 @@ use crate::authority::impact::displaced::DisplacementReason;
 use crate::health::overrides::OverrideStage;
 use crate::observability::alert::condition::sanitize_line;
 use crate::observability::alert::notification::AlertEvent;
+use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
 use crate::observability::legacy;
 
@@ -104,8 +105,9 @@ impl HistoryEvent {
     pub fn from_payload(payload: &EventPayload) -> Option<HistoryEvent> {
         let message = || sanitize_line(&payload.message());
         match payload {
-            EventPayload::Alert { alert, event, .. } => {
-                let record = AlertRecord { alert: alert.clone(), event: *event, summary: message() };
+            EventPayload::Alert { alert, event, subject, .. } => {
+                let subject = Some(AlertSubject::clone(subject));
+                let record = AlertRecord { alert: alert.clone(), event: *event, summary: message(), subject };
                 Some(HistoryEvent::Alert(record.into()))
             }
             // A scheduled override starts without a command.
@@ -395,6 +397,8 @@ pub struct AlertRecord {
     pub event: AlertEvent,
     /// A one-line description for operators.
     pub summary: String,
+    /// `None` in entries of earlier releases.
+    pub subject: Option<AlertSubject>,
 }
 
 /// The outcome of a notification to a receiver.

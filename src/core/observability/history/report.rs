@@ -15,7 +15,10 @@ use super::summary::IncidentSummary;
 use super::traffic_impact::{
     PhasedShift, ServerQueryWeight, ShiftPhase, TrafficImpact, mean_added_ms, mean_countries,
 };
+use crate::observability::alert::notification::AlertEvent;
+use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
+use crate::observability::legacy;
 
 /// Identical entries from different servers are treated as one event if they are within this many ms.
 const DEDUP_WINDOW_MS: u64 = 15_000;
@@ -38,7 +41,7 @@ pub struct IncidentReport {
     pub changes: Vec<MergedEntry<AuditSummary>>,
     pub events: Vec<MergedEntry<ReportEvent>>,
     /// The alerts that fired or resolved.
-    pub alerts: Vec<MergedEntry<AlertRecord>>,
+    pub alerts: Vec<MergedEntry<ReportAlert>>,
     pub notifications: Vec<MergedEntry<ReportNotification>>,
     /// For each of `servers`, its weight in shares of queries.
     #[serde(skip)]
@@ -141,13 +144,23 @@ pub struct ReportEvent {
     pub(super) payload: Option<EventPayload>,
 }
 
+/// An [`AlertRecord`] in a report.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ReportAlert {
+    pub alert: String,
+    pub event: AlertEvent,
+    pub summary: String,
+    #[serde(skip)]
+    pub(super) subject: AlertSubject,
+}
+
 /// The outcome of a notification to a receiver.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ReportNotification {
     /// The receiver's name; for email, with its mailbox.
     pub receiver: String,
     #[serde(flatten)]
-    pub about: AlertRecord,
+    pub about: ReportAlert,
     /// When the condition behind the alerts started.
     pub began: WallTime,
     pub outcome: DeliveryOutcome,
@@ -176,6 +189,17 @@ impl IncidentReport {
             change.done
                 && logs.iter().any(|log| Some(&log.name) == author.as_ref() && !log.entries.is_empty())
         };
+        // Parsed subjects match only each other, and an alert may fire before an upgrade and resolve after it.
+        let has_legacy_alerts = logs.iter().flat_map(|log| &log.entries).any(|entry| {
+            period.contains(entry.ms)
+                && matches!(&entry.event, HistoryEvent::Alert(record) if record.subject.is_none())
+        });
+        let report_alert = |AlertRecord { alert, event, summary, subject }| {
+            let subject = subject
+                .filter(|_| !has_legacy_alerts)
+                .unwrap_or_else(|| legacy::parse_alert_subject(&summary));
+            ReportAlert { alert, event, summary, subject }
+        };
         let query_weights = weigh_servers(logs, &timelines, period);
         let failures = collect_node_failures(&timelines, period);
         let moves = collect_traffic_shifts(&timelines, &query_weights, period);
@@ -201,13 +225,14 @@ impl IncidentReport {
                 _ => None,
             }),
             alerts: merge_entries(logs, period, |event| match event {
-                HistoryEvent::Alert(alerted) => Some(AlertRecord::clone(alerted)),
+                HistoryEvent::Alert(alerted) => Some(report_alert(AlertRecord::clone(alerted))),
                 _ => None,
             }),
             notifications: merge_entries(logs, period, |event| match event {
                 HistoryEvent::Notification(delivery) => {
                     let DeliveryRecord { receiver, about, since_ms, outcome, why } =
                         DeliveryRecord::clone(delivery);
+                    let about = report_alert(about);
                     Some(ReportNotification { receiver, about, began: WallTime(since_ms), outcome, why })
                 }
                 _ => None,

@@ -110,7 +110,7 @@ impl ReportSectionBuilder<'_> {
                     (None, _) if failures().any(|failure| failure.out.is_some()) => {
                         "removed when marked down".into()
                     }
-                    (None, _) => "was not in rotation".into(),
+                    (None, _) => "not in rotation".into(),
                 };
             let notes: BTreeSet<&str> =
                 failures().flat_map(|failure| &failure.notes).map(String::as_str).collect();
@@ -252,24 +252,24 @@ impl ReportSectionBuilder<'_> {
 /// Returns a phrase such as "sin was down".
 fn describe_shift_cause(key: &TrafficShiftKey) -> String {
     let reason =
-        if key.scaled_to_zero { "was scaled to zero or starting up" } else { describe_skip_reason(key.why) };
-    format!("{} {reason}", key.from)
+        if key.scaled_to_zero { "scaled to zero or starting up" } else { describe_skip_reason(key.why) };
+    format!("{} was {reason}", key.from)
 }
 
-/// Returns a phrase to follow the cluster's name, such as "was down".
+/// Returns a phrase to follow "the cluster was", such as "down".
 fn describe_skip_reason(reason: DisplacementReason) -> &'static str {
     match reason {
-        DisplacementReason::Down => "was down",
-        DisplacementReason::Drill => "was in a simulated outage (drill)",
-        DisplacementReason::Short => "was below its minimum number of healthy nodes",
-        DisplacementReason::Unprobed => "had not been probed yet",
-        DisplacementReason::Failing => "was failing most probes",
-        DisplacementReason::Override => "was drained or forced down",
-        DisplacementReason::HeldBack => "was awaiting manual failback",
-        DisplacementReason::SlowStart => "was ramping up after recovery (slow start)",
-        DisplacementReason::Waiting => "was waiting for other clusters to recover",
-        DisplacementReason::Load => "was shedding load",
-        DisplacementReason::Quality => "had high latency or packet loss",
+        DisplacementReason::Down => "down",
+        DisplacementReason::Drill => "in a simulated outage (drill)",
+        DisplacementReason::Short => "below its minimum number of healthy nodes",
+        DisplacementReason::Unprobed => "not yet probed",
+        DisplacementReason::Failing => "failing most probes",
+        DisplacementReason::Override => "drained or forced down",
+        DisplacementReason::HeldBack => "awaiting manual failback",
+        DisplacementReason::SlowStart => "ramping up after recovery (slow start)",
+        DisplacementReason::Waiting => "waiting for other clusters to recover",
+        DisplacementReason::Load => "shedding load",
+        DisplacementReason::Quality => "degraded by high latency or packet loss",
     }
 }
 

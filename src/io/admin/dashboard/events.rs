@@ -14,6 +14,7 @@ use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339
 use steerdns_core::observability::event::EventPayload;
 use steerdns_core::observability::history::activity::{ActivityEvent, ActivitySubject};
 use steerdns_core::observability::history::period::saturating_millis;
+use steerdns_core::observability::legacy::mentions_cluster;
 use steerdns_core::observability::status::ClusterStatus;
 
 /// How many recent events the dashboard reads from memory.
@@ -39,6 +40,8 @@ const REDUNDANT_ALERTS: [&str; 11] = [
     "CommitRefused",
     "CommitPinned",
 ];
+/// Alerts that may concern any cluster, and are listed for all.
+const CROSS_CLUSTER_ALERTS: [&str; 3] = ["CapacityShort", "AnswersRemoved", "SegmentsDiffer"];
 
 /// Returns whether an event reports a change of a node's health between `up`, `suspect` and `unknown`, which
 /// usually has no effect on answers.
@@ -125,17 +128,21 @@ fn parse_event(event: &Value) -> ActivityEvent {
 /// and server starts.
 fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
     match (&event.subject, cluster) {
-        (ActivitySubject::Alert(name), _) if REDUNDANT_ALERTS.contains(&name.as_str()) => false,
+        (ActivitySubject::Alert(name, _), _) if REDUNDANT_ALERTS.contains(&name.as_str()) => false,
         (_, None) => true,
         (ActivitySubject::Cluster(name) | ActivitySubject::Health { cluster: name, .. }, Some(cluster)) => {
             **name == *cluster.cluster
         }
         (ActivitySubject::Override(selector), Some(cluster)) => is_override_of(selector, cluster, None),
-        // An alert or a drill can concern any number of clusters, so this is a search for the name.
-        (_, Some(cluster)) => {
-            let mut words = event.message.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_');
-            ["start", "reload", "commit"].contains(&event.kind.as_str())
-                || words.any(|word| word == &*cluster.cluster)
+        (ActivitySubject::Alert(_, None), Some(cluster)) => {
+            mentions_cluster(&event.message, &cluster.cluster)
+        }
+        (ActivitySubject::Alert(name, _), _) if CROSS_CLUSTER_ALERTS.contains(&name.as_str()) => true,
+        (ActivitySubject::Alert(_, Some(targets)) | ActivitySubject::Drill(targets), Some(cluster)) => {
+            targets.iter().any(|selector| is_override_of(selector, cluster, None))
+        }
+        (ActivitySubject::Server, _) => {
+            ["start", "reload", "refused", "commit"].contains(&event.kind.as_str())
         }
     }
 }

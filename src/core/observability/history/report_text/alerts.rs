@@ -5,22 +5,28 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::{ReportSectionBuilder, format_duration_ms, format_name_list};
 use crate::base::text::join_truncated;
 use crate::observability::alert::notification::AlertEvent;
-use crate::observability::alert::outage_text::DRILL_PREFIX;
 use crate::observability::history::document::ReportSection;
-use crate::observability::history::entry::{AlertRecord, DeliveryOutcome};
+use crate::observability::history::entry::DeliveryOutcome;
 use crate::observability::history::period::WallTime;
-use crate::observability::history::report::{IncidentReport, MergedEntry, ReportNotification};
+use crate::observability::history::report::{IncidentReport, MergedEntry, ReportAlert, ReportNotification};
 
 /// How many receivers a row lists, and separately how many failed deliveries.
 const MAX_LISTED_DELIVERIES: usize = 8;
 
-/// An alert's name, what it is about, and the address families of an outage.
-type AlertSubject<'s> = (&'s str, &'s str, &'s str);
+/// An alert's name with its ID or, for records without IDs, its scope.
+#[derive(PartialEq, Eq, Hash)]
+enum RowKey<'s> {
+    Alert(&'s str, u64),
+    Scope(&'s str, &'s str),
+}
+
+/// The index of a row, and the IDs of its alerts that have not resolved.
+type FiringRow = (usize, Vec<u64>);
 
 /// One occurrence of an alert.
 struct AlertRow<'s> {
     at: WallTime,
-    record: &'s AlertRecord,
+    record: &'s ReportAlert,
     servers: BTreeSet<&'s String>,
     /// The servers that have logged the alert, but not its end.
     firing_on: BTreeSet<&'s String>,
@@ -34,9 +40,9 @@ struct AlertRow<'s> {
 #[derive(Default)]
 struct AlertTable<'s> {
     rows: Vec<AlertRow<'s>>,
-    latest: HashMap<AlertSubject<'s>, usize>,
-    /// The rows that are firing, by [`scope_of`] their subject and by server.
-    firing: HashMap<(AlertSubject<'s>, &'s String), Vec<usize>>,
+    latest: HashMap<RowKey<'s>, usize>,
+    /// By alert name, scope and server.
+    firing: HashMap<[&'s str; 3], Vec<FiringRow>>,
 }
 
 impl ReportSectionBuilder<'_> {
@@ -80,8 +86,17 @@ impl<'s> AlertTable<'s> {
         table
     }
 
-    fn add_row(&mut self, at: WallTime, record: &'s AlertRecord) -> usize {
-        self.latest.insert(subject_of(record), self.rows.len());
+    fn find_row(&self, record: &'s ReportAlert) -> Option<usize> {
+        let keys = row_keys(record).take(record.subject.ids.len().max(1));
+        keys.filter_map(|key| self.latest.get(&key).copied()).max()
+    }
+
+    fn set_latest(&mut self, record: &'s ReportAlert, index: usize) {
+        self.latest.extend(row_keys(record).map(|key| (key, index)));
+    }
+
+    fn add_row(&mut self, at: WallTime, record: &'s ReportAlert) -> usize {
+        self.set_latest(record, self.rows.len());
         self.rows.push(AlertRow {
             at,
             record,
@@ -94,8 +109,8 @@ impl<'s> AlertTable<'s> {
         self.rows.len() - 1
     }
 
-    fn add_alert(&mut self, entry: &'s MergedEntry<AlertRecord>) {
-        let (record, subject) = (&entry.content, subject_of(&entry.content));
+    fn add_alert(&mut self, entry: &'s MergedEntry<ReportAlert>) {
+        let (record, subject) = (&entry.content, &entry.content.subject);
         if record.event == AlertEvent::Resolved {
             return self.add_resolution(entry);
         }
@@ -105,32 +120,35 @@ impl<'s> AlertTable<'s> {
             let is_new_server = entry.servers.iter().all(|server| !row.firing_on.contains(server));
             row.resolved_at.is_none() && (is_new_server || record.event == AlertEvent::Repeated)
         };
-        let existing = self.latest.get(&subject).copied().filter(is_same);
+        let existing = self.find_row(record).filter(is_same);
         let index = existing.unwrap_or_else(|| self.add_row(entry.at, record));
+        self.set_latest(record, index);
         for server in &entry.servers {
             self.rows[index].servers.insert(server);
             if self.rows[index].firing_on.insert(server) {
-                self.firing.entry((scope_of(subject), server)).or_default().push(index);
+                let firing = self.firing.entry([&record.alert, &subject.scope, server]).or_default();
+                firing.push((index, subject.ids.clone()));
             }
         }
     }
 
     /// Ends the rows of an alert. The recovery of part of a group, or of an alert that fired before the period,
     /// gets a row of its own.
-    fn add_resolution(&mut self, entry: &'s MergedEntry<AlertRecord>) {
-        let (record, subject) = (&entry.content, subject_of(&entry.content));
-        let is_partial = is_group(subject) && record.summary.contains(" still ");
+    fn add_resolution(&mut self, entry: &'s MergedEntry<ReportAlert>) {
+        let (record, subject) = (&entry.content, &entry.content.subject);
         let mut ended = Vec::new();
-        for server in entry.servers.iter().filter(|_| !is_partial) {
-            let Some(firing) = self.firing.get_mut(&(scope_of(subject), server)) else { continue };
-            // Nodes that fail together may recover one by one, and vice versa.
-            let has_ended = |index: &usize| {
-                let fired = subject_of(self.rows[*index].record);
-                fired == subject || is_group(fired) || is_group(subject)
+        for server in &entry.servers {
+            let Some(firing) = self.firing.get_mut(&[&*record.alert, &subject.scope, server]) else {
+                continue;
             };
-            let (resolved, remaining): (Vec<usize>, Vec<usize>) = firing.iter().copied().partition(has_ended);
-            *firing = remaining;
-            for index in resolved {
+            let has_ended = |(_, ids): &mut FiringRow| {
+                if ids.is_empty() || subject.ids.is_empty() {
+                    return !subject.is_ongoing;
+                }
+                ids.retain(|id| !subject.ids.contains(id));
+                ids.is_empty()
+            };
+            for (index, _) in firing.extract_if(.., has_ended) {
                 self.rows[index].firing_on.remove(server);
                 ended.push(index);
             }
@@ -139,14 +157,14 @@ impl<'s> AlertTable<'s> {
             ended.push(self.add_row(entry.at, record));
             self.rows[ended[0]].servers.extend(&entry.servers);
         }
-        self.latest.insert(subject, ended[0]);
+        self.set_latest(record, ended[0]);
         ended.into_iter().for_each(|index| self.rows[index].resolved_at = Some(entry.at));
     }
 
     fn add_notification(&mut self, entry: &'s MergedEntry<ReportNotification>) {
         let ReportNotification { receiver, about, began, outcome, why } = &entry.content;
         let is_resolution = about.event == AlertEvent::Resolved;
-        let existing = self.latest.get(&subject_of(about)).copied();
+        let existing = self.find_row(about);
         let index = existing.unwrap_or_else(|| self.add_row(entry.at, about));
         let (row, reason) = (&mut self.rows[index], why.as_deref().unwrap_or_default());
         row.servers.extend(&entry.servers);
@@ -187,32 +205,7 @@ impl AlertRow<'_> {
     }
 }
 
-/// The history stores no labels. The first clause of a summary identifies an alert, and its figures follow.
-fn subject_of(record: &AlertRecord) -> AlertSubject<'_> {
-    let summary = record.summary.strip_prefix("resolved: ").unwrap_or(&record.summary);
-    let summary = summary.strip_prefix(DRILL_PREFIX).unwrap_or(summary);
-    let clause = text_before(summary, &[": ", "; ", " (and "]);
-    match clause.find(" for IPv") {
-        // The start and the end of an outage have different verbs.
-        Some(start) => (
-            &record.alert,
-            text_before(clause, &[" is ", " are ", " has "]),
-            text_before(&clause[start..], &[" after "]),
-        ),
-        None => (&record.alert, clause, ""),
-    }
-}
-
-fn text_before<'t>(text: &'t str, separators: &[&str]) -> &'t str {
-    &text[..separators.iter().filter_map(|separator| text.find(separator)).min().unwrap_or(text.len())]
-}
-
-/// Reduces a subject to the cluster that it names, if any.
-fn scope_of((alert, subject, _): AlertSubject<'_>) -> AlertSubject<'_> {
-    (alert, subject.split(' ').skip_while(|word| *word != "cluster").nth(1).unwrap_or(subject), "")
-}
-
-/// Returns whether the subject is only a cluster or region, as in `sin: 2 of 8 nodes down`.
-fn is_group((_, subject, _): AlertSubject<'_>) -> bool {
-    !subject.contains(' ')
+fn row_keys(record: &ReportAlert) -> impl Iterator<Item = RowKey<'_>> {
+    let by_id = record.subject.ids.iter().map(|id| RowKey::Alert(&record.alert, *id));
+    by_id.chain([RowKey::Scope(&record.alert, &record.subject.scope)])
 }

@@ -139,12 +139,13 @@ impl ReportSectionBuilder<'_> {
         let services = format_name_list(services.collect());
         let types = format_name_list(keys().map(|key| key.rtype.clone()).collect());
         let others = if keys().any(|key| key.other_services > 0) { " and other services" } else { "" };
-        let reasons: BTreeSet<String> = keys().map(describe_reason).collect();
+        let reasons: BTreeSet<Vec<String>> = keys().map(describe_reason).collect();
         // With their second clauses, several reasons would fill half a printed page.
-        let first_clause = |reason: &String| reason.split("; ").next().unwrap_or_default().to_owned();
         let (prefix, reasons) = match reasons.len() > 1 {
-            true => ("brief moves: ", reasons.iter().map(first_clause).collect()),
-            false => ("", reasons),
+            true => {
+                ("brief moves: ", reasons.iter().filter_map(|clauses| clauses.first().cloned()).collect())
+            }
+            false => ("", reasons.iter().map(|clauses| clauses.join("; ")).collect()),
         };
         let suffix = if group.iter().all(|shift| shift.ended) { "" } else { " or longer" };
         let cells = vec![
@@ -198,16 +199,15 @@ fn describe_destination(key: &TrafficShiftKey) -> String {
     }
 }
 
-/// Returns the text of the "Reason" column, which also names any operational cluster that was skipped.
-fn describe_reason(key: &TrafficShiftKey) -> String {
+/// Returns the clauses of the "Reason" column, which also names any operational cluster that was skipped.
+fn describe_reason(key: &TrafficShiftKey) -> Vec<String> {
     let idle = key.idle.iter().chain(key.unused.iter().filter(|unused| Some(*unused) != key.idle.as_ref()));
     let is_cause_idle = idle.clone().any(|idle| idle.cluster == key.from && idle.why == key.why);
     let cause = (!is_cause_idle).then(|| describe_shift_cause(key));
-    cause.into_iter().chain(idle.map(describe_idle_cluster)).collect::<Vec<_>>().join("; ")
+    cause.into_iter().chain(idle.map(describe_idle_cluster)).collect()
 }
 
 /// Returns a phrase such as "sin was operational but …".
 fn describe_idle_cluster(idle: &IdleCluster) -> String {
-    let reason = describe_skip_reason(idle.why);
-    format!("{} was operational but {}", idle.cluster, reason.strip_prefix("was ").unwrap_or(reason))
+    format!("{} was operational but {}", idle.cluster, describe_skip_reason(idle.why))
 }

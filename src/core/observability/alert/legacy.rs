@@ -1,0 +1,7 @@
+//! The part of [`crate::observability::legacy`] that reads alerts from the state file.
+
+pub(crate) const DRILL_PREFIX: &str = "this is a drill: ";
+
+pub(super) fn is_drill_summary(summary: &str) -> bool {
+    summary.starts_with(DRILL_PREFIX)
+}
