@@ -24,7 +24,7 @@ use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::{RemovalBaseline, RemovalReport};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::health::overrides::OverrideStore;
-use steerdns_core::observability::alert::large_removal::{CONFIRM_COMMAND, LargeRemoval};
+use steerdns_core::observability::alert::condition::large_removal::{CONFIRM_COMMAND, LargeRemoval};
 use steerdns_core::topology::cluster::NodeAddress;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::state::{self, REMOVAL_BASELINE_FILE, StoredRemovalBaseline};

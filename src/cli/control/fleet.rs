@@ -11,7 +11,7 @@ use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::invalid_key_reason;
 use steerdns_core::base::text::format_count;
-use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::status::{NameserverStatus, ServerStatus};
 use steerdns_io::admin::requests::RemoveServerRequest;
 use steerdns_io::fleet::credentials::FleetCredentials;

@@ -13,7 +13,7 @@ use crate::cli::support::table::format_age;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
 use steerdns_core::base::text::format_time_span;
-use steerdns_core::observability::alert::message::humanize_rfc3339;
+use steerdns_core::observability::alert::text::message::humanize_rfc3339;
 use steerdns_core::observability::status::OverrideStatus;
 use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
 

@@ -17,7 +17,7 @@ use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::displaced::DisplacementReason;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::health::verdict::DRILL_LAYER;
-use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_core::observability::history::document::{ReportDocument, ReportRow, ReportSection};
 use steerdns_core::observability::history::period::ReportPeriod;
 use steerdns_core::observability::history::report::IncidentReport;

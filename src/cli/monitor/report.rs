@@ -17,7 +17,7 @@ use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
 use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::base::time::duration_to_millis;
-use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::observability::alert::text::message::{format_rfc3339, parse_rfc3339};
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
 use steerdns_core::observability::history::period::ReportPeriod;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use steerdns_config::text::duration;
 use steerdns_core::base::time::duration_to_millis;
-use steerdns_core::observability::alert::message::{
+use steerdns_core::observability::alert::text::message::{
     format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339,
 };
 use steerdns_core::observability::history::period::ReportPeriod;

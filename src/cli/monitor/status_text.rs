@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::cli::support::table::format_age;
 use steerdns_core::base::text::format_count;
+use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::display_state::DisplayState;
-use steerdns_core::observability::alert::git_sync::short_commit_id;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::status::{
     InventoryStatus, PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,

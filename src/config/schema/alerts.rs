@@ -4,8 +4,8 @@ use super::checks::{JSON_VALUES, STATUS_CODES};
 use super::key::ValueType::{AnyOf, Boolean, Duration, Enum, List, Map, NonEmptyList, Secret, Text};
 use super::key::{KeySchema, TableSchema, ValueType, enum_keywords, optional_key, required_key};
 use steerdns_core::observability::alert::condition::AlertSeverity;
-use steerdns_core::observability::alert::receiver::MailTls;
-use steerdns_core::observability::alert::runbook::DEFAULT_RUNBOOK_PATH;
+use steerdns_core::observability::alert::delivery::receiver::MailTls;
+use steerdns_core::observability::alert::text::runbook::DEFAULT_RUNBOOK_PATH;
 
 pub(super) static ALERT: TableSchema = TableSchema::new(&[
     optional_key(

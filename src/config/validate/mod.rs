@@ -49,7 +49,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::wire::tsig::TsigKey;
 use steerdns_core::dns::zone::compile::AdditionalRecords;
 use steerdns_core::health::check::CheckKind;
-use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_core::steering::balance::settings::BalanceConfig;
 use steerdns_core::steering::node_assignment::AssignmentCache;

@@ -13,7 +13,7 @@ use crate::tables::rtt::ParsedRttTable;
 use crate::zone_config::ZoneConfig;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
-use steerdns_core::observability::alert::receiver::AlertingConfig;
+use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_core::topology::geo::location::Prefix;
 

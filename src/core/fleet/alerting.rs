@@ -21,17 +21,19 @@ use super::notifications::{
 use crate::authority::snapshot::Snapshot;
 use crate::base::time::CurrentTime;
 use crate::observability::alert::active::ActiveAlerts;
-use crate::observability::alert::batch::ConditionBatch;
 use crate::observability::alert::condition::AlertCondition;
-use crate::observability::alert::evaluate::HealthConditions;
-use crate::observability::alert::expiry::{certificate_expiry_conditions, override_expiry_conditions};
-use crate::observability::alert::flapping::FlapMonitor;
-use crate::observability::alert::incident_keys::OpenIncidents;
+use crate::observability::alert::condition::batch::ConditionBatch;
+use crate::observability::alert::condition::evaluate::HealthConditions;
+use crate::observability::alert::condition::expiry::{
+    certificate_expiry_conditions, override_expiry_conditions,
+};
+use crate::observability::alert::condition::flapping::FlapMonitor;
+use crate::observability::alert::condition::recovery::has_recovered;
+use crate::observability::alert::condition::traffic_share::add_traffic_shares;
+use crate::observability::alert::delivery::incident_keys::OpenIncidents;
 use crate::observability::alert::manager::{AlertManager, StoredAlert};
 use crate::observability::alert::notification::{Alert, Notification};
-use crate::observability::alert::recovery::has_recovered;
 use crate::observability::alert::timing::AlertTiming;
-use crate::observability::alert::traffic_share::add_traffic_shares;
 
 /// How long the conditions of an unchanged snapshot are reused. Some conditions arise only because time passes.
 const CONDITION_CACHE_TTL: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use crate::observability::alert::message::format_rfc3339;
+use crate::observability::alert::text::message::format_rfc3339;
 
 /// Whether this server is a member of a fleet. Joining needs credentials, but no peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::join_state::{JoinStage, JoinState};
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
 use crate::dns::dynamic::catch_up::{CatchUpState, PeerProgress};
-use crate::observability::alert::withdrawal::Withdrawal;
+use crate::observability::alert::condition::withdrawal::Withdrawal;
 
 /// The maximum wait of a takeover for the first health checks (at most 1 s) and the fleet's dynamic records
 /// (at most 7 s if a peer is down).

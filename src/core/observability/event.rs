@@ -11,10 +11,10 @@ use crate::authority::publisher::changes::MembershipEvent;
 use crate::health::isolation_detector::TargetFraction;
 use crate::health::overrides::OverrideStage;
 use crate::health::target::ProbeSpec;
-use crate::observability::alert::git_sync::short_commit_id;
-use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
+use crate::observability::alert::condition::git_sync::short_commit_id;
 use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
+use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
 
 /// The kind of an event and its details, as `/events` serializes them. Skipped fields only go into the message
 /// and the log line, so a deserialized payload cannot reproduce its message.

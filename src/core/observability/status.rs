@@ -20,7 +20,7 @@ pub use self::cluster::{
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
 pub use self::inventory::InventoryStatus;
-use super::alert::withdrawal::Withdrawal;
+use super::alert::condition::withdrawal::Withdrawal;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 use crate::observability::shares::QueryShareWindow;
 

@@ -40,7 +40,7 @@ use steerdns_core::authority::plan::input::VERSION;
 use steerdns_core::authority::plan::{Plan, RoutingMap};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::private_dir;
-use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
+use steerdns_core::observability::alert::condition::evaluate::DatabaseBuildDate;
 use steerdns_core::steering::codec::{decode_policy_maps, encode_policy_maps};
 use steerdns_core::steering::compile::PolicyMap;
 use steerdns_core::steering::map_sharing::to_shareable;

@@ -17,10 +17,10 @@ use super::{DeliveryCallback, DeliveryError, DeliveryPayload, NotifyDestination,
 use crate::clock::unix_now;
 use steerdns_core::observability::alert::active::{NotificationCount, ReceiverCounters};
 use steerdns_core::observability::alert::condition::AlertKey;
-use steerdns_core::observability::alert::message::to_alertmanager_json;
+use steerdns_core::observability::alert::condition::receiver_failures::is_about_destination;
+use steerdns_core::observability::alert::delivery::receiver::WebhookEndpoint;
 use steerdns_core::observability::alert::notification::Alert;
-use steerdns_core::observability::alert::receiver::WebhookEndpoint;
-use steerdns_core::observability::alert::receiver_failures::is_about_destination;
+use steerdns_core::observability::alert::text::message::to_alertmanager_json;
 
 /// How often an unchanged list is resent.
 const RESEND_INTERVAL: Duration = Duration::from_secs(60);
@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
     use steerdns_core::observability::alert::condition::{AlertKind, AlertLabel};
-    use steerdns_core::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
+    use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
 
     fn node_down_alert(node: &str) -> Alert {
         let labels = vec![(AlertLabel::Node, node.into())];

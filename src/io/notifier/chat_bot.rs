@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use serde_json::json;
 
-use steerdns_core::observability::alert::message::{self, MessageContext};
+use steerdns_core::observability::alert::delivery::receiver::{ChatBotConfig, ChatPlatform, SecretString};
 use steerdns_core::observability::alert::notification::Notification;
-use steerdns_core::observability::alert::receiver::{ChatBotConfig, ChatPlatform, SecretString};
+use steerdns_core::observability::alert::text::message::{self, MessageContext};
 
 /// Maximum text length that WeCom accepts.
 const WECOM_MAX_TEXT_BYTES: usize = 2048;
@@ -83,7 +83,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use steerdns_core::observability::alert::runbook::RunbookLink;
+    use steerdns_core::observability::alert::text::runbook::RunbookLink;
 
     const NOW: Duration = Duration::from_secs(1_795_000_000);
     const TEXT: &str = "steerdns ns1: info: test alert from 'steerdns alert test'; no action is required\n\

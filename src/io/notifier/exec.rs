@@ -13,7 +13,7 @@ use super::redact::SecretRedactor;
 use super::{DeliveryError, MAX_RESPONSE_BYTES, response};
 use crate::subprocess::{CapturedOutput, OutputLimits, isolated_command, spawn_piped};
 use steerdns_core::base::processes::effective_home_dir;
-use steerdns_core::observability::alert::receiver::ExecReceiverConfig;
+use steerdns_core::observability::alert::delivery::receiver::ExecReceiverConfig;
 
 /// Exit status that means the program will never deliver this message: `EX_DATAERR` from sysexits.h.
 const EXIT_REJECTED: i32 = 65;

@@ -23,7 +23,7 @@ use crate::clock::unix_now;
 use crate::detached::detach_blocking;
 use steerdns_core::base::io_error;
 use steerdns_core::observability::alert::condition::sanitize_line;
-use steerdns_core::observability::alert::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
+use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 
 /// Maximum size of the response status line and headers.
 pub(super) const MAX_HEAD_BYTES: usize = 64 * 1024;

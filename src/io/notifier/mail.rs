@@ -18,9 +18,9 @@ use tokio::time::timeout;
 use super::smtp::connect;
 use super::{DeliveryError, with_timeout};
 use steerdns_core::observability::alert::condition::sanitize_line;
-use steerdns_core::observability::alert::message::{self, MessageContext};
+use steerdns_core::observability::alert::delivery::receiver::EmailConfig;
 use steerdns_core::observability::alert::notification::Notification;
-use steerdns_core::observability::alert::receiver::EmailConfig;
+use steerdns_core::observability::alert::text::message::{self, MessageContext};
 
 /// Timeout for each SMTP step before the message content (RFC 5321 §4.5.3.2). Some servers are deliberately
 /// slow.
@@ -177,7 +177,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
-    use steerdns_core::observability::alert::receiver::MailTls;
+    use steerdns_core::observability::alert::delivery::receiver::MailTls;
 
     /// An in-memory connection, which works with paused time.
     #[derive(Debug)]

@@ -41,11 +41,11 @@ use self::rate_limit::DeliveryRateLimiter;
 use crate::clock::unix_now;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::active::{NotificationCount, ReceiverCounters};
-use steerdns_core::observability::alert::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
+use steerdns_core::observability::alert::delivery::queue::NotificationQueue;
+use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
 use steerdns_core::observability::alert::notification::{Alert, AlertEvent, Notification};
-use steerdns_core::observability::alert::queue::NotificationQueue;
-use steerdns_core::observability::alert::receiver::{AlertReceiver, DeliveryMethod};
-use steerdns_core::observability::alert::template::BodyEscaping;
+use steerdns_core::observability::alert::text::message::{self, MessageContext, RAW_JSON_PLACEHOLDERS};
+use steerdns_core::observability::alert::text::template::BodyEscaping;
 
 /// Maximum number of bytes read from a response body or a program's output.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
@@ -454,7 +454,9 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use steerdns_core::observability::alert::receiver::{ChatBotConfig, ChatPlatform, WebhookEndpoint};
+    use steerdns_core::observability::alert::delivery::receiver::{
+        ChatBotConfig, ChatPlatform, WebhookEndpoint,
+    };
 
     #[tokio::test(start_paused = true)]
     async fn shortened_messages_count_against_the_rate_limit() {

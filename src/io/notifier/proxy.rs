@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use super::DeliveryError;
 use super::http::{MAX_HEAD_BYTES, connect_tcp, convert_hyper_error, format_host};
-use steerdns_core::observability::alert::receiver::{HttpProxy, WebhookEndpoint};
+use steerdns_core::observability::alert::delivery::receiver::{HttpProxy, WebhookEndpoint};
 
 /// Connects to an HTTP `proxy` for a request to `endpoint`. If the endpoint uses TLS, the connection is a
 /// tunnel to it. Otherwise, the proxy expects a request with an absolute URL.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::observability::alert::receiver::{ChatPlatform, DeliveryMethod};
+use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, DeliveryMethod};
 
 /// A token bucket that allows an initial burst of requests, then one per interval.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl DeliveryRateLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steerdns_core::observability::alert::receiver::{ChatBotConfig, WebhookEndpoint};
+    use steerdns_core::observability::alert::delivery::receiver::{ChatBotConfig, WebhookEndpoint};
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_alerts_stays_below_each_documented_rate() {

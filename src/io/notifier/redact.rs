@@ -5,7 +5,9 @@ use std::cmp::Reverse;
 
 use super::proxy::encode_credentials;
 use steerdns_core::observability::alert::condition::sanitize_line;
-use steerdns_core::observability::alert::receiver::{ExecReceiverConfig, SecretString, WebhookEndpoint};
+use steerdns_core::observability::alert::delivery::receiver::{
+    ExecReceiverConfig, SecretString, WebhookEndpoint,
+};
 
 /// A secret of at least this length is redacted wherever it appears. A shorter one is redacted only as a
 /// whole word.

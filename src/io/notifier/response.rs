@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::DeliveryError;
 use super::redact::SecretRedactor;
-use steerdns_core::observability::alert::receiver::{ChatPlatform, DeliveryCriteria};
+use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, DeliveryCriteria};
 
 /// Maximum retry delay that a receiver can request. It matches DingTalk's rate-limit penalty.
 pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
@@ -172,7 +172,7 @@ fn parse_error_code(value: &Value) -> Option<i64> {
 mod tests {
     use super::*;
     use steerdns_core::health::check::ExpectedJsonValue;
-    use steerdns_core::observability::alert::receiver::WebhookEndpoint;
+    use steerdns_core::observability::alert::delivery::receiver::WebhookEndpoint;
 
     fn classify_to_string(
         status: u16,

@@ -18,7 +18,7 @@ use tokio_rustls::client::TlsStream;
 use super::mail::to_transient_error;
 use super::{DeliveryError, http, tls};
 use steerdns_core::base::io_error;
-use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
+use steerdns_core::observability::alert::delivery::receiver::{EmailConfig, MailTls};
 
 /// lettre expects a greeting on every new stream, but servers send none after STARTTLS (RFC 3207 §4.2).
 const SYNTHETIC_GREETING: &[u8] = b"220 ready\r\n";

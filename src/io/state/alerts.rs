@@ -11,7 +11,7 @@ use super::{FORMAT_VERSION, MAX_FILE_BYTES, check_version, read_json, too_large_
 use steerdns_core::fleet::alerting::StoredAlerts;
 use steerdns_core::fleet::notifications::DeferredNotification;
 use steerdns_core::fleet::notifications::shared_incidents::SharedIncidents;
-use steerdns_core::observability::alert::incident_keys::OpenIncidents;
+use steerdns_core::observability::alert::delivery::incident_keys::OpenIncidents;
 use steerdns_core::observability::alert::manager;
 use steerdns_core::observability::alert::notification::Notification;
 
@@ -99,8 +99,8 @@ mod tests {
     use steerdns_core::observability::alert::condition::{
         AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel,
     };
-    use steerdns_core::observability::alert::message::test_notifications;
     use steerdns_core::observability::alert::notification::{AlertGroup, AlertScope};
+    use steerdns_core::observability::alert::text::message::test_notifications;
 
     fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::{read_json, write_json};
-use steerdns_core::observability::alert::withdrawal::Withdrawal;
+use steerdns_core::observability::alert::condition::withdrawal::Withdrawal;
 
 pub const WITHDRAWAL_FILE: &str = "withdrawal.json";
 

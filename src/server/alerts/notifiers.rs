@@ -14,10 +14,12 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::fleet::alerting::StoredAlerts;
 use steerdns_core::fleet::notifications::{NotifierQueues, QueueRevisions, QueuedNotifications};
 use steerdns_core::observability::alert::active::{ActiveAlerts, NotificationCount};
+use steerdns_core::observability::alert::condition::receiver_failures::{
+    ReceiverFailureMonitor, is_about_destination,
+};
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
+use steerdns_core::observability::alert::delivery::receiver::DeliveryMethod;
 use steerdns_core::observability::alert::notification::{Alert, Notification};
-use steerdns_core::observability::alert::receiver::DeliveryMethod;
-use steerdns_core::observability::alert::receiver_failures::{ReceiverFailureMonitor, is_about_destination};
 use steerdns_io::clock::unix_now;
 use steerdns_io::notifier::{
     self, DeliveryCallback, DeliveryError, DeliveryPayload, DeliveryQueue, NotifyDestination,

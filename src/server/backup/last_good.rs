@@ -27,7 +27,7 @@ use steerdns_config::read::FileSystem;
 use steerdns_config::read::empty_file::has_content;
 use steerdns_config::server::{self, ServerConfig};
 use steerdns_core::authority::plan::input::GitCommit;
-use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_io::load::disk::{list_files, read_file};
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use super::git_sync::INTERACTIVE_GIT_TIMEOUT;
 use crate::identity::read_credentials;
 use steerdns_core::fleet::commands::{FleetCommand, SignedCommand};
-use steerdns_core::observability::alert::git_sync::{CommitPin, short_commit_id};
+use steerdns_core::observability::alert::condition::git_sync::{CommitPin, short_commit_id};
 use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::mirror::GitMirror;

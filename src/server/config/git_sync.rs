@@ -26,7 +26,7 @@ use crate::requests::{ExpectationMode, PublisherRequest, PublisherSender, Reload
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
-use steerdns_core::observability::alert::git_sync::{
+use steerdns_core::observability::alert::condition::git_sync::{
     FetchFailure, GitSyncState, RejectedCommit, short_commit_id,
 };
 use steerdns_core::observability::event::{CommitAction, EventPayload, RejectionOccasion};

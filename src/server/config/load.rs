@@ -14,7 +14,7 @@ use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::worktree;

@@ -12,7 +12,7 @@ use crate::state_writer::StateWriter;
 use crate::write_permit::WritePermit;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::input::GitCommit;
-use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::map_cache::{MapCacheError, MapCacheUpdate};
 

@@ -48,7 +48,7 @@ use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::dnssec::signer::ZoneSigner;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::clock::unix_now;

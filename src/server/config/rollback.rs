@@ -6,7 +6,7 @@ use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_k
 use crate::overrides::sanitize_line;
 use crate::requests::ExpectationMode;
 use steerdns_core::base::text::format_and_more;
-use steerdns_core::observability::alert::git_sync::{CommitPin, GitSyncState, short_commit_id};
+use steerdns_core::observability::alert::condition::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use steerdns_core::observability::event::CommitAction;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::RollbackRequest;

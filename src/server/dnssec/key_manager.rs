@@ -26,7 +26,7 @@ use steerdns_core::dns::dnssec::signature_cache::SignatureCache;
 use steerdns_core::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneKey, ZoneSigner};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertKind;
-use steerdns_core::observability::alert::signing::SigningFault;
+use steerdns_core::observability::alert::condition::signing::SigningFault;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{
     KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key, write_key,

@@ -14,7 +14,7 @@ use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::draft::RrSetEdit;
 use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::RecordQuery;

@@ -14,7 +14,7 @@ use steerdns_core::fleet::commands::FleetCommand;
 use steerdns_core::fleet::local::LocalMember;
 use steerdns_core::fleet::local::outbound::CommandIssuer;
 use steerdns_core::health::overrides::{OverrideChange, RuntimeOverride};
-use steerdns_core::observability::alert::git_sync::CommitPin;
+use steerdns_core::observability::alert::condition::git_sync::CommitPin;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::state::{self, FLEET_COMMANDS_FILE};
 

@@ -15,7 +15,7 @@ use steerdns_core::fleet::local::consistency::{
 use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use steerdns_core::observability::alert::message::format_date;
+use steerdns_core::observability::alert::text::message::format_date;
 use steerdns_io::fleet::credentials::RENEWAL_WINDOW;
 
 /// How long a certificate's renewal may be overdue before it is reported.

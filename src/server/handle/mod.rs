@@ -20,7 +20,7 @@ use crate::removal_guard::OperatorConfirmation;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::health::overrides::OverrideChange;
-use steerdns_core::observability::alert::message::format_rfc3339;
+use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};

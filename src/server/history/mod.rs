@@ -25,7 +25,7 @@ use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
-use steerdns_core::observability::alert::message::parse_rfc3339;
+use steerdns_core::observability::alert::text::message::parse_rfc3339;
 use steerdns_core::observability::history::entry::{AuditSummary, HistoryEntry, HistoryEvent};
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{self, HISTORY_DIR};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::format_bind_error;
 use crate::error::StartError;
 use steerdns_config::server::ServerConfig;
-use steerdns_core::observability::alert::listeners::format_nat_hint;
+use steerdns_core::observability::alert::condition::listeners::format_nat_hint;
 use steerdns_io::state::{REMOVAL_BASELINE_FILE, VERDICTS_FILE};
 use steerdns_net::listen::{BoundSockets, find_source_address, is_address_assigned};
 use steerdns_net::socket_pool::SocketPool;

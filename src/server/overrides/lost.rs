@@ -123,7 +123,7 @@ mod tests {
     fn restore_commands_are_reconstructed_from_the_audit_log() {
         let entry = |time: u64, target: &str, verdict: &str, length: &str, outcome: &str| {
             let time =
-                steerdns_core::observability::alert::message::format_rfc3339(Duration::from_secs(time));
+                steerdns_core::observability::alert::text::message::format_rfc3339(Duration::from_secs(time));
             let request = json!({ "target": target, "verdict": verdict, "why": "ana's disk", "who": "ana", "for": length });
             json!({ "at": time, "what": "override", "asked": request, "done": true, "outcome": outcome })
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use steerdns_core::observability::alert::message::{format_date, format_rfc3339, humanize_rfc3339};
+use steerdns_core::observability::alert::text::message::{format_date, format_rfc3339, humanize_rfc3339};
 
 /// How far in the future an override may start.
 const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);

@@ -31,7 +31,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::health::clock_step::WallClock;
-use steerdns_core::observability::alert::large_removal::LargeRemoval;
+use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::LoadedConfig;

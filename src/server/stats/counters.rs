@@ -20,7 +20,7 @@ use steerdns_core::health::scheduler::{TargetResult, VerdictChange};
 use steerdns_core::health::stats::HealthStats;
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::FailureTimeline;
-use steerdns_core::observability::alert::unlocated::AnswerCounts;
+use steerdns_core::observability::alert::condition::unlocated::AnswerCounts;
 use steerdns_core::observability::series::store::SeriesStore;
 use steerdns_core::steering::choose::ChoiceReason;
 use steerdns_core::steering::failover_load::AnswersByPool;

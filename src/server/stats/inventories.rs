@@ -9,7 +9,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::observability::alert::condition::AlertCondition;
-use steerdns_core::observability::alert::inventory::{
+use steerdns_core::observability::alert::condition::inventory::{
     add_retention_conditions, unusable_inventory_condition,
 };
 use steerdns_core::observability::status::InventoryStatus;

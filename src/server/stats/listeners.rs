@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::condition::AlertCondition;
-use steerdns_core::observability::alert::listeners::{
+use steerdns_core::observability::alert::condition::listeners::{
     closed_listener_condition, missing_address_condition, pending_restart_condition,
 };
 use steerdns_net::listen::find_source_address;

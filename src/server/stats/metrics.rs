@@ -13,7 +13,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
-use steerdns_core::observability::alert::evaluate::DatabaseBuildDate;
+use steerdns_core::observability::alert::condition::evaluate::DatabaseBuildDate;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_net::stream::ConnectionCounters;

@@ -8,7 +8,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::fleet::join_state::FleetFault;
 use steerdns_core::fleet::lifecycle::{FirstSyncStage, Lifecycle};
-use steerdns_core::observability::alert::withdrawal::Withdrawal;
+use steerdns_core::observability::alert::condition::withdrawal::Withdrawal;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state;
 

@@ -12,17 +12,17 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::certificate::CertificateExpiry;
 use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
 use steerdns_core::health::probe_lag::LAG_ALERT_THRESHOLD;
+use steerdns_core::observability::alert::condition::file_faults::FileFault;
+use steerdns_core::observability::alert::condition::git_sync::GitSyncState;
+use steerdns_core::observability::alert::condition::segment_mismatch::SegmentMismatches;
+use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpactAnalyzer;
 use steerdns_core::observability::alert::display_state::{
     ClusterNodeStates, DisplayState, collect_node_states,
 };
-use steerdns_core::observability::alert::file_faults::FileFault;
-use steerdns_core::observability::alert::git_sync::GitSyncState;
 use steerdns_core::observability::alert::manager::AlertStage;
-use steerdns_core::observability::alert::message::format_rfc3339;
 use steerdns_core::observability::alert::notification::Alert;
-use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::summary::ActiveProblem;
-use steerdns_core::observability::alert::viewer_impact::ViewerImpactAnalyzer;
+use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};
 use steerdns_core::steering::service::ServiceId;

@@ -12,7 +12,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::wire::query::rcode;
 use steerdns_core::dns::wire::update::UpdateMessage;
 use steerdns_core::observability::alert::condition::AlertCondition;
-use steerdns_core::observability::alert::rejected::{RejectionMonitor, UpdateSource};
+use steerdns_core::observability::alert::condition::rejected::{RejectionMonitor, UpdateSource};
 
 /// The values of the `result` label, in the order of [`UpdateResult`].
 const RESULT_LABELS: [&str; 4] = ["accepted", "rejected", "prerequisite_failed", "failed"];

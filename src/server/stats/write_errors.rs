@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::observability::alert::file_faults::FileFault;
+use steerdns_core::observability::alert::condition::file_faults::FileFault;
 
 /// The write status of each state file, by name. A file that is not listed has never been written by this
 /// process.

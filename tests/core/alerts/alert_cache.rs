@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::alerts::alert_conditions::{CLUSTERS, NOW, config_files};
 use crate::support::sim_server::SimServer;
 use steerdns_core::observability::alert::active::ActiveAlerts;
-use steerdns_core::observability::alert::batch::ConditionBatch;
-use steerdns_core::observability::alert::evaluate::probe_lag_condition;
+use steerdns_core::observability::alert::condition::batch::ConditionBatch;
+use steerdns_core::observability::alert::condition::evaluate::probe_lag_condition;
 
 /// Starts a simulation in which one of the two nodes of cluster sin is down for IPv4.
 fn start_with_failed_node() -> SimServer {

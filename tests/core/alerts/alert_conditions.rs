@@ -9,14 +9,14 @@ use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
 use steerdns_core::health::certificate::{CertificateProfile, CertificateValidity};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::quality::ReportedLoad;
-use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
-use steerdns_core::observability::alert::evaluate::{
+use steerdns_core::observability::alert::condition::evaluate::{
     DatabaseBuildDate, health_conditions, stale_database_conditions,
 };
-use steerdns_core::observability::alert::expiry::expiry_conditions;
+use steerdns_core::observability::alert::condition::expiry::expiry_conditions;
+use steerdns_core::observability::alert::condition::receiver_failures::ReceiverFailureMonitor;
+use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::manager::StoredAlert;
 use steerdns_core::observability::alert::notification::AlertGroup;
-use steerdns_core::observability::alert::receiver_failures::ReceiverFailureMonitor;
 use steerdns_core::steering::balance::output::{BalanceRole, ClusterBalance};
 use steerdns_core::steering::rerank::RankAdjustments;
 

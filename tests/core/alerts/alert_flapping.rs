@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::alerts::alert_conditions::{CLUSTERS, NOW, active_conditions, config_files};
 use crate::support::sim_server::SimServer;
+use steerdns_core::observability::alert::condition::flapping::FlapMonitor;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind};
-use steerdns_core::observability::alert::flapping::FlapMonitor;
 
 const SECOND: Duration = Duration::from_secs(1);
 

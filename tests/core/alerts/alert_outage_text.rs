@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::recovery::has_recovered;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKey, AlertKind};
-use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::alert::manager::AlertManager;
-use steerdns_core::observability::alert::message::{MessageContext, format_bot_message, placeholder_value};
 use steerdns_core::observability::alert::notification::Notification;
-use steerdns_core::observability::alert::recovery::has_recovered;
-use steerdns_core::observability::alert::runbook::RunbookLink;
+use steerdns_core::observability::alert::text::message::{
+    MessageContext, format_bot_message, placeholder_value,
+};
+use steerdns_core::observability::alert::text::runbook::RunbookLink;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::observability::alert::rejected::{RejectionMonitor, UpdateSource};
+use steerdns_core::observability::alert::condition::rejected::{RejectionMonitor, UpdateSource};
 
 /// Drives a rejection monitor in virtual time. Each step returns whether the alert condition is active
 /// afterward.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
-use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::alert::summary::ProblemSummary;
 use steerdns_core::steering::choose::choose_cluster;
 

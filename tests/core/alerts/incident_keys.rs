@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns_core::observability::alert::incident_keys::IncidentKeys;
-use steerdns_core::observability::alert::message::test_notifications;
+use steerdns_core::observability::alert::delivery::incident_keys::IncidentKeys;
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
+use steerdns_core::observability::alert::text::message::test_notifications;
 
 fn names() -> [Arc<str>; 2] {
     ["pager".into(), "fleet/peer".into()]

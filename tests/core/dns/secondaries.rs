@@ -12,9 +12,11 @@ use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::condition::secondaries::{
+    RestoredSecondaryAlerts, old_tls_conditions,
+};
 use steerdns_core::observability::alert::manager::StoredAlert;
 use steerdns_core::observability::alert::notification::AlertGroup;
-use steerdns_core::observability::alert::secondaries::{RestoredSecondaryAlerts, old_tls_conditions};
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use steerdns_core::authority::impact::estimate::estimate_failover;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::summary::ProblemSummary;
 use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;

@@ -7,7 +7,7 @@ use steerdns_config::diagnostic::Severity;
 use steerdns_core::dns::dynamic::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertLabel;
-use steerdns_core::observability::alert::masked::MaskedNameMonitor;
+use steerdns_core::observability::alert::condition::masked::MaskedNameMonitor;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::type_number;

@@ -8,7 +8,7 @@ use steerdns_core::authority::impact::displaced::ClientGroup;
 use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::authority::snapshot::name_groups::collect_name_groups;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::summary::ProblemSummary;
 
 use super::{DynamicZoneFixture, config_files};

@@ -11,8 +11,8 @@ use steerdns_io::admin::explain_request::ExplainRequest;
 
 use super::{DYNAMIC_TOML, DynamicZoneFixture, NEAR_AMS, NEAR_SIN, ZONE_TOML_PATH, config_files};
 use crate::support::dns_client::TestQuery;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::{AlertLabel, AlertSeverity};
-use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::alert::summary::{ActiveProblem, ProblemSummary};
 use steerdns_core::observability::status::{DrainInputs, DrainTracker};
 

@@ -10,7 +10,7 @@ use steerdns_core::health::quorum::{
     ClusterVotes, Quorum, QuorumPeer, TargetVote, VoteStatus, VotesByCluster, fingerprint_targets,
 };
 use steerdns_core::observability::alert::condition::AlertKind;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};

@@ -7,9 +7,9 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::observability::alert::condition::AlertKind;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpact;
 use steerdns_core::observability::alert::summary::ProblemSummary;
-use steerdns_core::observability::alert::viewer_impact::ViewerImpact;
 use steerdns_core::observability::explain::{ExplainContext, explain_route};
 use steerdns_core::topology::cluster::IpFamily;
 

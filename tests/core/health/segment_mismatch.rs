@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use steerdns_core::health::segments::{SegmentTracker, SegmentWindow};
+use steerdns_core::observability::alert::condition::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertLabel};
-use steerdns_core::observability::alert::filter::AlertFilter;
+use steerdns_core::observability::alert::delivery::filter::AlertFilter;
 use steerdns_core::observability::alert::manager::AlertManager;
-use steerdns_core::observability::alert::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::summary::ProblemSummary;
 use steerdns_core::observability::alert::timing::AlertTiming;
 

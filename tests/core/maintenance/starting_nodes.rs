@@ -12,8 +12,8 @@ use steerdns_core::health::quorum::{
 };
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::observability::alert::condition::AlertKind;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
-use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::observability::history::outages::{FailOpenPools, OutageTracker};
 use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::report_text::build_report_document;

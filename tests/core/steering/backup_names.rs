@@ -11,7 +11,7 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
 use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::steering::choose::ChoiceReason;
 
 use crate::support::dns_client::{TestQuery, TestResponse};

@@ -10,8 +10,8 @@ use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::publisher::changes::FailbackEvent;
 use steerdns_core::health::quorum::{Quorum, QuorumPeer};
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
-use steerdns_core::observability::alert::evaluate::health_conditions;
 use steerdns_core::steering::choose::PoolStatus;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};

@@ -5,7 +5,7 @@ use std::process::Output;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns_core::observability::alert::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::observability::alert::text::message::{format_rfc3339, parse_rfc3339};
 use steerdns_io::clock::unix_now;
 
 use crate::support::fixture::{

@@ -9,7 +9,7 @@ use crate::support::fixture::{
     SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
 };
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, wait_until};
-use steerdns_core::observability::alert::withdrawal::Withdrawal;
+use steerdns_core::observability::alert::condition::withdrawal::Withdrawal;
 use steerdns_io::state::write_withdrawal;
 
 /// Returns the HTTP response to `GET /readyz`, with its head.

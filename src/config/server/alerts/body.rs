@@ -5,9 +5,9 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
 use crate::text::wording::{closest_match, format_value};
 use steerdns_core::base::text::format_list;
-use steerdns_core::observability::alert::message::{PLACEHOLDERS, RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
-use steerdns_core::observability::alert::receiver::DeliveryCriteria;
-use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate, TemplateError};
+use steerdns_core::observability::alert::delivery::receiver::DeliveryCriteria;
+use steerdns_core::observability::alert::text::message::{PLACEHOLDERS, RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
+use steerdns_core::observability::alert::text::template::{BodyEscaping, MessageTemplate, TemplateError};
 
 /// Maximum length of `body`, in bytes. Real templates are far shorter.
 const BODY_BYTES_MAX: usize = 64 * 1024;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::raw::RECEIVERS_MAX;
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader, enforce_max_count, reject_duplicates};
-use steerdns_core::observability::alert::receiver::{ChatBotConfig, ChatPlatform};
+use steerdns_core::observability::alert::delivery::receiver::{ChatBotConfig, ChatPlatform};
 
 /// Maximum length of a phone number or user ID, in bytes.
 const MENTION_BYTES_MAX: usize = 64;

@@ -5,9 +5,9 @@ use super::raw::RawDeliveryMethod;
 use crate::clusters::checks::exec::{command_elements, parse_program_path};
 use crate::diagnostic::Diagnostic;
 use crate::document::TableReader;
-use steerdns_core::observability::alert::message::TOKEN_PLACEHOLDER;
-use steerdns_core::observability::alert::receiver::{ExecReceiverConfig, SecretString};
-use steerdns_core::observability::alert::template::MessageTemplate;
+use steerdns_core::observability::alert::delivery::receiver::{ExecReceiverConfig, SecretString};
+use steerdns_core::observability::alert::text::message::TOKEN_PLACEHOLDER;
+use steerdns_core::observability::alert::text::template::MessageTemplate;
 
 /// Maximum size of `env_file`, in bytes. The kernel cannot start a program with a variable twice this size.
 const ENV_FILE_BYTES_MAX: usize = 64 * 1024;

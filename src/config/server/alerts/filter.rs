@@ -6,7 +6,7 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::text::wording::closest_match;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
-use steerdns_core::observability::alert::filter::AlertFilter;
+use steerdns_core::observability::alert::delivery::filter::AlertFilter;
 
 /// Also returns the region names with their spans, to be validated against clusters.toml later.
 pub(super) fn parse_alert_filter(table: &mut TableReader<'_>) -> (AlertFilter, Vec<SpannedValue<Arc<str>>>) {

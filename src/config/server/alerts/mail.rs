@@ -5,7 +5,7 @@ use super::webhook::{is_loopback_host, split_host_port};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader, enforce_max_count, reject_duplicates};
 use crate::text::wording::invalid_key_reason;
-use steerdns_core::observability::alert::receiver::{EmailConfig, MailTls};
+use steerdns_core::observability::alert::delivery::receiver::{EmailConfig, MailTls};
 
 /// `has_password` is whether the receiver sets `password_file`.
 pub(super) fn parse_email_receiver(

@@ -25,9 +25,9 @@ use self::webhook::parse_http_receiver;
 pub(crate) use self::webhook::{is_loopback_host, split_host_port};
 use crate::diagnostic::{self, Diagnostic};
 use crate::document::{ConfigValue, TableReader};
-use steerdns_core::observability::alert::receiver::{ChatPlatform, MailTls};
-use steerdns_core::observability::alert::runbook::{ALERT_PLACEHOLDER, RunbookLink};
-use steerdns_core::observability::alert::template::MessageTemplate;
+use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, MailTls};
+use steerdns_core::observability::alert::text::runbook::{ALERT_PLACEHOLDER, RunbookLink};
+use steerdns_core::observability::alert::text::template::MessageTemplate;
 use steerdns_core::observability::alert::timing::AlertTiming;
 
 /// Maximum length of the runbook URL, in bytes. Every message includes it, and WeCom limits a message to 2048

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::document::SpannedValue;
-use steerdns_core::observability::alert::filter::AlertFilter;
-use steerdns_core::observability::alert::receiver::{
+use steerdns_core::observability::alert::delivery::filter::AlertFilter;
+use steerdns_core::observability::alert::delivery::receiver::{
     ChatBotConfig, ChatPlatform, DeliveryCriteria, EmailConfig, ExecReceiverConfig,
 };
-use steerdns_core::observability::alert::runbook::RunbookLink;
-use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate};
+use steerdns_core::observability::alert::text::runbook::RunbookLink;
+use steerdns_core::observability::alert::text::template::{BodyEscaping, MessageTemplate};
 use steerdns_core::observability::alert::timing::AlertTiming;
 
 /// Maximum number of receivers, and of recipients per email.

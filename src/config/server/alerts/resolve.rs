@@ -17,11 +17,11 @@ use crate::document::SpannedValue;
 use crate::read::unusable_file_error;
 use crate::text::file_kind::{FileKind, explain_parse_failure};
 use crate::text::wording::format_value;
-use steerdns_core::observability::alert::receiver::{
+use steerdns_core::observability::alert::delivery::receiver::{
     AlertReceiver, AlertingConfig, ChatBotConfig, DeliveryMethod, EmailConfig, ExecReceiverConfig, HttpProxy,
     SecretString, WebhookEndpoint,
 };
-use steerdns_core::observability::alert::template::MessageTemplate;
+use steerdns_core::observability::alert::text::template::MessageTemplate;
 
 /// Maximum length of a secret, in bytes.
 const SECRET_BYTES_MAX: usize = 4096;

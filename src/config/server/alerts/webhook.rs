@@ -12,8 +12,8 @@ use crate::clusters::checks::expect::{parse_status_range, parse_status_ranges};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
 use crate::text::wording::format_value;
-use steerdns_core::observability::alert::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
-use steerdns_core::observability::alert::template::{BodyEscaping, MessageTemplate};
+use steerdns_core::observability::alert::text::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
+use steerdns_core::observability::alert::text::template::{BodyEscaping, MessageTemplate};
 
 /// The content type that selects form encoding for placeholders.
 const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
@@ -236,7 +236,7 @@ fn parse_header_templates(value: &ConfigValue<'_>) -> Vec<(String, MessageTempla
 #[cfg(test)]
 mod tests {
     use super::*;
-    use steerdns_core::observability::alert::message::{RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
+    use steerdns_core::observability::alert::text::message::{RAW_JSON_PLACEHOLDERS, WEBHOOK_BODY};
 
     #[test]
     fn splits_valid_urls_and_rejects_invalid_ones() {

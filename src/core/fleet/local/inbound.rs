@@ -17,7 +17,7 @@ use crate::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 use crate::health::overrides::{
     ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
-use crate::observability::alert::message::{format_rfc3339, humanize_rfc3339};
+use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
 use crate::topology::cluster::OverrideKind;
 
 /// A peer's command that is news to this member.

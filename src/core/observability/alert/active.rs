@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use super::batch::{ConditionBatch, NodeConditionCache, are_batches_equivalent};
+use super::condition::batch::{ConditionBatch, NodeConditionCache, are_batches_equivalent};
+use super::condition::evaluate::{HealthConditions, evaluate_health};
+use super::condition::expiry::expiry_conditions;
+use super::condition::traffic_share::add_traffic_shares;
 use super::condition::{AlertCondition, AlertKind};
-use super::evaluate::{HealthConditions, evaluate_health};
-use super::expiry::expiry_conditions;
 use super::manager::{AlertStage, AlertStages};
 use super::notification::Alert;
 use super::summary::ProblemSummary;
-use super::traffic_share::add_traffic_shares;
 use crate::authority::snapshot::Snapshot;
 use crate::base::lock::lock_ignore_poison;
 use crate::base::metrics::{self, Counter, Exposition, counters};

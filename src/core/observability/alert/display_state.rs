@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::node_health::PoolEvaluation;
+use super::condition::node_health::PoolEvaluation;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::{Cluster, OverrideKind};

@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::batch::{ConditionBatch, are_batches_equivalent};
+use super::condition::batch::{ConditionBatch, are_batches_equivalent};
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
 use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
     cluster_and_node, format_summary,
 };
-use super::outage_text::OutageEnd;
+use super::text::outage::OutageEnd;
 use super::timing::AlertTiming;
 
 /// A larger step between two calls means that the clock was changed or the machine was suspended. Such a step

@@ -10,7 +10,7 @@ use super::condition::{
     AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, MAX_SUMMARY_CHARS, sanitize_line,
 };
 use super::legacy;
-use super::outage_text::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
+use super::text::outage::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
 use crate::base::text::format_and_more;
 
 /// The maximum number of alerts that a notification lists. Nobody reads more, and some receivers accept no

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::condition::names::format_names_subject;
+use super::condition::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSeverity};
 use super::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
 use super::manager::{AlertStage, AlertStages};
-use super::message::format_rfc3339;
-use super::names::format_names_subject;
 use super::notification::Alert;
-use super::outage_text::{AlertText, OUTAGE_KINDS, merge_alerts};
-use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use super::text::message::format_rfc3339;
+use super::text::outage::{AlertText, OUTAGE_KINDS, merge_alerts};
 use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::health::verdict::Verdict;

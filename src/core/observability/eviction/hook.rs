@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::dns::wire::name::Name;
-use crate::observability::alert::receiver::DeliveryMethod;
+use crate::observability::alert::delivery::receiver::DeliveryMethod;
 
 /// A webhook or program that disconnects the clients of a node.
 #[derive(Clone, Debug, PartialEq)]

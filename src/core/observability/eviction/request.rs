@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::claim::EvictionKey;
 use super::hook::{EvictionCause, EvictionHook};
-use crate::observability::alert::message::TOKEN_PLACEHOLDER;
-use crate::observability::alert::receiver::DeliveryMethod;
-use crate::observability::alert::template::BodyEscaping;
+use crate::observability::alert::delivery::receiver::DeliveryMethod;
+use crate::observability::alert::text::message::TOKEN_PLACEHOLDER;
+use crate::observability::alert::text::template::BodyEscaping;
 
 /// The placeholders of a hook's body.
 pub const PLACEHOLDERS: [&str; 10] = [

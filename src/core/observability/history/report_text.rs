@@ -16,7 +16,7 @@ use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::base::text::{format_count, format_time_span, join_truncated};
-use crate::observability::alert::message::format_rfc3339;
+use crate::observability::alert::text::message::format_rfc3339;
 use crate::observability::shares::ClusterShareBasis;
 
 /// The maximum number of rows in a table. Nobody reads more in a meeting, and the JSON output has them all.

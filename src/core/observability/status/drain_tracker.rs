@@ -14,7 +14,7 @@ use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::base::edition::Edition;
 use crate::health::overrides::RuntimeOverride;
 use crate::health::verdict::Verdict;
-use crate::observability::alert::message::format_rfc3339;
+use crate::observability::alert::text::message::format_rfc3339;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
 

@@ -1,7 +1,7 @@
 //! The parts of the server status that say why `/readyz` fails.
 
 use super::ServerStatus;
-use crate::observability::alert::withdrawal::Withdrawal;
+use crate::observability::alert::condition::withdrawal::Withdrawal;
 
 impl ServerStatus {
     /// Returns a line that says why `/readyz` fails, if the server is shutting down or an operator has

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::format::{format_count, format_duration, render_message};
 use super::{render_heading, render_state};
-use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::status::{FleetStatus, NameserverStatus};
 
 /// Unreachable nameservers come first.

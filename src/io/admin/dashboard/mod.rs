@@ -56,7 +56,7 @@ pub use self::report::render_report_html;
 use self::format::{format_count, format_duration, render_message, time_part};
 use crate::admin::responses::DrillStatus;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
-use steerdns_core::observability::alert::git_sync::short_commit_id;
+use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::status::ServerStatus;
 use steerdns_core::topology::geo::embedded::BuiltinTable;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use steerdns_core::fleet::notifications::{NotifierQueues, QueueRevisions, QueuedNotifications};
 use steerdns_core::observability::alert::condition::{AlertKey, AlertKind, AlertLabel};
+use steerdns_core::observability::alert::delivery::queue::NotificationQueue;
 use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
-use steerdns_core::observability::alert::queue::NotificationQueue;
 
 pub(super) const RECEIVER_NAMES: [&str; 2] = ["chat", "pager"];
 

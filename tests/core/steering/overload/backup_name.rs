@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns_core::observability::alert::condition::AlertKind;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
 use super::simulation::{NodeModel, OverloadSimulation, SITES, init_files};
 use super::{REFERENCE, SINGAPORE};

@@ -7,7 +7,7 @@ use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
-use steerdns_core::observability::alert::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
 use super::simulation::{ClusterSize, files_with_private_viewers_and_lab, init_files};
 use super::{JAKARTA, REFERENCE};

@@ -1,0 +1,563 @@
+//! Derives the active alert conditions from the current state, never from past events.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::batch::{ConditionBatch, NodeConditionCache};
+use super::failback::pending_failback_conditions;
+use super::isolation::isolation_condition;
+use super::limited::prolonged_limit_conditions;
+use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
+use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
+use super::overloaded::overload_conditions;
+use super::overridden::all_overridden_conditions;
+use super::unprobeable::unprobeable_check_conditions;
+use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
+use super::{
+    AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
+};
+use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::base::text::{format_and_more, format_and_others};
+use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
+use crate::health::target::ProbeSpec;
+use crate::health::verdict::DRILL_LAYER;
+use crate::observability::alert::text::message::format_date;
+use crate::observability::alert::text::outage::{DRILL_PREFIX, OutageEffect, OutageFacts, OutageState};
+use crate::steering::balance::output::BalanceRole;
+use crate::steering::choose::PoolStatus;
+use crate::steering::rules::RttTableDate;
+use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatabaseBuildDate {
+    pub name: Arc<str>,
+    /// When the database was built, as Unix time.
+    pub built_at: Duration,
+}
+
+/// A summary of configuration errors, from a rejected reload or from violated expectations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigErrorSummary {
+    /// When the first error occurred, as Unix time.
+    pub since: Duration,
+    pub first_error: String,
+    pub other_error_count: usize,
+}
+
+/// The conditions that are derived from node health in a snapshot.
+#[derive(Clone, Debug, Default)]
+pub struct HealthConditions {
+    /// The conditions about clusters, services, checks and this server.
+    pub broad: Vec<AlertCondition>,
+    /// The conditions about single nodes, with one batch for each pool.
+    pub nodes: Vec<ConditionBatch>,
+}
+
+impl HealthConditions {
+    /// Returns all conditions, ordered by kind.
+    pub(crate) fn in_reporting_order(&self) -> Vec<&AlertCondition> {
+        let nodes = self.nodes.iter().flat_map(|batch| batch.iter());
+        let mut conditions: Vec<_> = self.broad.iter().chain(nodes).collect();
+        conditions.sort_by_key(|condition| condition.identity.kind);
+        conditions
+    }
+}
+
+/// Returns `None` while the first probes after startup are still running. `now` and `unix_time` must be the
+/// same moment.
+pub fn health_conditions(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Option<Vec<AlertCondition>> {
+    let conditions = evaluate_health(snapshot, &mut NodeConditionCache::default(), now, unix_time)?;
+    Some(conditions.in_reporting_order().into_iter().cloned().collect())
+}
+
+/// Like [`health_conditions`], but takes the conditions about the nodes of unchanged clusters from `cache`.
+pub fn evaluate_health(
+    snapshot: &Snapshot,
+    cache: &mut NodeConditionCache,
+    now: Instant,
+    unix_time: Duration,
+) -> Option<HealthConditions> {
+    if snapshot.is_warming_up {
+        return None;
+    }
+    let to_unix_time = |since: Instant| unix_time.saturating_sub(now.saturating_duration_since(since));
+    let all_clusters = describe_clusters(&snapshot.plan.inventory);
+    let pools: Vec<_> =
+        PoolEvaluation::evaluate_all(snapshot).into_iter().filter(|pool| pool.is_used).collect();
+    let (analyzer, mut conditions) = (ViewerImpactAnalyzer::new(snapshot), Vec::new());
+    let outages: BTreeMap<_, _> = pools
+        .iter()
+        .filter_map(|pool| Some((pool.key(), detect_cluster_outage(snapshot, pool, &analyzer)?)))
+        .collect();
+    conditions.extend(capacity_shortage_condition(snapshot, unix_time));
+    conditions.extend(isolation_condition(snapshot, now, unix_time));
+    let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down).enumerate();
+    for (index, (group, _)) in groups.filter(|(_, (_, down))| **down) {
+        let last = candidate_keys(snapshot, group).filter_map(|key| outages.get(&key)?.since).max();
+        let since = last.map_or(unix_time, to_unix_time);
+        conditions.push(all_down_condition(snapshot, group, &pools, analyzer.group_impact(index), since));
+    }
+    let mut nodes = Vec::new();
+    for pool in &pools {
+        let affected = &all_clusters[usize::from(pool.id.0)];
+        let outage = outages.get(&pool.key());
+        if let Some(ClusterOutage { kind, facts, since }) = outage {
+            let labels = vec![
+                (AlertLabel::Cluster, Arc::clone(&affected.cluster)),
+                (AlertLabel::Family, pool.family.label().into()),
+                (AlertLabel::Check, Arc::clone(pool.check_key())),
+            ];
+            let (identity, since) = (AlertKey { kind: *kind, labels }, since.map_or(unix_time, to_unix_time));
+            conditions.push(AlertCondition {
+                place: Some(affected.clone()),
+                is_inhibited: is_inhibited_by_all_down(snapshot, pool),
+                ..AlertCondition::outage(identity, facts.clone(), since)
+            });
+        }
+        let describe_node = |member: PoolMember<'_>| {
+            let (kind, since) = match pool.down_since(&member) {
+                Some(since) => (AlertKind::NodeDown, since),
+                None => (AlertKind::NodePartlyFailing, pool.failing_since(&member)?),
+            };
+            Some(AlertCondition {
+                since: to_unix_time(since),
+                place: Some(affected.clone()),
+                is_inhibited: outage.is_some(),
+                ..node_condition(kind, pool, &member, &analyzer)
+            })
+        };
+        let members = pool
+            .members()
+            .filter(|member| !member.is_withdrawn() && !member.node.origin.is_expected_to_stop());
+        nodes.push(cache.get_or_derive(snapshot, pool, || members.filter_map(describe_node).collect()));
+    }
+    let failed_pools = pools.iter().filter(|pool| pool.status == PoolStatus::Down).map(PoolEvaluation::key);
+    let failed_pools: BTreeSet<_> = failed_pools.filter(|key| outages.contains_key(key)).collect();
+    let has_cluster_alert =
+        |group: &ServiceGroup| candidate_keys(snapshot, group).any(|key| failed_pools.contains(&key));
+    conditions.extend(names_down_conditions(snapshot, &analyzer, has_cluster_alert, unix_time));
+    conditions.extend(incomplete_ipv6_conditions(snapshot, &analyzer, unix_time));
+    conditions.extend(pending_failback_conditions(snapshot, &all_clusters, to_unix_time));
+    conditions.extend(prolonged_limit_conditions(snapshot, &all_clusters, now, to_unix_time));
+    conditions.extend(overload_conditions(snapshot, &all_clusters, unix_time));
+    conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
+    conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
+    retain_used_clusters(&mut conditions, snapshot);
+    Some(HealthConditions { broad: conditions, nodes })
+}
+
+pub fn stale_database_conditions(
+    databases: &[DatabaseBuildDate],
+    max_age: Duration,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let stale = databases.iter().filter(|database| unix_time.saturating_sub(database.built_at) > max_age);
+    let condition = |database: &DatabaseBuildDate| {
+        AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::DatabaseTooOld,
+                labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
+            },
+            sanitize_line(&format!(
+                "GeoIP database {} is out of date: built on {}, more than {} days ago",
+                database.name,
+                format_date(database.built_at),
+                max_age.as_secs() / 86_400
+            )),
+            database.built_at.saturating_add(max_age),
+        )
+    };
+    stale.map(condition).collect()
+}
+
+/// Returns a condition for each RTT table whose newest measurement is older than `max_age`. Skips tables
+/// without a date.
+pub fn stale_measurement_conditions(
+    plan: &Plan,
+    max_age: Duration,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let tables = plan.policies.iter().filter_map(|policy| policy.rtt_date.as_deref());
+    let stale = tables.filter(|table| unix_time.saturating_sub(table.measured_until) > max_age);
+    let stale: BTreeMap<&Arc<str>, &RttTableDate> = stale.map(|table| (&table.file, table)).collect();
+    let condition = |(file, table): (&Arc<str>, &RttTableDate)| {
+        AlertCondition::new(
+            AlertKey {
+                kind: AlertKind::MeasurementsTooOld,
+                labels: vec![(AlertLabel::File, Arc::clone(file))],
+            },
+            sanitize_line(&format!(
+                "RTT table {file} is out of date: the newest measurement is {} old",
+                table.format_age(unix_time)
+            )),
+            table.measured_until.saturating_add(max_age),
+        )
+    };
+    stale.into_iter().map(condition).collect()
+}
+
+/// Returns `None` if `lag` is small enough that a failed node is still removed within one TTL.
+pub fn probe_lag_condition(lag: Duration, unix_time: Duration) -> Option<AlertCondition> {
+    let summary = format!(
+        "health checks are running {:.1}s late; failed nodes may stay in rotation for longer than one TTL",
+        lag.as_secs_f64()
+    );
+    let since = unix_time.saturating_sub(lag);
+    (lag >= LAG_ALERT_THRESHOLD)
+        .then(|| AlertCondition::server_wide(AlertKind::ProbesBehind, sanitize_line(&summary), since))
+}
+
+pub fn rejected_reload_condition(errors: &ConfigErrorSummary) -> AlertCondition {
+    config_error_condition(
+        AlertKind::ReloadRefused,
+        "reload failed; still running the previous configuration",
+        errors,
+    )
+}
+
+pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertCondition {
+    config_error_condition(
+        AlertKind::ExpectationBroken,
+        "the active configuration fails an expectation",
+        errors,
+    )
+}
+
+fn config_error_condition(
+    kind: AlertKind,
+    prefix: &str,
+    ConfigErrorSummary { since, first_error, other_error_count }: &ConfigErrorSummary,
+) -> AlertCondition {
+    let more = format_and_more(*other_error_count);
+    AlertCondition::server_wide(kind, sanitize_line(&format!("{prefix}: {first_error}{more}")), *since)
+}
+
+const MAX_NAMED_CLUSTERS: usize = 5;
+
+/// Returns a condition if estimated demand exceeds the available capacity, and `None` if no cluster reports
+/// its load.
+fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<AlertCondition> {
+    let reranking = &snapshot.rank_adjustments;
+    // Without any reported load, demand is only an estimate and does not justify an alert.
+    if reranking.shortage <= 0.0 || !reranking.cluster_balances.iter().any(|share| share.is_load_known) {
+        return None;
+    }
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
+    let full =
+        clusters.filter(|(_, share)| share.role == BalanceRole::Overloaded).map(|(cluster, _)| &*cluster.key);
+    let full: Vec<&str> = full.collect();
+    // If other clusters have spare capacity, these clients cannot use them, because of `only` or a different
+    // address family.
+    let up = reranking.cluster_balances.iter().filter(|share| share.role != BalanceRole::Down).count();
+    let full = match full.len() {
+        count if count == up => "all available clusters".into(),
+        count if count > MAX_NAMED_CLUSTERS => {
+            format!("the {count} clusters that the affected clients can use")
+        }
+        _ => format!("the clusters that the affected clients can use ({})", full.join(", ")),
+    };
+    let shortfall = reranking.shortage;
+    let summary = format!(
+        "insufficient capacity: reported load exceeds the total capacity of {full}; the shortfall is \
+     {shortfall:.0} capacity units"
+    );
+    Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
+}
+
+/// A cluster that has no usable addresses, or fewer nodes than it needs.
+struct ClusterOutage {
+    kind: AlertKind,
+    facts: OutageFacts,
+    /// When the outage started, if known.
+    since: Option<Instant>,
+}
+
+/// Returns `None` unless the pool is down or has fewer than `min_nodes` up, and that needs an alert.
+fn detect_cluster_outage(
+    snapshot: &Snapshot,
+    pool: &PoolEvaluation<'_>,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> Option<ClusterOutage> {
+    let last_failure = || pool.unavailable_nodes().last().and_then(|(since, _)| *since);
+    let (kind, state, since) = match pool.status {
+        PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => return None,
+        // The cluster's inventory has scaled it to zero.
+        _ if pool.members().all(|member| member.node.origin.is_expected_to_stop()) => return None,
+        // An operator drained the whole cluster on purpose.
+        PoolStatus::Drained if pool.members().all(|member| member.is_withdrawn()) => return None,
+        PoolStatus::Drained => (AlertKind::ClusterDown, OutageState::OnlyDrainedNodes, last_failure()),
+        PoolStatus::Down if pool.has_healthy_withdrawn_node() => {
+            (AlertKind::ClusterDown, OutageState::OnlyForcedDownNodes, last_failure())
+        }
+        PoolStatus::Down => (AlertKind::ClusterDown, OutageState::NoHealthyNode, last_failure()),
+        PoolStatus::BelowMinNodes if pool.is_scaling_up() => return None,
+        PoolStatus::BelowMinNodes => {
+            let (nodes, total, required) =
+                (pool.unavailable_nodes(), pool.node_count(), usize::from(pool.cluster.min_nodes));
+            let unavailable = nodes.iter().map(|(_, node)| Arc::clone(&node.key)).collect();
+            let state = OutageState::TooFewNodes {
+                available: total.saturating_sub(nodes.len()),
+                required,
+                unavailable,
+            };
+            // Losing this node left too few.
+            (
+                AlertKind::ClusterShort,
+                state,
+                nodes.get(total.saturating_sub(required)).and_then(|(since, _)| *since),
+            )
+        }
+    };
+    let ((cause, has_other_causes), (effect, destinations)) =
+        (most_common_cause([pool]), predict_failover(snapshot, pool, analyzer));
+    let facts = OutageFacts {
+        subject: format!("cluster {}", pool.cluster.key),
+        is_plural: false,
+        state,
+        node_count: pool.node_count(),
+        cause,
+        has_other_causes,
+        has_shared_cause: false,
+        effect,
+        destinations,
+        traffic: None,
+        is_drill: has_drilled_address(pool.targets(), pool.family),
+        end: None,
+    };
+    Some(ClusterOutage { kind, facts, since })
+}
+
+/// Returns the most common failure cause among the addresses that are down in `pools`, and whether there are others. A
+/// drill is not a cause.
+fn most_common_cause<'p, 's: 'p>(
+    pools: impl IntoIterator<Item = &'p PoolEvaluation<'s>>,
+) -> (Option<String>, bool) {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for pool in pools {
+        for member in pool.members() {
+            if member.is_withdrawn() || pool.down_since(&member).is_none() {
+                continue;
+            }
+            let cause = pool.failing_layers(&member).find_map(|state| state.health.cause());
+            if let Some(cause) = cause.filter(|cause| cause.layer != DRILL_LAYER) {
+                *counts.entry(cause.to_string()).or_default() += 1;
+            }
+        }
+    }
+    let has_others = counts.len() > 1;
+    (counts.into_iter().max_by_key(|(_, count)| *count).map(|(cause, _)| sanitize_line(&cause)), has_others)
+}
+
+/// See [`OutageFacts::has_shared_cause`].
+fn has_shared_cause<'p, 's: 'p>(pools: impl Iterator<Item = &'p PoolEvaluation<'s>>) -> bool {
+    let mut layers = Vec::new();
+    for pool in pools {
+        for member in pool.members().filter(|member| !member.is_withdrawn()) {
+            let responding =
+                pool.failing_layers(&member).find(|state| state.health.is_responding == Some(true));
+            layers.push(responding.and_then(|state| Some(state.health.cause()?.layer)));
+        }
+    }
+    layers.sort_unstable();
+    let mut groups = layers.chunk_by(|a, b| a == b).filter(|group| group[0].is_some());
+    groups.any(|group| group.len() > 1 && 2 * group.len() >= layers.len())
+}
+
+/// Also returns the [destinations](OutageFacts::destinations).
+fn predict_failover(
+    snapshot: &Snapshot,
+    pool: &PoolEvaluation<'_>,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> (OutageEffect, Vec<(Arc<str>, u32)>) {
+    let groups = &snapshot.plan.groups;
+    let uses_pool = |index: &usize| candidate_keys(snapshot, &groups[*index]).any(|key| key == pool.key());
+    let group_indices: Vec<usize> = (0..groups.len()).filter(uses_pool).collect();
+    if group_indices.is_empty() {
+        // The cluster is only a fallback, so it has no traffic of its own.
+        (OutageEffect::None, Vec::new())
+    } else if pool.status != PoolStatus::Down {
+        // The remaining nodes keep serving the clients that have no better cluster.
+        (OutageEffect::FailsOverWherePossible, Vec::new())
+    } else if analyzer.cluster_down_impact(&pool.cluster.key) <= ViewerImpact::MaybeDownNodes {
+        let targets = analyzer.failover_targets().percentages(pool.id, &group_indices).into_iter();
+        let key = |id: ClusterId| Arc::clone(&snapshot.plan.inventory.cluster(id).key);
+        (OutageEffect::FailedOver, targets.map(|(id, percent)| (key(id), percent)).collect())
+    } else {
+        (OutageEffect::SomeStranded, Vec::new())
+    }
+}
+
+pub(super) fn candidate_keys<'s>(
+    snapshot: &'s Snapshot,
+    group: &'s ServiceGroup,
+) -> impl Iterator<Item = (ClusterId, CheckId, IpFamily)> + 's {
+    let kind = &snapshot.plan.pool_kinds[usize::from(group.kind)];
+    let inventory = &snapshot.plan.inventory;
+    group
+        .candidates
+        .iter()
+        .filter_map(|id| Some((*id, kind.effective_check(inventory.cluster(*id))?, kind.family)))
+}
+
+/// Returns whether the pool is used by services that have no healthy node in any cluster, so that `AllDown`
+/// covers it.
+fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> bool {
+    let mut down = snapshot.plan.groups.iter().zip(&snapshot.all_down).filter(|(_, down)| **down);
+    down.any(|(group, _)| candidate_keys(snapshot, group).any(|key| key == pool.key()))
+}
+
+fn all_down_condition(
+    snapshot: &Snapshot,
+    group: &ServiceGroup,
+    pools: &[PoolEvaluation<'_>],
+    impact: ViewerImpact,
+    since: Duration,
+) -> AlertCondition {
+    let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
+    let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();
+    let name = service.trim_end_matches('.');
+    let subject = match group.services.len() - 1 {
+        0 => format!("service {name}"),
+        others => format_and_others(name, others, "service"),
+    };
+    let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
+    let (cause, has_other_causes) = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));
+    let is_drilled = |id: &ClusterId| has_drilled_address(&snapshot.pools[usize::from(id.0)].targets, family);
+    let facts = OutageFacts {
+        subject,
+        is_plural: group.services.len() > 1,
+        state: OutageState::NoHealthyCluster,
+        node_count: 0,
+        cause,
+        has_other_causes,
+        has_shared_cause: has_shared_cause(pools.iter().filter(|pool| keys.contains(&pool.key()))),
+        effect: match impact {
+            ViewerImpact::Rerouted => OutageEffect::Fallback,
+            ViewerImpact::DownNodes => OutageEffect::FailOpen,
+            ViewerImpact::Unanswered => OutageEffect::NoAddresses,
+            ViewerImpact::Ipv4Only => OutageEffect::Ipv4Only,
+            ViewerImpact::Ipv6Only => OutageEffect::Ipv6Only,
+            _ => OutageEffect::None,
+        },
+        destinations: Vec::new(),
+        traffic: None,
+        is_drill: group.candidates.iter().any(is_drilled),
+        end: None,
+    };
+    let labels = vec![(AlertLabel::Service, service.into()), (AlertLabel::Family, family.label().into())];
+    AlertCondition::outage(AlertKey { kind: AlertKind::AllDown, labels }, facts, since)
+}
+
+/// Builds the condition for an address that is down or fails intermittently. The caller fills in the cluster
+/// and the start time.
+fn node_condition(
+    kind: AlertKind,
+    pool: &PoolEvaluation<'_>,
+    member: &PoolMember<'_>,
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> AlertCondition {
+    let (cluster, check) = (&pool.cluster.key, pool.check_key());
+    let format_layer = |state: &TargetState| {
+        let cause = state.health.cause().map(|cause| match state.health.status.is_partially_failing() {
+            true => format!(": {}", cause.message),
+            false => format!(": {cause}"),
+        });
+        let cause = cause.unwrap_or_default();
+        match pool.is_layered() {
+            true => {
+                format!("; {} ({}){cause}", state.target.spec.check.key, describe_probe(&state.target.spec))
+            }
+            false => cause,
+        }
+    };
+    let causes: String = pool.failing_layers(member).map(format_layer).collect();
+    let probe = pool.failing_layers(member).next().filter(|_| !pool.is_layered());
+    let probe = probe.map(|state| format!(", {}", describe_probe(&state.target.spec))).unwrap_or_default();
+    let status = match kind {
+        AlertKind::NodePartlyFailing => "is failing intermittently",
+        _ if pool.failing_layers(member).all(|state| state.health.status.is_partially_failing()) => {
+            match member.is_forced_up() {
+                true => "is failing intermittently",
+                false => "is failing intermittently and was removed from rotation",
+            }
+        }
+        _ => "is down",
+    };
+    let rotation_note = match kind {
+        _ if member.is_forced_up() => ", but remains in rotation because it is forced up",
+        AlertKind::NodePartlyFailing => ", but remains in rotation because too few other nodes are healthy",
+        _ => "",
+    };
+    let is_drill = pool.failing_layers(member).all(|state| state.health.is_drilled());
+    let drill = if is_drill { DRILL_PREFIX } else { "" };
+    let names_note = match analyzer.names_losing_cluster(pool.id, member.node) {
+        None => String::new(),
+        Some(names) => {
+            let (subject, _) = format_name_and_others(&names.first_name, names.count - 1);
+            format!(", so {subject} can no longer use this cluster")
+        }
+    };
+    let target = pool.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
+    let (node, address) =
+        (&member.node.key, target.map_or_else(|| member.address.to_string(), ToString::to_string));
+    let labels = vec![
+        (AlertLabel::Cluster, Arc::clone(cluster)),
+        (AlertLabel::Node, Arc::clone(node)),
+        (AlertLabel::Address, address.as_str().into()),
+        (AlertLabel::Check, Arc::clone(check)),
+    ];
+    let summary = sanitize_line(&format!(
+        "{drill}node {node} ({address}) in cluster {cluster} {status}{rotation_note}{names_note} \
+             (health check \"{check}\"{probe}){causes}"
+    ));
+    AlertCondition {
+        is_drill: Some(is_drill),
+        ..AlertCondition::new(AlertKey { kind, labels }, summary, Duration::ZERO)
+    }
+}
+
+/// Describes a probe: its kind, plus its port, or its full address if that differs from the address in DNS
+/// responses.
+fn describe_probe(spec: &ProbeSpec) -> String {
+    let (kind, probe) = (spec.check.kind.as_str(), spec.probe_addr);
+    match (probe.ip() == spec.key.address || spec.named_host.is_some(), probe.port()) {
+        (true, 0) => kind.to_owned(),
+        (true, port) => format!("{kind} port {port}"),
+        (false, 0) => format!("{kind} {}", probe.ip()),
+        (false, _) => format!("{kind} {probe}"),
+    }
+}
+
+/// The result is indexed by cluster ID.
+pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
+    let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
+    for cluster in &inventory.clusters {
+        if let Some(region) = &cluster.region {
+            let (clusters, nodes) = regions.entry(region).or_default();
+            // A cluster that has not registered any dynamic address yet cannot fail.
+            *clusters += usize::from(!cluster.nodes.is_empty());
+            *nodes += cluster.nodes.len();
+        }
+    }
+    let region = |cluster: &Cluster| {
+        let key = cluster.region.clone()?;
+        let (clusters, nodes) = regions[&*key];
+        Some(AffectedRegion { key, clusters, nodes })
+    };
+    let describe = |cluster: &Cluster| AffectedCluster {
+        cluster: Arc::clone(&cluster.key),
+        nodes: cluster.nodes.len(),
+        region: region(cluster),
+    };
+    inventory.clusters.iter().map(describe).collect()
+}
+
+fn has_drilled_address(targets: &[TargetState], family: IpFamily) -> bool {
+    targets.iter().any(|state| state.target.family() == family && state.health.is_drilled())
+}

@@ -1,0 +1,287 @@
+//! Evaluates the nodes of a cluster under the check that services use: which are down, since when, and in
+//! which layer.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::AlertCondition;
+use crate::authority::plan::Plan;
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::health::check::{CheckKind, leaf_checks};
+use crate::health::composite::combine_verdicts;
+use crate::health::overrides::EffectiveOverride;
+use crate::health::verdict::Verdict;
+use crate::steering::choose::PoolStatus;
+use crate::topology::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
+
+/// Drops the alert conditions about clusters that no service uses, because they affect no end user.
+pub(super) fn retain_used_clusters(conditions: &mut Vec<AlertCondition>, snapshot: &Snapshot) {
+    let inventory = &snapshot.plan.inventory;
+    let used: HashSet<_> =
+        used_pool_keys(&snapshot.plan).into_iter().map(|(id, ..)| &inventory.cluster(id).key).collect();
+    conditions
+        .retain(|condition| condition.place.as_ref().is_none_or(|affected| used.contains(&affected.cluster)));
+}
+
+/// A cluster's addresses of one family, with their verdicts under a check that services use.
+pub(crate) struct PoolEvaluation<'s> {
+    pub(crate) id: ClusterId,
+    pub(crate) cluster: &'s Cluster,
+    pub(super) check: CheckId,
+    pub(super) family: IpFamily,
+    pub(super) status: PoolStatus,
+    pub(super) is_failback_pending: bool,
+    /// Whether any service selects this cluster by this check. If not, its state affects no viewer.
+    pub(crate) is_used: bool,
+    /// The members from an inventory that have never been up, as a mask in which bit n is member n.
+    starting: u128,
+    plan: &'s Plan,
+    pools: &'s ClusterPools,
+    /// The cluster's targets of this family, by check and member.
+    target_states: HashMap<(CheckId, u8), &'s TargetState>,
+}
+
+/// One address of a node.
+#[derive(Clone, Copy)]
+pub(crate) struct PoolMember<'s> {
+    pub(crate) node: &'s Node,
+    /// The node's index in its cluster.
+    pub(crate) node_index: usize,
+    pub(super) address: IpAddr,
+    pub(super) active_override: Option<&'s EffectiveOverride>,
+    index: u8,
+}
+
+impl PoolMember<'_> {
+    /// Returns whether the node has a `drain` or `down` override.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.active_override
+            .is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
+    }
+
+    pub(super) fn is_forced_up(&self) -> bool {
+        self.active_override.is_some_and(|effective| effective.kind == OverrideKind::Up)
+    }
+}
+
+/// An unavailable node, and when it became unavailable, if known.
+pub(super) type UnavailableNode<'s> = (Option<Instant>, &'s Node);
+
+/// A cluster, with the check and the family under which it is evaluated.
+pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
+
+/// Returns the pools that services choose among, including fallbacks. Names from `expose` make no choice and
+/// are not included.
+fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
+    let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
+    let steering = plan.distinct_routes().filter(|route| route.is_steering());
+    let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback_cluster()?, route.kind)));
+    let keys = groups.chain(fallbacks).filter_map(|(id, kind)| {
+        let kind = &plan.pool_kinds[usize::from(kind)];
+        Some((id, kind.effective_check(plan.inventory.cluster(id))?, kind.family))
+    });
+    keys.collect()
+}
+
+impl<'s> PoolEvaluation<'s> {
+    pub(crate) fn evaluate_all(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
+        let used = used_pool_keys(&snapshot.plan);
+        snapshot
+            .plan
+            .inventory
+            .ids()
+            .flat_map(|id| PoolEvaluation::evaluate_cluster(snapshot, id, &used))
+            .collect()
+    }
+
+    pub(super) fn evaluate_cluster(
+        snapshot: &'s Snapshot,
+        id: ClusterId,
+        used: &BTreeSet<EvaluationKey>,
+    ) -> Vec<PoolEvaluation<'s>> {
+        let (plan, pools) = (&*snapshot.plan, &snapshot.pools[usize::from(id.0)]);
+        let (cluster, mut seen, mut evaluations) = (plan.inventory.cluster(id), BTreeSet::new(), Vec::new());
+        for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
+            let Some(check) = kind.effective_check(cluster) else { continue };
+            // Kinds that differ only in the number of answers have the same members.
+            if !seen.insert((check, kind.family)) {
+                continue;
+            }
+            let (family, status) = (kind.family, live.pool.status);
+            let target_states =
+                pools.targets.iter().filter(|target_states| target_states.target.family() == family);
+            let target_states = target_states
+                .map(|target_states| {
+                    ((target_states.target.check, target_states.target.member), target_states)
+                })
+                .collect();
+            let is_used = used.contains(&(id, check, family));
+            evaluations.push(PoolEvaluation {
+                id,
+                cluster,
+                check,
+                family,
+                status,
+                is_failback_pending: live.failback_pending.is_some(),
+                is_used,
+                starting: live.starting,
+                plan,
+                pools,
+                target_states,
+            });
+        }
+        evaluations
+    }
+
+    pub(super) fn key(&self) -> EvaluationKey {
+        (self.id, self.check, self.family)
+    }
+
+    pub(super) fn check_key(&self) -> &'s Arc<str> {
+        &self.plan.checks[usize::from(self.check.0)].key
+    }
+
+    /// Returns the addresses in configuration order, without discovered ones that have never been up.
+    pub(super) fn members(&self) -> impl Iterator<Item = PoolMember<'s>> {
+        self.all_members().filter(|member| !self.is_starting(member))
+    }
+
+    /// Returns whether `member` comes from an inventory and has never passed this check, so that it is
+    /// assumed to be booting.
+    pub(crate) fn is_starting(&self, member: &PoolMember<'_>) -> bool {
+        self.starting.checked_shr(member.index.into()).unwrap_or(0) & 1 == 1
+    }
+
+    /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.
+    pub(super) fn is_scaling_up(&self) -> bool {
+        self.starting != 0
+            && self.node_count() < usize::from(self.cluster.min_nodes)
+            && self.unavailable_nodes().is_empty()
+    }
+
+    /// Returns the addresses in configuration order, including those that are still booting.
+    pub(crate) fn all_members(&self) -> impl Iterator<Item = PoolMember<'s>> {
+        let (family, pools) = (self.family, self.pools);
+        let nodes = self.cluster.nodes.iter().enumerate();
+        let addresses = nodes.flat_map(move |(node_index, node)| {
+            let in_family =
+                node.addresses.iter().filter(move |address| IpFamily::from_address(address.ip) == family);
+            in_family.map(move |address| (node, node_index, address.ip))
+        });
+        addresses.zip(0u8..).map(move |((node, node_index, address), index)| {
+            let active_override = pools.overrides.get(node_index).and_then(Option::as_ref);
+            PoolMember { node, node_index, address, active_override, index }
+        })
+    }
+
+    /// Ignores overrides. Returns `None` if `member` is not down.
+    pub(super) fn down_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
+        self.matching_since(self.check, member.index, &|state| state.effective_verdict == Verdict::Down)
+    }
+
+    /// Returns when `member` went down, or started to fail some of its probes while staying in rotation.
+    pub(super) fn failing_since(&self, member: &PoolMember<'_>) -> Option<Instant> {
+        self.matching_since(self.check, member.index, &is_failing)
+    }
+
+    /// Returns the component checks under which `member` is down or partially failing, lowest protocol layer
+    /// first. A simple check is its own only component.
+    pub(super) fn failing_layers(&self, member: &PoolMember<'_>) -> impl Iterator<Item = &'s TargetState> {
+        let layers = leaf_checks(&self.plan.checks, self.check).into_iter();
+        let states = layers.filter_map(|layer| self.target_states.get(&(layer, member.index)).copied());
+        states.filter(|states| is_failing(states))
+    }
+
+    pub(super) fn has_healthy_withdrawn_node(&self) -> bool {
+        self.members().any(|member| member.is_withdrawn() && self.verdict(&member) == Some(Verdict::Up))
+    }
+
+    /// Returns `None` if nothing probes `member`.
+    pub(crate) fn verdict(&self, member: &PoolMember<'_>) -> Option<Verdict> {
+        self.combined_verdict(self.check, member.index)
+    }
+
+    /// Recursively combines the components of a composite check. Returns `None` if any of them does not probe
+    /// `member`.
+    fn combined_verdict(&self, check: CheckId, member: u8) -> Option<Verdict> {
+        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
+            return Some(self.target_states.get(&(check, member))?.effective_verdict);
+        };
+        let layers: Option<Vec<_>> =
+            several.components.iter().map(|layer| self.combined_verdict(*layer, member)).collect();
+        Some(combine_verdicts(several.min_up, layers?))
+    }
+
+    /// Includes checks and families other than this evaluation's.
+    pub(crate) fn targets(&self) -> &'s [TargetState] {
+        &self.pools.targets
+    }
+
+    /// Returns whether the check is a composite of other checks.
+    pub(super) fn is_layered(&self) -> bool {
+        matches!(self.plan.checks[usize::from(self.check.0)].kind, CheckKind::Composite(_))
+    }
+
+    /// Returns the nodes that are down, unknown or removed by an override, in the order in which they became
+    /// unavailable.
+    pub(super) fn unavailable_nodes(&self) -> Vec<UnavailableNode<'s>> {
+        let members: Vec<PoolMember<'s>> = self.members().collect();
+        // The addresses of a node are adjacent.
+        let nodes = members.chunk_by(|a, b| std::ptr::eq(a.node, b.node));
+        let mut unavailable: Vec<UnavailableNode<'s>> =
+            nodes.filter_map(|members| self.check_unavailable(members)).collect();
+        unavailable.sort_by_key(|(since, _)| *since);
+        unavailable
+    }
+
+    /// Returns the number of nodes that have an address of this family, without those that are still booting.
+    pub(super) fn node_count(&self) -> usize {
+        self.members().map(|member| member.node_index).collect::<BTreeSet<_>>().len()
+    }
+
+    /// `members` are all addresses of one node. It is unavailable if each is down, unknown or removed by an
+    /// override.
+    fn check_unavailable(&self, members: &[PoolMember<'s>]) -> Option<UnavailableNode<'s>> {
+        let first = members.first()?;
+        if first.is_withdrawn() {
+            let live = first.active_override.and_then(|effective| effective.runtime.as_ref());
+            return Some((live.map(|live| live.start_time()), first.node));
+        }
+        if first.is_forced_up() {
+            return None;
+        }
+        let is_absent =
+            |state: &TargetState| matches!(state.effective_verdict, Verdict::Down | Verdict::Unknown);
+        let since = members.iter().map(|member| self.matching_since(self.check, member.index, &is_absent));
+        let since: Vec<Instant> = since.collect::<Option<_>>()?;
+        Some((since.into_iter().max(), first.node))
+    }
+
+    /// Returns when the health of `member` started to satisfy `predicate`, or `None` if it does not. For a
+    /// composite check, this is when enough components satisfied it to leave fewer than the required number.
+    fn matching_since(
+        &self,
+        check: CheckId,
+        member: u8,
+        predicate: &impl Fn(&TargetState) -> bool,
+    ) -> Option<Instant> {
+        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
+            let state = self.target_states.get(&(check, member))?;
+            return predicate(state).then_some(state.health.status.since);
+        };
+        let layers =
+            several.components.iter().filter_map(|layer| self.matching_since(*layer, member, predicate));
+        let mut layers: Vec<_> = layers.collect();
+        layers.sort_unstable();
+        // Losing this layer left too few.
+        layers.get(several.components.len().saturating_sub(usize::from(several.min_up))).copied()
+    }
+}
+
+/// Returns whether a probed address is down, or fails intermittently but stays in DNS responses because its
+/// cluster needs it.
+fn is_failing(state: &TargetState) -> bool {
+    state.effective_verdict == Verdict::Down || state.is_needed && state.health.status.is_partially_failing()
+}

@@ -1,0 +1,57 @@
+//! Distinguishes a recovery from an alert that resolves because its nodes were overridden or removed.
+
+use std::collections::BTreeSet;
+
+use super::evaluate::candidate_keys;
+use super::node_health::{PoolEvaluation, PoolMember};
+use super::{AlertKey, AlertKind, AlertLabel};
+use crate::authority::plan::ServiceGroup;
+use crate::authority::snapshot::Snapshot;
+use crate::health::verdict::Verdict;
+use crate::steering::choose::PoolStatus;
+
+/// Returns whether the pool or service of an [outage alert](crate::observability::alert::text::outage) has enough healthy nodes in
+/// rotation, or the node of a `NodeDown` alert is healthy. The alert's condition must have cleared.
+pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
+    let (plan, label) = (&*snapshot.plan, |label| key.label(label).map_or("", |value| &**value));
+    let pools_of = |id| PoolEvaluation::evaluate_cluster(snapshot, id, &BTreeSet::new());
+    if key.kind == AlertKind::AllDown {
+        let is_subject = |group: &ServiceGroup| {
+            let mut owners = group.services.iter().map(|id| &plan.services[id.0 as usize].owner);
+            plan.pool_kinds[usize::from(group.kind)].family.label() == label(AlertLabel::Family)
+                && owners.any(|owner| owner.to_string() == label(AlertLabel::Service))
+        };
+        let groups = plan.groups.iter().zip(&snapshot.all_down);
+        return groups
+            .filter(|(group, is_down)| !**is_down && is_subject(group))
+            .flat_map(|(group, _)| candidate_keys(snapshot, group))
+            .any(|key| {
+                pools_of(key.0).iter().any(|pool| pool.key() == key && count_healthy_nodes(pool) > 0)
+            });
+    }
+    let Some(id) = plan.inventory.find_id(label(AlertLabel::Cluster)) else { return false };
+    let (cluster, pools) = (plan.inventory.cluster(id), &snapshot.pools[usize::from(id.0)]);
+    if key.kind == AlertKind::NodeDown {
+        let node = label(AlertLabel::Node);
+        let mut targets = pools.targets.iter().filter(|state| *state.target.spec.key.node == *node);
+        return cluster.nodes.iter().position(|other| *other.key == *node).is_some_and(|index| {
+            let is_muted = matches!(pools.overrides.get(index), Some(Some(_)))
+                || cluster.nodes[index].origin.is_expected_to_stop();
+            !is_muted || targets.all(|state| state.effective_verdict != Verdict::Down)
+        });
+    }
+    pools_of(id).iter().any(|pool| {
+        let is_forced_up = pool.members().any(|member| member.is_forced_up());
+        pool.family.label() == label(AlertLabel::Family)
+            && **pool.check_key() == *label(AlertLabel::Check)
+            && pool.status == PoolStatus::Up
+            && !pool.is_failback_pending
+            && (!is_forced_up
+                || count_healthy_nodes(pool) >= usize::from(cluster.min_nodes).min(pool.node_count()))
+    })
+}
+
+fn count_healthy_nodes(pool: &PoolEvaluation<'_>) -> usize {
+    let is_healthy = |member: &PoolMember<'_>| !member.is_withdrawn() && pool.down_since(member).is_none();
+    pool.members().filter(is_healthy).map(|member| member.node_index).collect::<BTreeSet<_>>().len()
+}

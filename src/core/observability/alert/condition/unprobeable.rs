@@ -1,0 +1,76 @@
+//! Detects health checks with targets that this server cannot probe.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::health::verdict::{FailureCause, Verdict};
+
+/// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
+const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
+
+/// Returns an alert condition for each health check with addresses whose health is still unknown after there
+/// was enough time to probe them. An address that other nameservers probe counts only if they have no result
+/// either.
+pub(super) fn unprobeable_check_conditions(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut checks: BTreeMap<&Arc<str>, UnknownTargets<'_>> = BTreeMap::new();
+    for state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
+        let key = &state.target.spec.key;
+        let counts = checks.entry(&key.check).or_insert(UnknownTargets {
+            unknown: 0,
+            total: 0,
+            since: unix_time,
+            first: None,
+        });
+        counts.total += 1;
+        let Some((since, cause)) = state.local.missing_result() else { continue };
+        let (is_unknown, since, cause) = match state.is_probed_by_peers {
+            true if state.health.follows_other_family => (true, since, None),
+            // The nameservers that probe a booting node do not vote on it.
+            true => {
+                let is_unknown = state.effective_verdict == Verdict::Unknown && !state.is_starting;
+                (is_unknown, since.max(state.health.status.since), state.health.cause())
+            }
+            false => (true, since, cause),
+        };
+        let age = now.saturating_duration_since(since);
+        if is_unknown && age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD {
+            counts.unknown += 1;
+            counts.since = counts.since.min(unix_time.saturating_sub(age));
+            counts.first = counts.first.or(Some((state, cause)));
+        }
+    }
+    let condition = |(check, counts): (&Arc<str>, UnknownTargets<'_>)| {
+        let (first, cause) = counts.first?;
+        let key = &first.target.spec.key;
+        let (unknown, total) = (counts.unknown, counts.total);
+        let summary = format!(
+            "this nameserver cannot run health check \"{check}\" on {unknown} of {total} targets, \
+    including {}/{} at {}{}{}",
+            key.cluster,
+            key.node,
+            first.target.spec.format_address(),
+            cause.map(|cause| format!(": {}", cause.message)).unwrap_or_default(),
+            first.other_family_notice().map(|notice| format!("; this address {notice}")).unwrap_or_default()
+        );
+        Some(AlertCondition::new(
+            AlertKey { kind: AlertKind::CheckBlind, labels: vec![(AlertLabel::Check, Arc::clone(check))] },
+            sanitize_line(&summary),
+            counts.since,
+        ))
+    };
+    checks.into_iter().filter_map(condition).collect()
+}
+
+struct UnknownTargets<'s> {
+    unknown: usize,
+    total: usize,
+    since: Duration,
+    first: Option<(&'s TargetState, Option<&'s FailureCause>)>,
+}

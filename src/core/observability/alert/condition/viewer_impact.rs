@@ -1,0 +1,494 @@
+//! Determines how an alert condition affects viewers.
+
+use std::cell::OnceCell;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::failover_targets::FailoverTargets;
+use super::overridden;
+use super::{AlertKey, AlertKind, AlertLabel};
+use crate::authority::dynamic::nodes::NodeEndpoint;
+use crate::authority::plan::{ClientMapping, ServiceGroup, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
+use crate::authority::snapshot::view::ServiceView;
+use crate::health::verdict::Verdict;
+use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
+use crate::steering::client_classes::RankedList;
+use crate::steering::rules::RuleOrder;
+use crate::topology::cluster::{ClusterId, IpFamily, Node, OverrideKind};
+
+/// The impact of a problem on viewers, ordered from least to most severe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "&'static str")]
+pub enum ViewerImpact {
+    /// Viewers are not affected yet.
+    #[default]
+    Unaffected,
+    /// Viewers are not affected until a certificate expires.
+    CertificateExpiring,
+    /// Viewers get different answers from different nameservers.
+    InconsistentAnswers,
+    /// Failed nodes would be removed from rotation late, so viewers would get them for longer.
+    SlowFailover,
+    /// Viewers may get nodes that are not the nearest.
+    MaybeRerouted,
+    /// Viewers get nodes that are not the nearest.
+    Rerouted,
+    /// Viewers are moved back and forth between clusters.
+    Flapping,
+    /// Viewers may get nodes that operators had removed from rotation.
+    MaybeWithdrawnNodes,
+    /// Viewers get overloaded nodes.
+    OverloadedNodes,
+    /// Some viewers may get nodes that are down.
+    MaybeDownNodes,
+    /// Some viewers may get errors from a node that fails intermittently.
+    MaybeErrors,
+    /// Some viewers may get no answer.
+    MaybeUnanswered,
+    /// IPv6 is down: viewers without IPv4 cannot connect.
+    Ipv4Only,
+    /// Some viewers get nodes that are down, because rules allow them no others.
+    SomeDownNodes,
+    /// Some viewers get no answer, because rules allow them no other nodes.
+    SomeUnanswered,
+    /// IPv4 is down: viewers without IPv6 cannot connect.
+    Ipv6Only,
+    /// Viewers behind a validating resolver get no answer.
+    DnssecBogus,
+    /// Viewers get nodes that are down.
+    DownNodes,
+    /// Viewers get no answer.
+    Unanswered,
+}
+
+impl ViewerImpact {
+    /// All impacts, with their values in JSON. The CLI parses these values, also from servers of other
+    /// releases, so they must not change. People are shown [`ViewerImpact::description`] instead.
+    const ALL: [(ViewerImpact, &str); 19] = [
+        (ViewerImpact::Unaffected, "notice nothing"),
+        (ViewerImpact::CertificateExpiring, "cannot connect once it has expired"),
+        (ViewerImpact::InconsistentAnswers, "get other answers from other nameservers"),
+        (ViewerImpact::SlowFailover, "would get dead addresses for longer"),
+        (ViewerImpact::MaybeRerouted, "may be sent farther"),
+        (ViewerImpact::Rerouted, "are sent farther"),
+        (ViewerImpact::Flapping, "are sent to and fro"),
+        (ViewerImpact::MaybeWithdrawnNodes, "may get nodes that operators had taken out"),
+        (ViewerImpact::OverloadedNodes, "may see streams stall"),
+        (ViewerImpact::MaybeDownNodes, "may get dead addresses"),
+        (ViewerImpact::MaybeErrors, "may get errors"),
+        (ViewerImpact::MaybeUnanswered, "may get no answer"),
+        (ViewerImpact::Ipv4Only, "can connect only over IPv4"),
+        (ViewerImpact::SomeDownNodes, "of some networks get dead addresses"),
+        (ViewerImpact::SomeUnanswered, "of some networks get no answer"),
+        (ViewerImpact::Ipv6Only, "can connect only over IPv6"),
+        (ViewerImpact::DnssecBogus, "get no answer if their resolvers validate"),
+        (ViewerImpact::DownNodes, "get dead addresses"),
+        (ViewerImpact::Unanswered, "get no answer"),
+    ];
+
+    /// Returns a phrase that describes the impact, to follow the word "clients".
+    pub fn description(self) -> &'static str {
+        match self {
+            ViewerImpact::Unaffected => "are not affected",
+            ViewerImpact::CertificateExpiring => "will be unable to connect when the certificate expires",
+            ViewerImpact::InconsistentAnswers => "get different answers from different nameservers",
+            ViewerImpact::SlowFailover => "would fail over more slowly during an outage",
+            ViewerImpact::MaybeRerouted => "may be routed to a more distant cluster",
+            ViewerImpact::Rerouted => "are rerouted",
+            ViewerImpact::Flapping => "are flapping between clusters",
+            ViewerImpact::MaybeWithdrawnNodes => "may be routed to nodes that were removed from rotation",
+            ViewerImpact::OverloadedNodes => "may experience stalled streams",
+            ViewerImpact::MaybeDownNodes => "may be routed to unhealthy nodes",
+            ViewerImpact::MaybeErrors => "may get errors",
+            ViewerImpact::MaybeUnanswered => "may get no answer",
+            ViewerImpact::Ipv4Only => "can connect only over IPv4",
+            ViewerImpact::SomeDownNodes => "in some networks are routed to unhealthy nodes",
+            ViewerImpact::SomeUnanswered => "in some networks get no answer",
+            ViewerImpact::Ipv6Only => "can connect only over IPv6",
+            ViewerImpact::DnssecBogus => "get no answer from DNSSEC-validating resolvers",
+            ViewerImpact::DownNodes => "are routed to unhealthy nodes",
+            ViewerImpact::Unanswered => "get no answer",
+        }
+    }
+
+    /// Returns `Ipv6Only` if IPv4 is down, and vice versa.
+    fn for_family_outage(family: IpFamily) -> ViewerImpact {
+        match family {
+            IpFamily::V4 => ViewerImpact::Ipv6Only,
+            IpFamily::V6 => ViewerImpact::Ipv4Only,
+        }
+    }
+
+    /// Returns whether healthy clusters exist, but a policy rule keeps the affected viewers away from them.
+    pub(crate) fn is_caused_by_rule(self) -> bool {
+        matches!(self, ViewerImpact::SomeDownNodes | ViewerImpact::SomeUnanswered)
+    }
+
+    /// Returns whether all viewers still get answers that point to healthy nodes.
+    pub fn are_viewers_served(self) -> bool {
+        self < ViewerImpact::MaybeDownNodes
+    }
+}
+
+impl From<ViewerImpact> for &'static str {
+    fn from(impact: ViewerImpact) -> &'static str {
+        ViewerImpact::ALL[impact as usize].1
+    }
+}
+
+impl From<String> for ViewerImpact {
+    /// An unknown phrase yields `Unaffected`.
+    fn from(description: String) -> ViewerImpact {
+        ViewerImpact::ALL
+            .into_iter()
+            .find(|(_, entry)| *entry == description)
+            .map_or(ViewerImpact::Unaffected, |(entry, _)| entry)
+    }
+}
+
+/// Computes the impact of conditions on viewers, for one snapshot.
+#[derive(Debug)]
+pub struct ViewerImpactAnalyzer<'s> {
+    snapshot: &'s Snapshot,
+    /// The impact on the viewers of each service group; computed on first use.
+    group_impacts: OnceCell<Vec<ViewerImpact>>,
+    failover_targets: OnceCell<FailoverTargets>,
+    /// The nodes that an override forces up, as (cluster key, node key).
+    forced_up: HashSet<(&'s str, &'s str)>,
+    dynamic_names: Arc<NameGroups>,
+    /// For each group of `dynamic_names`, the impact if it leaves some viewers without a healthy address.
+    name_impacts: Vec<Option<ViewerImpact>>,
+}
+
+impl<'s> ViewerImpactAnalyzer<'s> {
+    pub fn new(snapshot: &'s Snapshot) -> ViewerImpactAnalyzer<'s> {
+        let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+        let nodes = clusters.flat_map(|(cluster, pools)| {
+            let nodes = cluster.nodes.iter().zip(&pools.overrides);
+            let forced = nodes.filter(|(_, effective)| {
+                effective.as_ref().is_some_and(|effective| effective.kind == OverrideKind::Up)
+            });
+            forced.map(|(node, _)| (&*cluster.key, &*node.key))
+        });
+        let (forced_up, dynamic_names) = (nodes.collect(), snapshot.name_groups());
+        let name_impacts =
+            dynamic_names.all.iter().map(|group| dynamic_names_impact(snapshot, group)).collect();
+        ViewerImpactAnalyzer {
+            snapshot,
+            group_impacts: OnceCell::new(),
+            failover_targets: OnceCell::new(),
+            forced_up,
+            dynamic_names,
+            name_impacts,
+        }
+    }
+
+    fn group_impacts(&self) -> &[ViewerImpact] {
+        self.group_impacts.get_or_init(|| compute_group_impacts(self.snapshot))
+    }
+
+    pub(crate) fn group_impact(&self, group_index: usize) -> ViewerImpact {
+        self.group_impacts()[group_index]
+    }
+
+    pub(super) fn failover_targets(&self) -> &FailoverTargets {
+        self.failover_targets.get_or_init(|| FailoverTargets::new(self.snapshot))
+    }
+
+    /// Returns all steered names in dynamic zones, grouped by the clusters that they use in one address
+    /// family.
+    pub(super) fn dynamic_names(&self) -> &[NameGroup] {
+        &self.dynamic_names.all
+    }
+
+    /// Returns the groups of dynamic names that leave some viewers without a healthy address.
+    pub(crate) fn names_down(&self) -> impl Iterator<Item = (&NameGroup, ViewerImpact)> {
+        let groups = self.dynamic_names.all.iter().zip(&self.name_impacts);
+        groups.filter_map(|(group, impact)| Some((group, (*impact)?)))
+    }
+
+    /// Returns the routes of configured services that have healthy clusters, none of which a rule allows for
+    /// some viewers.
+    pub(super) fn services_down_by_rule(&self) -> Vec<(&'s ServiceRoute, ViewerImpact)> {
+        let (plan, impacts) = (&*self.snapshot.plan, self.group_impacts());
+        if !impacts.iter().any(|impact| impact.is_caused_by_rule()) {
+            return Vec::new();
+        }
+        let routes = plan.routes.iter().filter(|route| route.is_steering());
+        let down = routes.filter_map(|route| {
+            let index = usize::from(route.group);
+            let impact = impacts.get(index).filter(|impact| impact.is_caused_by_rule())?;
+            let mut clusters = plan.groups[index].candidates.iter().map(|id| plan.inventory.cluster(*id));
+            let is_dynamic = clusters.any(|cluster| cluster.writer.is_some());
+            (!is_dynamic && !self.snapshot.all_down[index]).then_some((route, *impact))
+        });
+        down.collect()
+    }
+
+    /// Returns the dynamic names that point to `node` and can no longer rely on its cluster, because their
+    /// nodes there are not up or fail most probes.
+    pub(super) fn names_losing_cluster(&self, id: ClusterId, node: &Node) -> Option<&NamesLosingCluster> {
+        self.dynamic_names.by_failed_node.get(&(id, NodeEndpoint::from_node(node)?))
+    }
+
+    /// Returns whether an `AllDown` or `ClusterDown` alert already reports this `impact` for all names of the
+    /// service of `names`.
+    pub(super) fn is_covered_by_broader_alert(&self, names: &NameGroup, impact: ViewerImpact) -> bool {
+        let group_index = usize::from(names.route.group);
+        let Some(group) = self.snapshot.plan.groups.get(group_index) else { return false };
+        let is_down = |id: &ClusterId| self.snapshot.pool(*id, &names.route).pool.status == PoolStatus::Down;
+        self.snapshot.all_down[group_index]
+            || self.group_impacts()[group_index] == impact && group.candidates.iter().any(is_down)
+    }
+
+    /// Returns the impact of a cluster being down. Viewers are rerouted, unless a service that uses the
+    /// cluster has no healthy node for some of them; then the worst such impact applies.
+    pub(super) fn cluster_down_impact(&self, cluster_key: &str) -> ViewerImpact {
+        let inventory = &self.snapshot.plan.inventory;
+        let groups = self.snapshot.plan.groups.iter().zip(self.group_impacts());
+        let unserved = groups.filter(|(group, impact)| {
+            !impact.are_viewers_served()
+                && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *cluster_key)
+        });
+        let id = inventory.find_id(cluster_key);
+        let names =
+            self.names_down().filter(|(group, _)| id.is_some_and(|id| self.has_nodes_in_cluster(group, id)));
+        let impacts = unserved.map(|(_, impact)| *impact).chain(names.map(|(_, impact)| impact));
+        impacts.max().unwrap_or(ViewerImpact::Rerouted)
+    }
+
+    fn has_nodes_in_cluster(&self, group: &NameGroup, id: ClusterId) -> bool {
+        self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
+            && group.service_view(self.snapshot).has_nodes(id)
+    }
+
+    /// Returns the impact on the dynamic names that point to the node. They are unaffected if they have other
+    /// nodes in the same cluster.
+    fn node_down_impact(&self, cluster: &str, node: &str) -> ViewerImpact {
+        let inventory = &self.snapshot.plan.inventory;
+        let Some(id) = inventory.find_id(cluster).filter(|id| inventory.cluster(*id).writer.is_some()) else {
+            return ViewerImpact::Unaffected;
+        };
+        let node = inventory.cluster(id).nodes.iter().filter(|candidate| *candidate.key == *node);
+        node.filter_map(|node| self.names_losing_cluster(id, node))
+            .flat_map(|names| &names.group_indexes)
+            .map(|index| self.name_impacts[*index].unwrap_or(ViewerImpact::Rerouted))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Returns whether a cluster's viewers are sent to other clusters because all of its nodes fail most
+    /// requests.
+    fn is_traffic_diverted(&self, cluster_key: &str) -> bool {
+        let clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.snapshot.pools);
+        let pools =
+            clusters.filter(|(cluster, _)| *cluster.key == *cluster_key).flat_map(|(_, pools)| &pools.pools);
+        pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0)
+    }
+
+    pub fn condition_impact(&self, key: &AlertKey) -> ViewerImpact {
+        let label = |label| key.label(label).map_or("", |value| value);
+        match key.kind {
+            AlertKind::AllDown => self.service_impact(label(AlertLabel::Service), label(AlertLabel::Family)),
+            AlertKind::NamesDown => {
+                let names = self.names_down().map(|(group, impact)| (&group.route, impact));
+                let down = names.chain(self.services_down_by_rule()).filter(|(route, _)| {
+                    route.family.label() == label(AlertLabel::Family)
+                        && self.snapshot.plan.served_zones[route.zone as usize].origin.to_string()
+                            == label(AlertLabel::Zone)
+                });
+                down.map(|(_, impact)| impact).max().unwrap_or(ViewerImpact::DownNodes)
+            }
+            AlertKind::AllOverridden => {
+                overridden::override_impact(self, self.snapshot, label(AlertLabel::Verdict))
+            }
+            AlertKind::NodeDown
+                if self.forced_up.contains(&(label(AlertLabel::Cluster), label(AlertLabel::Node))) =>
+            {
+                ViewerImpact::MaybeDownNodes
+            }
+            AlertKind::NodeDown if self.is_traffic_diverted(label(AlertLabel::Cluster)) => {
+                ViewerImpact::Rerouted
+            }
+            AlertKind::ClusterDown | AlertKind::ClusterShort => {
+                self.cluster_down_impact(label(AlertLabel::Cluster))
+            }
+            AlertKind::NodePartlyFailing | AlertKind::SegmentsDiffer => ViewerImpact::MaybeErrors,
+            AlertKind::ClusterHeldBack | AlertKind::ClusterLimited => ViewerImpact::Rerouted,
+            AlertKind::ClusterFlapping => ViewerImpact::Flapping,
+            AlertKind::CapacityShort | AlertKind::ClusterOverloaded => ViewerImpact::OverloadedNodes,
+            AlertKind::VantageInDoubt if super::isolation::is_covered_by_other_family(self.snapshot) => {
+                ViewerImpact::SlowFailover
+            }
+            AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,
+            AlertKind::ProbesBehind | AlertKind::CheckBlind => ViewerImpact::SlowFailover,
+            AlertKind::ZoneUntrusted => ViewerImpact::DnssecBogus,
+            AlertKind::AddressMissing if key.label(AlertLabel::Address).is_some() => {
+                ViewerImpact::MaybeUnanswered
+            }
+            AlertKind::QuestionsRefused | AlertKind::ListenerClosed | AlertKind::AnswersRemoved => {
+                ViewerImpact::MaybeUnanswered
+            }
+            AlertKind::CertificateLastDays
+            | AlertKind::CertificateExpiring
+            | AlertKind::ListenerCertificate => ViewerImpact::CertificateExpiring,
+            AlertKind::StateLost
+                if matches!(label(AlertLabel::File), "overrides.json" | "failbacks.json") =>
+            {
+                ViewerImpact::MaybeWithdrawnNodes
+            }
+            AlertKind::ClientsUnlocated
+            | AlertKind::DatabaseTooOld
+            | AlertKind::MeasurementsTooOld
+            | AlertKind::SourceUnusable
+            | AlertKind::ExpectationBroken => ViewerImpact::MaybeRerouted,
+            AlertKind::InventoryUnusable => {
+                let inventory = &self.snapshot.plan.inventory;
+                let cluster = inventory.find_id(label(AlertLabel::Cluster)).map(|id| inventory.cluster(id));
+                if cluster.is_some_and(|cluster| cluster.nodes.is_empty()) {
+                    ViewerImpact::MaybeRerouted
+                } else {
+                    ViewerImpact::Unaffected
+                }
+            }
+            // The hook of a dead node normally fails, and DNS responses are not affected.
+            AlertKind::EvictionFailed => ViewerImpact::MaybeWithdrawnNodes,
+            AlertKind::FleetDiffers => ViewerImpact::InconsistentAnswers,
+            AlertKind::UpdatesRejected | AlertKind::WildcardMasked => ViewerImpact::MaybeUnanswered,
+            AlertKind::NodeDown => self.node_down_impact(label(AlertLabel::Cluster), label(AlertLabel::Node)),
+            AlertKind::Ipv6Incomplete => ViewerImpact::MaybeRerouted,
+            AlertKind::OverrideExpiring
+            | AlertKind::OverrideExpired
+            | AlertKind::ReloadRefused
+            | AlertKind::ReloadHeld
+            | AlertKind::RestartRequired
+            | AlertKind::AddressMissing
+            | AlertKind::CommitRefused
+            | AlertKind::CommitPinned
+            | AlertKind::RepositoryUnreached
+            | AlertKind::StateUnwritten
+            | AlertKind::StateLost
+            | AlertKind::KeysUnusable
+            | AlertKind::NameserverAlone
+            | AlertKind::NameserverSilent
+            | AlertKind::NameserverWithdrawn
+            | AlertKind::FleetCertificate
+            | AlertKind::ClockOff
+            | AlertKind::SecondaryBehind
+            | AlertKind::SecondaryOldTls
+            | AlertKind::ReceiverFailing
+            | AlertKind::Test => ViewerImpact::Unaffected,
+        }
+    }
+
+    /// Both arguments are given as they appear in an alert's labels.
+    fn service_impact(&self, service: &str, family: &str) -> ViewerImpact {
+        let plan = &self.snapshot.plan;
+        let groups = plan.groups.iter().zip(self.group_impacts()).filter(|(group, _)| {
+            plan.pool_kinds[usize::from(group.kind)].family.label() == family
+                && plan.services[group.services[0].0 as usize].owner.to_string() == service
+        });
+        groups.map(|(_, impact)| *impact).max().unwrap_or(ViewerImpact::DownNodes)
+    }
+}
+
+fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
+    let plan = &snapshot.plan;
+    let mut services: Vec<Vec<ServiceView<'_>>> = vec![Vec::new(); plan.groups.len()];
+    for route in plan.distinct_routes().filter(|route| route.is_steering()) {
+        if let Some(group_services) = services.get_mut(usize::from(route.group)) {
+            group_services.push(snapshot.service_view(route));
+        }
+    }
+    let group_impact = |(group, services): (&ServiceGroup, Vec<ServiceView<'_>>)| {
+        let pool = |id: ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
+        let is_all_up = group.candidates.iter().all(|id| pool(*id).status == PoolStatus::Up);
+        let impact = if is_all_up { None } else { outage_impact(&services) };
+        impact.unwrap_or_else(|| forced_up_impact(snapshot, group))
+    };
+    plan.groups.iter().zip(services).map(group_impact).collect()
+}
+
+/// Returns `None` if all viewers of the names in `group` have a usable cluster. See [`outage_impact`].
+fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
+    let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
+    let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
+    let is_up = |id: &ClusterId| {
+        service.has_nodes(*id)
+            && (!group.is_impaired || service.cluster_state(&snapshot.pools, *id).pool.accepts_slot(0))
+    };
+    // Names that are up in a cluster leave viewers without an address only if the policy excludes it.
+    let is_served = policy.rules.iter().all(|rule| matches!(rule.order, RuleOrder::Prefer(_)))
+        && policy.clusters.iter().any(is_up);
+    if is_served { None } else { outage_impact(&[service]) }
+}
+
+/// Returns the worst outcome for viewers who have no usable cluster, or `None` if there are none. All
+/// `services` must have the same ranked lists, and the same nodes and health checks in each cluster.
+fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
+    let first = services.first()?;
+    let snapshot = first.snapshot;
+    let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
+    let lists = &snapshot.plan.maps[usize::from(first.route.map)].policy_map.lists;
+    let list_impact = |(list, group_index): (&RankedList, u32)| {
+        let placement = ClientMapping {
+            list,
+            list_index: group_index,
+            slot: 0,
+            node_slot: 0,
+            scope_len: 0,
+            prefix_len: 0,
+        };
+        let impacts = services.iter().filter_map(|service| {
+            Some(match service.choose_cluster_in_pools(&snapshot.pools, &placement) {
+                // These viewers never had this family.
+                Err(NoClusterReason::FamilyDown)
+                    if !list.clusters.iter().any(|id| service.has_nodes(*id)) =>
+                {
+                    return None;
+                }
+                Err(NoClusterReason::AllDown) => ViewerImpact::Unanswered,
+                Ok(choice) if choice.reason == ChoiceReason::Fallback => ViewerImpact::Rerouted,
+                Ok(choice) if choice.reason == ChoiceReason::ServeAll => ViewerImpact::DownNodes,
+                // The only other case is a CNAME, which points to a cluster where the other family works.
+                Ok(_) | Err(NoClusterReason::FamilyDown) => {
+                    ViewerImpact::for_family_outage(service.route.family)
+                }
+            })
+        });
+        impacts.max()
+    };
+    let unserved =
+        || lists.iter().zip(0..).filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none());
+    Some(match unserved().filter_map(list_impact).max()? {
+        // Other clusters are up, but rules keep these viewers away from them.
+        ViewerImpact::DownNodes if unserved().count() < lists.len() => ViewerImpact::SomeDownNodes,
+        ViewerImpact::Unanswered if unserved().count() < lists.len() => ViewerImpact::SomeUnanswered,
+        impact => impact,
+    })
+}
+
+/// Returns whether viewers are, or may be, sent to nodes that are down but have an `up` override.
+fn forced_up_impact(snapshot: &Snapshot, group: &ServiceGroup) -> ViewerImpact {
+    let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
+    let (mut has_failed, mut has_usable) = (false, false);
+    for pools in group.candidates.iter().map(|id| &snapshot.pools[usize::from(id.0)]) {
+        for state in pools.targets.iter().filter(|state| state.target.family() == family) {
+            let effective = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
+            match (state.effective_verdict, effective.map(|effective| effective.kind)) {
+                (Verdict::Down, Some(OverrideKind::Up)) => has_failed = true,
+                (Verdict::Down, _) | (_, Some(OverrideKind::Drain | OverrideKind::Down)) => {}
+                _ => has_usable = true,
+            }
+        }
+    }
+    match (has_failed, has_usable) {
+        (true, false) => ViewerImpact::DownNodes,
+        (true, true) => ViewerImpact::MaybeDownNodes,
+        (false, _) => ViewerImpact::Unaffected,
+    }
+}
