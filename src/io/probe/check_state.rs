@@ -4,10 +4,11 @@ use std::sync::OnceLock;
 
 use super::error::ProbeError;
 use super::graceful_close::GracefulCloser;
+use super::http::client::alpn_protocols;
 use super::icmp::IcmpSockets;
 use super::resolve::TargetResolver;
-use super::srt_crypto::{StreamKey, WrappingKey};
-use super::{exec, http_client, tls};
+use super::srt::crypto::{StreamKey, WrappingKey};
+use super::{exec, tls};
 use steerdns_core::health::check::{CheckKind, HealthCheck, HttpVersion};
 
 /// State shared by all probes of a check. It is built when the check is added, and rebuilt when a reload
@@ -29,10 +30,10 @@ impl SharedCheckState {
             CheckKind::Tls(_, protocols) => {
                 protocols.iter().map(|protocol| protocol.clone().into_bytes()).collect()
             }
-            CheckKind::Https(http, _) => http_client::alpn_protocols(http.version),
-            CheckKind::Grpc(_) => http_client::alpn_protocols(HttpVersion::Http2),
+            CheckKind::Https(http, _) => alpn_protocols(http.version),
+            CheckKind::Grpc(_) => alpn_protocols(HttpVersion::Http2),
             CheckKind::Rtmps(..) => Vec::new(),
-            _ => http_client::alpn_protocols(HttpVersion::Http1),
+            _ => alpn_protocols(HttpVersion::Http1),
         };
         let identity = check.secrets.client_identity.as_ref();
         let tls = check.kind.tls().map(|tls| tls::build_config(tls, identity, protocols));

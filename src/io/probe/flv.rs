@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 use super::ProbeContext;
 use super::error::ProbeError;
 use super::flv_tags::FlvTagCounter;
-use super::http_client::{HttpOrigin, ProbeRequest, convert_hyper_error};
+use super::http::client::{HttpOrigin, ProbeRequest, convert_hyper_error};
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::FlvCheck;
 use steerdns_core::health::probe_details::ProbeDetail;

@@ -1,6 +1,6 @@
 //! Counts the media tags in an FLV stream (Adobe FLV specification 10.1, annex E) without buffering them.
 
-use super::rtmp_play::is_media;
+use super::rtmp::play::is_media;
 
 /// Maximum size of the file header, which is normally 9 bytes.
 const MAX_HEADER_BYTES: u32 = 64 * 1024;

@@ -8,7 +8,7 @@ use hyper::header::HeaderMap;
 
 use super::ProbeContext;
 use super::error::ProbeError;
-use super::http_client::{HttpOrigin, ProbeRequest};
+use super::http::client::{HttpOrigin, ProbeRequest};
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::GrpcCheck;
 use steerdns_core::health::probe_details::ProbeDetail;

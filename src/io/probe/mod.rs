@@ -5,17 +5,17 @@
 //! runner        executes the scheduler's actions: starts and cancels probes, reports to the publisher
 //!   run_probe   runs one probe
 //!     tcp       connects; graceful_close ends the connection without causing an error at the target
-//!     tls       performs the handshake; tls_expiry finds the certificate that expires first; tls_eof ends a response
-//!     http      one request through http_client (HTTP/1.1 or HTTP/2); http_body and http_load read the response
-//!     rtmp      handshake, then `connect` -> `_result` (amf, rtmp_chunk); rtmp_play waits for media; rtmp_publish sends test_frame
-//!     hls       fetches a playlist or its first variant (hls_playlist, uri_reference), and checks that it advances (hls_position);
-//!               hls_segments identifies its newest segments, and hls_media requests them; hls_session keeps a viewer's state,
-//!               and http_keep_alive a probe's connection
+//!     tls       performs the handshake; tls/expiry finds the certificate that expires first; tls/eof ends a response
+//!     http      one request through http/client (HTTP/1.1 or HTTP/2); http/body and http/load read the response
+//!     rtmp      handshake, then `connect` -> `_result` (rtmp/amf, rtmp/chunk); rtmp/play waits for media; rtmp/publish sends test_frame
+//!     hls       fetches a playlist or its first variant (hls/playlist, uri_reference), and checks that it advances (hls/position);
+//!               hls/segments identifies its newest segments, and hls/media requests them; hls/session keeps a viewer's state,
+//!               and http/keep_alive a probe's connection
 //!     flv       plays a stream until media tags arrive (flv_tags)
-//!     whip      sends OPTIONS, or starts a session: an offer (sdp) and one connectivity check (ice)
+//!     webrtc    whip sends OPTIONS, or an offer (sdp) and one connectivity check (ice); stun sends a binding request
 //!     grpc      calls the health service
-//!     srt       induction, and a conclusion for a stream; srt_publish sends test_frame; srt_crypto encrypts it
-//!     stun      a binding request           dns    a query          udp   the socket for srt, stun, dns and ice
+//!     srt       induction, and a conclusion for a stream; srt/publish sends test_frame; srt/crypto encrypts it
+//!     dns       a query                     udp    the socket for srt, stun, dns and ice
 //!     icmp      an echo request             agent  a status line of HAProxy's agent-check
 //!     exec      runs a Nagios plugin; perfdata parses its load; stderr extracts its error message
 //!     resolve   looks up the address of a target that clients reach by name
@@ -27,7 +27,6 @@
 //! ```
 
 mod agent;
-mod amf;
 pub mod check_state;
 mod deadline;
 pub mod delegation;
@@ -39,42 +38,23 @@ mod flv_tags;
 mod graceful_close;
 mod grpc;
 mod hls;
-mod hls_media;
-mod hls_playlist;
-mod hls_position;
-mod hls_segments;
-mod hls_session;
 mod http;
-mod http_body;
-mod http_client;
-mod http_keep_alive;
-mod http_load;
-mod ice;
 mod icmp;
 pub mod parent_ds;
 mod perfdata;
 pub(crate) mod resolve;
 mod rtmp;
-mod rtmp_chunk;
-mod rtmp_play;
-mod rtmp_publish;
 pub mod runner;
-mod sdp;
 mod srt;
-mod srt_crypto;
-mod srt_publish;
 mod stall_clock;
 mod stderr;
-mod stun;
 mod target_state;
 mod tcp;
 mod test_frame;
 mod tls;
-mod tls_eof;
-mod tls_expiry;
 mod udp;
 mod uri_reference;
-mod whip;
+mod webrtc;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -207,7 +187,9 @@ fn start_protocol<'p>(
             probe_rtmp(stream, rtmp, rtmp::RTMPS_SCHEME, probe).await
         }),
         CheckKind::Srt(srt) => Box::pin(srt::probe_srt(probe, srt)),
-        CheckKind::Stun => Box::pin(stun::probe_stun(spec.probe_addr, &target_state.source_ports, deadline)),
+        CheckKind::Stun => {
+            Box::pin(webrtc::stun::probe_stun(spec.probe_addr, &target_state.source_ports, deadline))
+        }
         CheckKind::Dns(dns) => Box::pin(dns::probe_dns(probe, dns)),
         CheckKind::Icmp(icmp) => Box::pin(icmp::probe_icmp(
             spec.probe_addr,
@@ -233,7 +215,7 @@ fn start_protocol<'p>(
         }
         CheckKind::Hls(hls) => Box::pin(hls::probe_hls(probe, hls, details)),
         CheckKind::Flv(flv) => Box::pin(flv::probe_flv(probe, flv, details)),
-        CheckKind::Whip(whip) => Box::pin(whip::probe_whip(probe, whip, details)),
+        CheckKind::Whip(whip) => Box::pin(webrtc::whip::probe_whip(probe, whip, details)),
         CheckKind::Grpc(grpc) => Box::pin(grpc::probe_grpc(probe, grpc, details)),
         // A composite check has no targets of its own: they belong to the checks that it combines.
         CheckKind::Composite(_) => Box::pin(async {
@@ -258,9 +240,9 @@ async fn probe_rtmp(
     match (&rtmp.publish, &rtmp.play) {
         (Some(name), _) => {
             let name = probe.target_state.next_stream_suffix()?.stream_name(name);
-            rtmp_publish::publish_stream(session, &secrets.substitute_key(&name), deadline).await
+            rtmp::publish::publish_stream(session, &secrets.substitute_key(&name), deadline).await
         }
-        (None, Some(name)) => rtmp_play::play_stream(session, &secrets.substitute_key(name), deadline).await,
+        (None, Some(name)) => rtmp::play::play_stream(session, &secrets.substitute_key(name), deadline).await,
         (None, None) => Ok(()),
     }
 }

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use super::error::ProbeError;
-use super::hls_media::SegmentCursor;
-use super::hls_position::PositionTracker;
-use super::hls_session::HlsSession;
-use super::http_load::CounterSample;
+use super::hls::media::SegmentCursor;
+use super::hls::position::PositionTracker;
+use super::hls::session::HlsSession;
+use super::http::load::CounterSample;
 use super::resolve::CachedLookup;
 use super::stall_clock::StallClock;
 use super::udp::SourcePorts;

@@ -1,18 +1,23 @@
 //! The RTMP client session: the handshake (C0 C1 -> S0 S1 S2 -> C2), `connect` -> `_result`, and the commands
 //! shared by playing and publishing.
 
+mod amf;
+mod chunk;
+pub(super) mod play;
+pub(super) mod publish;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::amf::{
+use self::amf::{
     NULL, begin_command, find_string_property, read_length_prefixed, read_number, write_length_prefixed,
     write_string,
 };
+use self::chunk::{ChunkDecoder, RtmpMessage, encode_message};
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use super::rtmp_chunk::{ChunkDecoder, RtmpMessage, encode_message};
 use steerdns_core::health::check::{CheckSecrets, RtmpCheck};
 
 /// The version in C0 and S0.
@@ -324,7 +329,7 @@ mod tests {
     use proptest::prelude::{any, prop, proptest};
 
     use super::*;
-    use crate::probe::amf::write_number;
+    use crate::probe::rtmp::amf::write_number;
 
     fn parse_result(
         message: &RtmpMessage,

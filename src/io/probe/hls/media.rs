@@ -3,13 +3,13 @@
 
 use std::time::Instant;
 
-use super::ProbeContext;
-use super::error::ProbeError;
-use super::hls_playlist::{MediaPlaylist, expand_variables, initialization_uri, playable_segments};
-use super::hls_session::{FetchOutcome, HlsResponse, HlsSession};
-use super::http_body::{BodyReader, MAX_BODY_BYTES};
-use super::http_client::HttpConnection;
-use super::http_keep_alive::KeepAliveClient;
+use super::playlist::{MediaPlaylist, expand_variables, initialization_uri, playable_segments};
+use super::session::{FetchOutcome, HlsResponse, HlsSession};
+use crate::probe::ProbeContext;
+use crate::probe::error::ProbeError;
+use crate::probe::http::body::{BodyReader, MAX_BODY_BYTES};
+use crate::probe::http::client::HttpConnection;
+use crate::probe::http::keep_alive::KeepAliveClient;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::http_resource::HlsCheck;
 
@@ -22,7 +22,7 @@ const VARIABLE_WARNING: &str =
 
 /// The segment that a target's probes request. It advances once the node has delivered that segment.
 #[derive(Debug, Default)]
-pub(super) struct SegmentCursor {
+pub(crate) struct SegmentCursor {
     /// The media sequence number, and when it was first requested. A segment that replaces an undelivered one
     /// inherits that time, or else segments much shorter than the target duration would never be overdue.
     current: Option<(u64, Instant)>,

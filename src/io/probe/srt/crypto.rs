@@ -8,7 +8,7 @@ use aes::cipher::{KeyInit, KeyIvInit, StreamCipher};
 use aes_kw::KwAes128;
 use ring::pbkdf2;
 
-use super::error::ProbeError;
+use crate::probe::error::ProbeError;
 
 /// The PBKDF2 iteration count (§6.1.4).
 const PBKDF2_ROUNDS: NonZeroU32 =
@@ -18,14 +18,14 @@ const PBKDF2_ROUNDS: NonZeroU32 =
 const KEY_MATERIAL_HEADER: [u8; 16] = [0x12, 0x20, 0x29, 1, 0, 0, 0, 0, 2, 0, 2, 0, 0, 0, 4, 4];
 
 /// The key that wraps stream keys. Deriving it takes milliseconds, so all probes of a check share one.
-pub(super) struct WrappingKey {
+pub(crate) struct WrappingKey {
     /// The half of the salt from which the key is derived.
     salt: [u8; 8],
     key: [u8; 16],
 }
 
 /// The encryption key of one stream.
-pub(super) struct StreamKey {
+pub(crate) struct StreamKey {
     salt: [u8; 16],
     key: [u8; 16],
     /// The key material message that passes the key to the listener. The listener echoes it if it can unwrap
@@ -35,15 +35,16 @@ pub(super) struct StreamKey {
 
 impl WrappingKey {
     /// Derives the key with PBKDF2.
-    pub(super) fn new(passphrase: &str, salt: [u8; 8]) -> WrappingKey {
+    pub(crate) fn new(passphrase: &str, salt: [u8; 8]) -> WrappingKey {
         let mut key = [0; 16];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, PBKDF2_ROUNDS, &salt, passphrase.as_bytes(), &mut key);
         WrappingKey { salt, key }
     }
 
     /// Generates a random stream key, and wraps it with this key (RFC 3394).
-    pub(super) fn generate_stream_key(&self) -> Result<StreamKey, ProbeError> {
-        let (mut salt, key): ([u8; 16], [u8; 16]) = (super::random_bytes()?, super::random_bytes()?);
+    pub(crate) fn generate_stream_key(&self) -> Result<StreamKey, ProbeError> {
+        let (mut salt, key): ([u8; 16], [u8; 16]) =
+            (crate::probe::random_bytes()?, crate::probe::random_bytes()?);
         salt[8..].copy_from_slice(&self.salt);
         let mut wrapped = [0; 24];
         let wrapping = KwAes128::new(&self.key.into());

@@ -1,6 +1,9 @@
 //! TLS configuration and handshakes for probes.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
+pub(super) mod eof;
+mod expiry;
+
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,10 +17,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use self::expiry::most_urgent_certificate;
 use super::ProbeContext;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
-use super::tls_expiry::most_urgent_certificate;
 use steerdns_core::base::io_error;
 use steerdns_core::base::tls_client::{ChainVerifier, ClientIdentity, ServerTrust, client_config};
 use steerdns_core::health::certificate::CertificateValidity;

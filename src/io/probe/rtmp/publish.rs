@@ -21,13 +21,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 use super::amf::{NULL, begin_command, write_length_prefixed, write_number, write_string};
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::rtmp::{
+use super::chunk::{RtmpMessage, VIDEO, encode_message, encode_timestamped_message};
+use super::{
     COMMAND_AMF0, MAX_RESPONSE_BYTES, RtmpSession, USER_CONTROL, is_pong, is_response, parse_status_code,
 };
-use super::rtmp_chunk::{RtmpMessage, VIDEO, encode_message, encode_timestamped_message};
-use super::test_frame;
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
+use crate::probe::test_frame;
 
 const LAYER: &str = "publish";
 /// A data message in AMF0 (§7.1.2).
@@ -46,7 +46,7 @@ const MAX_REJECTION_DELAY: Duration = Duration::from_secs(5);
 const MIN_CLOSE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Publishes a short test video as `stream_name`, confirms that the RTMP server read it, and ends the stream.
-pub(super) async fn publish_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+pub(crate) async fn publish_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     mut session: RtmpSession<S>,
     stream_name: &str,
     deadline: &ProbeDeadline,

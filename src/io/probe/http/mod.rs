@@ -1,6 +1,11 @@
 //! HTTP probes: sends one request and validates the response.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
+pub(super) mod body;
+pub(super) mod client;
+pub(super) mod keep_alive;
+pub(super) mod load;
+
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use hyper::body::Incoming;
@@ -8,10 +13,10 @@ use hyper::header::{self, HeaderMap};
 use hyper::{Method, Response};
 use serde_json::Value;
 
+use self::body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes};
+use self::client::{HttpOrigin, ProbeRequest};
 use super::error::ProbeError;
-use super::http_body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes};
-use super::http_client::{HttpOrigin, ProbeRequest};
-use super::{ProbeContext, TargetProbeState, http_load};
+use super::{ProbeContext, TargetProbeState};
 use crate::clock::unix_now;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{CheckSecrets, ExpectedJsonValue, HttpCheck, HttpMethod, KEY_PLACEHOLDER};
@@ -38,7 +43,7 @@ pub(super) async fn probe_http(
     let (path, headers) = insert_secret_key(check, &probe.spec.check.secrets);
     let request = ProbeRequest { method, headers: &headers, ..ProbeRequest::get(&path) };
     let response = connection.send_request(request, &probe.deadline).await?;
-    details.extend(http_load::load_from_headers(response.headers()));
+    details.extend(load::load_from_headers(response.headers()));
     details.extend(measure_clock_skew(response.headers(), probe.target_state));
     validate_status_and_headers(&response, check)?;
     let mut body = BodyReader::new(response.into_body(), max_body_bytes(check));
@@ -49,7 +54,7 @@ pub(super) async fn probe_http(
         validate_json(probe.deadline.run_step("body", body.read_to_end()).await?, &check.json)?;
     }
     if let Some(source) = &check.load {
-        http_load::collect_body_load(probe, source, &mut body, details).await;
+        load::collect_body_load(probe, source, &mut body, details).await;
     }
     Ok(())
 }

@@ -7,11 +7,11 @@ use hyper::Response;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap};
 
-use super::ProbeContext;
-use super::error::ProbeError;
-use super::http_body::{BodyReader, MAX_BODY_BYTES};
-use super::http_client::HttpConnection;
-use super::http_keep_alive::KeepAliveClient;
+use crate::probe::ProbeContext;
+use crate::probe::error::ProbeError;
+use crate::probe::http::body::{BodyReader, MAX_BODY_BYTES};
+use crate::probe::http::client::HttpConnection;
+use crate::probe::http::keep_alive::KeepAliveClient;
 use steerdns_core::base::uri;
 use steerdns_core::health::probe_details::ProbeDetail;
 
@@ -24,7 +24,7 @@ const MAX_COOKIE_BYTES: usize = 4096;
 
 /// What a player would keep between its requests.
 #[derive(Clone, Debug)]
-pub(super) struct HlsSession {
+pub(crate) struct HlsSession {
     pub(super) started: Instant,
     /// Where the last probe found the media playlist.
     media_path: Option<String>,
@@ -50,7 +50,7 @@ pub(super) struct HlsResponse {
 }
 
 impl HlsSession {
-    pub(super) fn new(now: Instant) -> HlsSession {
+    pub(crate) fn new(now: Instant) -> HlsSession {
         HlsSession { started: now, media_path: None, is_path_personal: false, cookies: BTreeMap::new() }
     }
 

@@ -9,12 +9,12 @@
 
 use std::time::Duration;
 
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::srt::{HEADER_LEN, TYPE_SHUTDOWN, build_control_header};
-use super::srt_crypto::StreamKey;
-use super::test_frame;
-use super::udp::UdpProbeSocket;
+use super::crypto::StreamKey;
+use super::{HEADER_LEN, TYPE_SHUTDOWN, build_control_header};
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
+use crate::probe::test_frame;
+use crate::probe::udp::UdpProbeSocket;
 
 const LAYER: &str = "publish";
 /// The first two bytes of an ACK and an ACKACK (draft-sharabayko-srt §3.2.4, §3.2.8).

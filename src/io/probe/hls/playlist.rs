@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::http_body::find_bytes;
-use super::uri_reference::MAX_PATH_BYTES;
+use crate::probe::http::body::find_bytes;
+use crate::probe::uri_reference::MAX_PATH_BYTES;
 
 /// Each variable in a URI costs a pass over the playlist.
 const MAX_VARIABLES_PER_URI: usize = 16;

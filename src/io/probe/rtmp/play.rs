@@ -7,17 +7,17 @@
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::amf::{NULL, begin_command, write_number, write_string};
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::rtmp::{COMMAND_AMF0, MAX_RESPONSE_BYTES, RtmpSession};
-use super::rtmp_chunk::{AGGREGATE, AUDIO, VIDEO, encode_message};
+use super::chunk::{AGGREGATE, AUDIO, VIDEO, encode_message};
+use super::{COMMAND_AMF0, MAX_RESPONSE_BYTES, RtmpSession};
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
 
 const LAYER: &str = "media";
 /// Length of a sub-message header in an aggregate message, in bytes (§7.1.6).
 const AGGREGATE_HEADER_LEN: usize = 11;
 
 /// Plays the RTMP stream `stream_name` for a health probe, and succeeds as soon as audio or video arrives.
-pub(super) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin>(
     mut session: RtmpSession<S>,
     stream_name: &str,
     deadline: &ProbeDeadline,
@@ -62,7 +62,7 @@ async fn request_and_await_media<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Returns whether an RTMP message holds audio or video frames, based on its type and first bytes. Decoder
 /// configurations do not count.
-pub(super) fn is_media(kind: u8, body: &[u8]) -> bool {
+pub(crate) fn is_media(kind: u8, body: &[u8]) -> bool {
     let Some((first, rest)) = body.split_first() else { return false };
     let packet_type = rest.first();
     match kind {

@@ -19,7 +19,7 @@ pub(super) const VIDEO: u8 = 9;
 pub(super) const AGGREGATE: u8 = 22;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RtmpMessage {
+pub(crate) struct RtmpMessage {
     /// The message type ID, such as 5 for Window Acknowledgement Size, or 17 and 20 for commands.
     pub kind: u8,
     pub body: Vec<u8>,
@@ -27,7 +27,7 @@ pub(super) struct RtmpMessage {
 
 /// Reassembles RTMP messages from received chunks.
 #[derive(Debug)]
-pub(super) struct ChunkDecoder {
+pub(crate) struct ChunkDecoder {
     /// Received bytes that do not yet form a complete chunk.
     buffer: Vec<u8>,
     chunk_size: usize,

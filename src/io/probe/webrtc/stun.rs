@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::udp::SourcePorts;
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
+use crate::probe::udp::SourcePorts;
 
 const LAYER: &str = "binding";
 /// Length of the header, in bytes (§5).
@@ -22,12 +22,12 @@ type StunTransactionId = [u8; 12];
 
 /// Any valid mapped address is a success. Probes reuse their source ports, because ZLMediaKit keeps a socket
 /// for each one and never closes it.
-pub(super) async fn probe_stun(
+pub(crate) async fn probe_stun(
     address: SocketAddr,
     source_ports: &SourcePorts,
     deadline: &ProbeDeadline,
 ) -> Result<(), ProbeError> {
-    let transaction_id: StunTransactionId = super::random_bytes()?;
+    let transaction_id: StunTransactionId = crate::probe::random_bytes()?;
     let [high, low] = BINDING_REQUEST.to_be_bytes();
     let request = [&[high, low, 0, 0], &MAGIC_COOKIE[..], &transaction_id].concat();
     let socket = source_ports.connect(address).await?;

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
 use super::sdp::IceCredentials;
-use super::udp;
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
+use crate::probe::udp;
 
 const LAYER: &str = "ice";
 

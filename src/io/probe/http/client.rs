@@ -19,10 +19,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::tls_eof::LenientEof;
-use super::{ProbeContext, tcp, tls, uri_reference};
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
+use crate::probe::tls::eof::LenientEof;
+use crate::probe::{ProbeContext, tcp, tls, uri_reference};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{HttpVersion, ProxyProtocol};
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -35,7 +35,7 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 const H2_WINDOW_BYTES: u32 = 64 * 1024;
 
 /// Returns the ALPN protocols (RFC 7301) to offer for an HTTP version, in order of preference.
-pub(super) fn alpn_protocols(version: HttpVersion) -> Vec<Vec<u8>> {
+pub(crate) fn alpn_protocols(version: HttpVersion) -> Vec<Vec<u8>> {
     let ids: &[&[u8]] = match version {
         HttpVersion::Http1 => &[b"http/1.1"],
         HttpVersion::Http2 => &[b"h2"],
@@ -46,7 +46,7 @@ pub(super) fn alpn_protocols(version: HttpVersion) -> Vec<Vec<u8>> {
 
 /// An HTTP server and everything needed to connect to it.
 #[derive(Clone)]
-pub(super) struct HttpOrigin {
+pub(crate) struct HttpOrigin {
     address: SocketAddr,
     proxy_protocol: Option<ProxyProtocol>,
     tls: Option<(tls::SharedTlsConfig, ServerName<'static>)>,
@@ -56,7 +56,7 @@ pub(super) struct HttpOrigin {
     authority: String,
 }
 
-pub(super) struct HttpConnection {
+pub(crate) struct HttpConnection {
     sender: RequestSender,
     authority: String,
     scheme: &'static str,
@@ -69,23 +69,23 @@ enum RequestSender {
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-pub(super) struct ProbeRequest<'q> {
-    pub(super) method: Method,
+pub(crate) struct ProbeRequest<'q> {
+    pub(crate) method: Method,
     /// The path, including the query string.
-    pub(super) path: &'q str,
-    pub(super) headers: &'q [(String, String)],
-    pub(super) body: Bytes,
+    pub(crate) path: &'q str,
+    pub(crate) headers: &'q [(String, String)],
+    pub(crate) body: Bytes,
 }
 
 impl<'q> ProbeRequest<'q> {
-    pub(super) fn get(path: &'q str) -> ProbeRequest<'q> {
+    pub(crate) fn get(path: &'q str) -> ProbeRequest<'q> {
         ProbeRequest { method: Method::GET, path, headers: &[], body: Bytes::new() }
     }
 }
 
 impl HttpOrigin {
     /// `host` is the Host header, which defaults to the address.
-    pub(super) fn from_probe(
+    pub(crate) fn from_probe(
         probe: &ProbeContext<'_>,
         host: Option<&str>,
         version: HttpVersion,
@@ -111,7 +111,7 @@ impl HttpOrigin {
 
     /// Resolves a redirect or an HLS playlist entry to a path and query on this server. `base` is the path of
     /// the document that contains it. The error says why a probe cannot follow it.
-    pub(super) fn resolve_uri(&self, reference: &[u8], base: &str) -> Result<String, &'static str> {
+    pub(crate) fn resolve_uri(&self, reference: &[u8], base: &str) -> Result<String, &'static str> {
         let server = uri_reference::DocumentOrigin {
             scheme: self.scheme(),
             authority: &self.authority,
@@ -125,7 +125,7 @@ impl HttpOrigin {
     }
 
     /// Opens a connection, including the TLS and HTTP handshakes. Adds the certificate's expiry to `details`.
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         &self,
         deadline: &ProbeDeadline,
         details: &mut Vec<ProbeDetail>,
@@ -197,7 +197,7 @@ impl HttpConnection {
     }
 
     /// Sends a request and returns the response as soon as its headers arrive.
-    pub(super) async fn send_request(
+    pub(crate) async fn send_request(
         &mut self,
         request: ProbeRequest<'_>,
         deadline: &ProbeDeadline,
@@ -285,7 +285,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ConnectionExecutor
     }
 }
 
-pub(super) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> ProbeError {
+pub(crate) fn convert_hyper_error(layer: &'static str, error: &hyper::Error) -> ProbeError {
     if let Some(io) = error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
         return ProbeError::from_target_io(layer, io);
     }

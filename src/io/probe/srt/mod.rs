@@ -6,17 +6,20 @@
 //!            <- induction  version 5, magic, cookie
 //! conclusion ->            version 5, cookie, HSREQ, SID        only if a stream is named; adds KMREQ with a passphrase
 //!            <- conclusion accepted, or rejected with 1000 + code
-//! data       ->            test frames, then padding            only if the check publishes: see `srt_publish`
+//! data       ->            test frames, then padding            only if the check publishes: see `publish`
 //! shutdown   ->            one second after the stream was accepted, even if that was too late for the probe
 //! ```
+
+pub(super) mod crypto;
+mod publish;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::publish::SrtSender;
 use super::ProbeContext;
 use super::error::ProbeError;
-use super::srt_publish::SrtSender;
 use super::udp::{self, UdpProbeSocket};
 use steerdns_core::health::check::{SrtCheck, SrtRejectPolicy};
 

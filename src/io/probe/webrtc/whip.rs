@@ -13,13 +13,13 @@ use bytes::Bytes;
 use hyper::header::LOCATION;
 use hyper::{Method, StatusCode};
 
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::http_body::{BodyReader, MAX_BODY_BYTES};
-use super::http_client::{HttpOrigin, ProbeRequest};
 use super::ice::{self, IceNonces};
 use super::sdp::{self, IceCredentials};
-use super::{ProbeContext, random_bytes};
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
+use crate::probe::http::body::{BodyReader, MAX_BODY_BYTES};
+use crate::probe::http::client::{HttpOrigin, ProbeRequest};
+use crate::probe::{ProbeContext, random_bytes};
 use steerdns_core::base::text::encode_hex;
 use steerdns_core::base::uri;
 use steerdns_core::health::check::{HttpVersion, STREAM_PLACEHOLDER};
@@ -34,7 +34,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_LISTED_CANDIDATES: usize = 3;
 
 /// Sends `OPTIONS`, or starts a session without media if the check sets `post`.
-pub(super) async fn probe_whip(
+pub(crate) async fn probe_whip(
     probe: &ProbeContext<'_>,
     check: &WhipCheck,
     details: &mut Vec<ProbeDetail>,

@@ -1,20 +1,26 @@
 //! HLS probes: checks that the playlist exists and advances.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
+pub(super) mod media;
+mod playlist;
+pub(super) mod position;
+mod segments;
+pub(super) mod session;
+
 use std::time::{Duration, Instant};
 
 use hyper::header::{self, HeaderMap};
 
+use self::media::check_segments;
+use self::playlist::{HlsPlaylist, MediaPlaylist, expand_variables};
+use self::position::PositionTracker;
+use self::segments::segment_window;
+use self::session::{FetchOutcome, HlsResponse, HlsSession, MAX_SESSION_AGE};
 use super::ProbeContext;
 use super::error::ProbeError;
-use super::hls_media::check_segments;
-use super::hls_playlist::{self, HlsPlaylist, MediaPlaylist, expand_variables};
-use super::hls_position::PositionTracker;
-use super::hls_segments::segment_window;
-use super::hls_session::{FetchOutcome, HlsResponse, HlsSession, MAX_SESSION_AGE};
-use super::http_body::BodyReader;
-use super::http_client::HttpOrigin;
-use super::http_keep_alive::KeepAliveClient;
+use super::http::body::BodyReader;
+use super::http::client::HttpOrigin;
+use super::http::keep_alive::KeepAliveClient;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::uri;
 use steerdns_core::health::check::HttpVersion;
@@ -178,7 +184,7 @@ fn playlist_age(headers: &HeaderMap) -> Duration {
 }
 
 fn parse_or_fail(text: &[u8]) -> Result<HlsPlaylist<'_>, ProbeError> {
-    hls_playlist::parse_playlist(text).map_err(|reason| ProbeError::at_layer(LAYER, reason))
+    playlist::parse_playlist(text).map_err(|reason| ProbeError::at_layer(LAYER, reason))
 }
 
 /// Checks that an HLS playlist is playable and, if the health check is for a live stream, that it keeps

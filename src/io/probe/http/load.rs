@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use hyper::header::HeaderMap;
 use serde_json::Value;
 
-use super::ProbeContext;
-use super::error::{ProbeError, sanitize_line};
-use super::http_body::BodyReader;
+use super::body::BodyReader;
+use crate::probe::ProbeContext;
+use crate::probe::error::{ProbeError, sanitize_line};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -28,7 +28,7 @@ const MAX_STALL: Duration = Duration::from_millis(100);
 
 /// A counter's value at a point in time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CounterSample {
+pub(crate) struct CounterSample {
     value: f64,
     time: Instant,
 }

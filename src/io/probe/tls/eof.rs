@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-pub(super) struct LenientEof<S>(pub(super) S);
+pub(crate) struct LenientEof<S>(pub(crate) S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for LenientEof<S> {
     fn poll_read(

@@ -3,7 +3,7 @@
 
 use url::Url;
 
-use super::hls_playlist::{MediaPlaylist, segment_uris};
+use super::playlist::{MediaPlaylist, segment_uris};
 use steerdns_core::base::uri;
 use steerdns_core::health::segments::{MAX_WINDOW_SEGMENTS, SegmentWindow};
 
@@ -24,7 +24,7 @@ pub(super) fn segment_window(text: &[u8], path: &str, media: &MediaPlaylist) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::probe::hls_playlist::{HlsPlaylist, parse_playlist};
+    use crate::probe::hls::playlist::{HlsPlaylist, parse_playlist};
 
     /// Returns the window of a playlist at `/show/index.m3u8` with `count` segments. `{}` in `pattern` stands
     /// for the media sequence number.

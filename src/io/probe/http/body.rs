@@ -4,17 +4,17 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
-use super::error::ProbeError;
-use super::http_client::convert_hyper_error;
+use super::client::convert_hyper_error;
+use crate::probe::error::ProbeError;
 
 /// Default size limit for response bodies.
-pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_BODY_BYTES: usize = 64 * 1024;
 
 /// Size limit for Prometheus expositions.
 pub(super) const MAX_PROMETHEUS_BODY_BYTES: usize = 1024 * 1024;
 
 /// Reads a response body incrementally, up to a size limit.
-pub(super) struct BodyReader<B = Incoming> {
+pub(crate) struct BodyReader<B = Incoming> {
     body: B,
     buffer: Vec<u8>,
     max_bytes: usize,
@@ -29,11 +29,11 @@ enum ReadProgress {
 }
 
 impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
-    pub(super) fn new(body: B, max_bytes: usize) -> BodyReader<B> {
+    pub(crate) fn new(body: B, max_bytes: usize) -> BodyReader<B> {
         BodyReader { body, buffer: Vec::new(), max_bytes }
     }
 
-    pub(super) fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.buffer
     }
 
@@ -54,13 +54,13 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
     }
 
     /// Returns the first bytes that arrive, which are empty only if the body is.
-    pub(super) async fn read_start(&mut self) -> Result<&[u8], ProbeError> {
+    pub(crate) async fn read_start(&mut self) -> Result<&[u8], ProbeError> {
         self.read_frame().await?;
         Ok(&self.buffer)
     }
 
     /// Reads the entire body. Fails if it exceeds the size limit.
-    pub(super) async fn read_to_end(&mut self) -> Result<&[u8], ProbeError> {
+    pub(crate) async fn read_to_end(&mut self) -> Result<&[u8], ProbeError> {
         loop {
             match self.read_frame().await? {
                 ReadProgress::Data => {}
@@ -89,7 +89,7 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
     }
 }
 
-pub(super) fn find_bytes(haystack: &[u8], needle: &[u8]) -> Option<usize> {
+pub(crate) fn find_bytes(haystack: &[u8], needle: &[u8]) -> Option<usize> {
     match needle {
         [] => Some(0),
         _ => haystack.windows(needle.len()).position(|window| window == needle),

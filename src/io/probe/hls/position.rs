@@ -13,7 +13,7 @@ const MAX_HISTORY: usize = 64;
 
 /// The recent positions of one playlist.
 #[derive(Debug, Default)]
-pub(super) struct PositionTracker {
+pub(crate) struct PositionTracker {
     /// The distinct positions that recent probes observed, most recent last.
     history: Vec<ObservedPosition>,
     /// The position that the playlist last advanced to, and when.

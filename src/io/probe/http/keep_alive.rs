@@ -6,29 +6,29 @@ use std::time::Duration;
 use hyper::Response;
 use hyper::body::Incoming;
 
-use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::http_body::BodyReader;
-use super::http_client::{HttpConnection, HttpOrigin, ProbeRequest};
+use super::body::BodyReader;
+use super::client::{HttpConnection, HttpOrigin, ProbeRequest};
+use crate::probe::deadline::ProbeDeadline;
+use crate::probe::error::ProbeError;
 use steerdns_core::health::probe_details::ProbeDetail;
 
 /// How long to wait for the unneeded rest of a body. A short body arrives right after its headers.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
-pub(super) struct KeepAliveClient {
-    pub(super) origin: HttpOrigin,
+pub(crate) struct KeepAliveClient {
+    pub(crate) origin: HttpOrigin,
     /// A connection whose last response was read completely.
     idle: Option<HttpConnection>,
 }
 
 impl KeepAliveClient {
-    pub(super) fn new(origin: HttpOrigin) -> KeepAliveClient {
+    pub(crate) fn new(origin: HttpOrigin) -> KeepAliveClient {
         KeepAliveClient { origin, idle: None }
     }
 
     /// The body arrives only while the returned connection exists. A TLS handshake adds the certificate's expiry
     /// to `details`.
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &mut self,
         path: &str,
         mut headers: Vec<(String, String)>,
@@ -54,12 +54,12 @@ impl KeepAliveClient {
     }
 
     /// The last response on `connection` must have been read completely.
-    pub(super) fn reuse(&mut self, connection: HttpConnection) {
+    pub(crate) fn reuse(&mut self, connection: HttpConnection) {
         self.idle = Some(connection);
     }
 
     /// Closes `connection` instead if the rest of `body` is long or slow.
-    pub(super) async fn drain_and_reuse(
+    pub(crate) async fn drain_and_reuse(
         &mut self,
         connection: HttpConnection,
         mut body: BodyReader,
