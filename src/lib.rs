@@ -26,13 +26,14 @@
 //! | `core/authority` | `Plan`, `Snapshot` and `Publisher`; query answering, zone transfers, UPDATE, impact analysis |
 //! | `core/observability` | events, alerts, eviction, status, `explain`, expectations, time series, traffic shares, history and incident reports |
 //! | `core/fleet` | what a fleet member decides: membership, replication of commands, who notifies; the phases of startup and handover |
-//! | `config` | parses and validates TOML and zone files; imports from other nameservers |
+//! | `config` | parses and validates TOML, zone files and the node lists of inventories |
+//! | `import` | converts other nameservers' configurations, for `steerdns import` only |
 //! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |
 //! | `io` | all other I/O: probes, file loading, the state directory, the admin API and dashboard, notifications, fleet gossip, Git, logs |
 //! | `server` | starts the threads and tasks, and connects them |
 //! | [`cli`] | the commands |
 //!
-//! `core` and `config` use no sockets and no clock: time, bytes and randomness are arguments. Their tests run
+//! `core`, `config` and `import` use no sockets and no clock: time, bytes and randomness are arguments. Their tests run
 //! in virtual time.
 //!
 //! # A query

@@ -14,7 +14,7 @@
 //! schema         the range, default and description of every TOML key
 //! diagnostic     errors, warnings and notes, and their formatting
 //! text           value parsers and text helpers shared by these modules
-//! import         converts another server's configuration
+//! foreign        other programs' YAML and JSON, such as the node lists of inventories
 //! init           generates the initial configuration for `steerdns init`
 //! ```
 
@@ -22,7 +22,7 @@ pub mod clusters;
 pub mod diagnostic;
 pub mod document;
 pub mod expect;
-pub mod import;
+pub mod foreign;
 pub mod init;
 pub mod read;
 pub mod schema;

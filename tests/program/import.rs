@@ -28,9 +28,9 @@ use crate::support::sim_server::{MemoryFiles, SimServer};
 use proptest::prelude::*;
 use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 use steerdns_config::diagnostic::{Diagnostic, Severity};
-use steerdns_config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
 use steerdns_config::read::FileSystem;
 use steerdns_core::authority::answer::worker::Worker;
+use steerdns_import::{ImportFormat, ImportOptions, ImportOutput, import_config};
 use steerdns_io::load::disk::list_entries;
 
 /// Directory of the source configurations.

@@ -10,10 +10,10 @@ use crate::cli::analyze::check::DiagnosticFormatArg;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::diagnostic::render;
-use steerdns_config::import::{ImportFormat, ImportOptions, ImportOutput, import_config};
 use steerdns_config::read::FileSystem;
 use steerdns_core::base::text::{format_count, format_list};
 use steerdns_core::dns::wire::name::Name;
+use steerdns_import::{ImportFormat, ImportOptions, ImportOutput, import_config};
 use steerdns_io::load::ConfigLoader;
 use steerdns_io::load::disk::{list_entries, read_file};
 

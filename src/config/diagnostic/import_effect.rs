@@ -6,14 +6,14 @@ use steerdns_core::dns::wire::name::Name;
 /// How the subject of a diagnostic was imported. Diagnostics of other commands keep the default.
 #[derive(Clone, Debug, Default)]
 pub struct ImportEffect {
-    pub(crate) outcome: ImportOutcome,
+    pub outcome: ImportOutcome,
     /// The DNS names whose answers or failover may differ from the source's.
-    pub(crate) names: Vec<Name>,
+    pub names: Vec<Name>,
 }
 
 /// The line of an import's summary that counts a diagnostic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ImportOutcome {
+pub enum ImportOutcome {
     /// The subject was imported, but behaves differently.
     #[default]
     Approximated,
@@ -27,27 +27,27 @@ pub(crate) enum ImportOutcome {
 
 impl Diagnostic {
     /// Marks an import diagnostic as reporting `count` records or settings that were not imported.
-    pub(crate) fn omitting(mut self, count: usize) -> Diagnostic {
+    pub fn omitting(mut self, count: usize) -> Diagnostic {
         self.import_effect.outcome = ImportOutcome::Omitted(count);
         self
     }
 
     /// Marks an import diagnostic as reporting `count` records that the importer made up, such as a missing
     /// NS record.
-    pub(crate) fn adding_placeholders(mut self, count: usize) -> Diagnostic {
+    pub fn adding_placeholders(mut self, count: usize) -> Diagnostic {
         self.import_effect.outcome = ImportOutcome::Placeholders(count);
         self
     }
 
     /// Marks an import diagnostic as advice: nothing in the source was lost or changed.
-    pub(crate) fn advisory(mut self) -> Diagnostic {
+    pub fn advisory(mut self) -> Diagnostic {
         self.import_effect.outcome = ImportOutcome::Advice;
         self
     }
 
     /// Marks an import diagnostic as concerning `name`, so that the summary does not count it as imported
     /// exactly.
-    pub(crate) fn affecting(mut self, name: &Name) -> Diagnostic {
+    pub fn affecting(mut self, name: &Name) -> Diagnostic {
         self.import_effect.names.push(name.clone());
         self
     }

@@ -10,7 +10,7 @@ pub mod empty_file;
 pub(crate) mod filesystem;
 pub(crate) mod ignored_files;
 pub mod secrets;
-pub(crate) mod zone_filename;
+pub mod zone_filename;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;

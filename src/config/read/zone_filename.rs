@@ -30,16 +30,16 @@ const COMMON_REVERSE_BLOCKS: [&[u8]; 5] =
     [&[192, 168], &[192, 0, 2], &[198, 51, 100], &[203, 0, 113], &[172, 16]];
 
 /// The zone that a zone file probably belongs to.
-pub(crate) struct ZoneGuess {
+pub struct ZoneGuess {
     /// The correct stem of the zone's file names.
-    pub(crate) stem: String,
+    pub stem: String,
     /// The network, if the file is named after it instead of after its reverse zone.
-    pub(crate) network: Option<Prefix>,
+    pub network: Option<Prefix>,
 }
 
 impl ZoneGuess {
     /// Guesses from the SOA owner or `$ORIGIN` in `text`, or else from the file `name`.
-    pub(crate) fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
+    pub fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
         if let Some(apex) = find_apex(text) {
             let apex = idn::to_queried_name(&apex).unwrap_or(apex);
             return Some(ZoneGuess { stem: zone_file_stem(&apex), network: None });

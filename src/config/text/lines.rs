@@ -21,7 +21,7 @@ pub(crate) fn lint_missing_final_newline(source: &Arc<SourceFile>) -> Option<Dia
 
 /// An index of the line starts in a text.
 #[derive(Debug)]
-pub(crate) struct LineIndex<'t> {
+pub struct LineIndex<'t> {
     text: &'t str,
     /// The byte offset of each line. The first is 0.
     starts: Vec<usize>,
@@ -35,7 +35,7 @@ pub(crate) struct LineColumn {
 }
 
 impl<'t> LineIndex<'t> {
-    pub(crate) fn new(text: &'t str) -> LineIndex<'t> {
+    pub fn new(text: &'t str) -> LineIndex<'t> {
         let newlines = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(newlines.map(|(offset, _)| offset + 1)).collect();
         LineIndex { text, starts }
@@ -43,7 +43,7 @@ impl<'t> LineIndex<'t> {
 
     /// Returns the 0-based index of the line that contains byte `offset`, or of the last line if `offset` is
     /// past the end.
-    pub(crate) fn line_at_offset(&self, offset: usize) -> usize {
+    pub fn line_at_offset(&self, offset: usize) -> usize {
         self.starts.partition_point(|start| *start <= offset) - 1
     }
 

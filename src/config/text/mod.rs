@@ -6,7 +6,7 @@ pub mod duration;
 pub mod file_kind;
 pub(crate) mod geo_codes;
 pub mod idn;
-pub(crate) mod lines;
+pub mod lines;
 pub(crate) mod networks;
 pub(crate) mod values;
 pub mod wording;

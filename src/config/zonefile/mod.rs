@@ -13,11 +13,11 @@ pub(crate) mod generate;
 pub(crate) mod integrity;
 pub(crate) mod lexer;
 pub(crate) mod lint_targets;
-pub(crate) mod normalize;
+pub mod normalize;
 pub mod rdata;
 pub(crate) mod record_header;
 pub(crate) mod reverse;
-pub(crate) mod ttl;
+pub mod ttl;
 
 mod directives;
 pub(crate) mod file;
@@ -57,7 +57,7 @@ pub type IncludeLoader<'a> = &'a mut dyn FnMut(&str, &str) -> Result<Arc<SourceF
 
 /// The nonstandard extensions in another server's zone files.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ZoneDialect {
+pub struct ZoneDialect {
     /// The record types specific to that server, in uppercase. Their entries are returned as `VendorRecord`.
     pub vendor_types: &'static [&'static str],
     /// The TTL for records without one, before any `$TTL`.
@@ -69,7 +69,7 @@ pub(crate) struct ZoneDialect {
 
 /// An entry with a server-specific record type, such as gdnsd's `www 300/30 DYNA geoip!www`.
 #[derive(Clone, Debug)]
-pub(crate) struct VendorRecord {
+pub struct VendorRecord {
     pub owner: Name,
     /// The TTL as written, because it may have a nonstandard form such as `300/30`.
     pub ttl: Option<String>,
@@ -99,7 +99,7 @@ pub fn parse_zone_file(
 
 /// Like [`parse_zone_file`], for another server's `dialect`. Entries of its vendor types are returned
 /// separately.
-pub(crate) fn parse_zone_file_with_dialect(
+pub fn parse_zone_file_with_dialect(
     source: &Arc<SourceFile>,
     origin: &Name,
     dialect: ZoneDialect,

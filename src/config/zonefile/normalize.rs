@@ -10,7 +10,7 @@ use steerdns_core::dns::wire::name::Name;
 /// How another server's zone file syntax differs from RFC 1035. TXT strings longer than 255 bytes are split
 /// for every variant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ZoneSyntax {
+pub enum ZoneSyntax {
     /// The syntax of RFC 1035.
     #[default]
     Standard,
@@ -26,7 +26,7 @@ const STRING_BYTES_MAX: usize = 255;
 
 /// A zone file rewritten in standard syntax.
 #[derive(Debug)]
-pub(crate) struct NormalizedZoneFile {
+pub struct NormalizedZoneFile {
     /// The rewritten file, or the original source if nothing changed.
     pub source: Arc<SourceFile>,
     /// The paths of the included files as written, each with its initial origin.
@@ -34,7 +34,7 @@ pub(crate) struct NormalizedZoneFile {
 }
 
 /// `origin` is the file's initial origin. Every edit stays on its line, so line numbers are unchanged.
-pub(crate) fn normalize_zone_file(
+pub fn normalize_zone_file(
     source: &Arc<SourceFile>,
     zone: &Name,
     origin: &Name,
@@ -78,7 +78,7 @@ pub(crate) fn normalize_zone_file(
 }
 
 /// Formats bytes as a quoted and escaped zone file string.
-pub(crate) fn quote_character_string(bytes: &[u8]) -> String {
+pub fn quote_character_string(bytes: &[u8]) -> String {
     let escaped = bytes.iter().map(|byte| match byte {
         b'"' | b'\\' => format!("\\{}", char::from(*byte)),
         b' '..=b'~' => char::from(*byte).to_string(),

@@ -4,7 +4,7 @@
 pub(super) const TTL_SECS_MAX: u32 = 0x7fff_ffff;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ParseTtlError {
+pub enum ParseTtlError {
     /// The digits are missing, or a unit is not one of `w d h m s`.
     Malformed,
     /// The value exceeds 2^32 - 1 seconds.
@@ -15,7 +15,7 @@ pub(crate) enum ParseTtlError {
 /// `w d h m s`.
 ///
 /// A trailing number without a unit counts as seconds, as in BIND.
-pub(crate) fn parse_seconds(text: &str) -> Result<u32, ParseTtlError> {
+pub fn parse_seconds(text: &str) -> Result<u32, ParseTtlError> {
     let mut sum: u64 = 0;
     let mut number: Option<u64> = None;
     for byte in text.bytes() {

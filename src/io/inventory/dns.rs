@@ -15,7 +15,7 @@ use hickory_resolver::proto::rr::{self, RData, RecordType};
 use tokio::task::JoinSet;
 
 use crate::probe::resolve::{TCP_QUERY_TIMEOUT, build_tcp_resolvers};
-use steerdns_config::import::target_groups::TargetList;
+use steerdns_config::foreign::target_groups::TargetList;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::node_list::InventoryEntry;

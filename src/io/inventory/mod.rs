@@ -14,7 +14,7 @@ mod http;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use steerdns_config::import::target_groups::{TargetList, TargetListSyntax, parse_target_groups};
+use steerdns_config::foreign::target_groups::{TargetList, TargetListSyntax, parse_target_groups};
 use steerdns_core::topology::discovery::{DiscoverySource, NodeDiscovery};
 
 /// The time limit for one fetch, including name resolution and parsing.

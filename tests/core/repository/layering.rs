@@ -44,7 +44,6 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["fleet"],
         ],
     ),
-    ("config", &[&[""], &["import"]]),
     (
         "io",
         &[
@@ -101,10 +100,10 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rpds", &["core/authority/dynamic", "core/dns/dynamic"]),
     ("rtrb", &["core/authority/answer"]),
     ("rustls", &["core/base/tls_client", "io/fleet", "io/notifier", "io/probe", "net"]),
-    ("saphyr_parser", &["config/import"]),
+    ("saphyr_parser", &["config/foreign"]),
     ("tar", &["io/load", "server/backup"]),
     ("tracing_subscriber", &["io/logs"]),
-    ("url", &["config/import", "io/inventory", "io/probe"]),
+    ("url", &["import", "io/inventory", "io/probe"]),
     ("webpki", &["core/base/tls_client", "io/fleet"]),
 ];
 

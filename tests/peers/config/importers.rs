@@ -18,10 +18,10 @@ use maxminddb_writer::Database;
 use maxminddb_writer::paths::IpAddrWithMask;
 use serde_json::json;
 use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns_config::import::{ImportFormat, ImportOptions, import_config};
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::Country;
+use steerdns_import::{ImportFormat, ImportOptions, import_config};
 use steerdns_io::load::disk::local_file_system;
 use tempfile::TempDir;
 

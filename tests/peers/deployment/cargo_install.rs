@@ -14,8 +14,8 @@ use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::server_process::TEST_TIMEOUT;
 
 const MANIFEST_DIR: &str = env!("CARGO_MANIFEST_DIR");
-const INTERNAL_CRATES: [&str; 5] =
-    ["steerdns-config", "steerdns-core", "steerdns-io", "steerdns-net", "steerdns-server"];
+const INTERNAL_CRATES: [&str; 6] =
+    ["steerdns-config", "steerdns-core", "steerdns-import", "steerdns-io", "steerdns-net", "steerdns-server"];
 
 /// Runs cargo in `directory`, and panics with its output if it fails.
 fn run_cargo(directory: &Path, args: &[&str]) {

@@ -7,7 +7,7 @@ use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use serde_json::{Value as Json, json};
 use steerdns_config::diagnostic::Diagnostic;
-use steerdns_config::import::{ImportFormat, ImportOutput};
+use steerdns_import::{ImportFormat, ImportOutput};
 
 use super::import_in_memory;
 

@@ -1,7 +1,7 @@
 //! Tests imports of CDN, load balancer and other external names. They become clusters with a `target`, and
 //! their weights become shares.
 
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::{
     CLIENT_AU, CLIENT_DE, CLIENT_GB, CLIENT_JP, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares,

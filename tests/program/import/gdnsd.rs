@@ -1,6 +1,6 @@
 //! Tests imports from gdnsd, with a configuration that has grown over years.
 
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::{
     CLIENT_BR, CLIENT_DE, CLIENT_JP, CLIENT_MY, CLIENT_TR, CLIENT_US, answer_shares, assert_answers,

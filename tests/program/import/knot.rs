@@ -1,6 +1,6 @@
 //! Tests imports from Knot DNS: geographic CNAMEs, repeated items, and secondary zones.
 
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::{
     CLIENT_BR, CLIENT_DE, CLIENT_JP, CLIENT_MY, CLIENT_US, answer_shares, assert_answers, import_and_serve,

@@ -1,6 +1,6 @@
 //! Tests imports from octoDNS: records and file layouts.
 
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::{
     CLIENT_DE, CLIENT_MY, CLIENT_US, assert_answers, generated_file, import_and_serve, import_in_memory,

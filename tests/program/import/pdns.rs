@@ -1,6 +1,6 @@
 //! Tests imports from PowerDNS: how LUA records and the geoip backend answer clients around the world.
 
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::{
     CLIENT_AU, CLIENT_DE, CLIENT_GB, CLIENT_IR, CLIENT_JP, CLIENT_MY, CLIENT_US, CLIENT_ZA, assert_answers,

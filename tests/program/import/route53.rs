@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::{
     CLIENT_DE, CLIENT_GB, CLIENT_MY, CLIENT_US, IMPORT_CASES, answer_shares, assert_answers, find_omissions,

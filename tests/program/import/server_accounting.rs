@@ -2,7 +2,7 @@
 //! it is added, and that they report none of the settings that they convert or do not need.
 
 use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
-use steerdns_config::import::ImportFormat;
+use steerdns_import::ImportFormat;
 
 use super::accounting::{SourceAddition, assert_additions_are_reported, line_additions};
 use super::{ZONE_HEADER, import_in_memory};

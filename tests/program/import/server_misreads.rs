@@ -2,7 +2,7 @@
 //! original server.
 
 use steerdns_config::diagnostic::Diagnostic;
-use steerdns_config::import::{ImportFormat, ImportOutput};
+use steerdns_import::{ImportFormat, ImportOutput};
 
 use super::{
     CLIENT_DE, CLIENT_US, ZONE_HEADER, assert_answers, assert_contains_all, generated_file, import_in_memory,

@@ -1,6 +1,6 @@
 //! Tests the summary at the end of an import, and the GeoIP setting that every import writes.
 
-use steerdns_config::import::summary::ImportSummary;
+use steerdns_import::summary::ImportSummary;
 
 use super::*;
 

@@ -13,8 +13,8 @@ use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::ports::{free_port, shut_down_listener};
 use crate::support::programs::{ChildProcess, are_installed};
 use crate::support::sim_server::SimServer;
-use steerdns_config::import::ImportFormat;
 use steerdns_core::authority::answer::worker::Worker;
+use steerdns_import::ImportFormat;
 
 /// The nodes of the pools `a`, `b` and `c`.
 const NODES: [&str; 5] = ["a1", "a2", "a3", "b1", "c1"];

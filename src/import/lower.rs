@@ -1,0 +1,390 @@
+//! Lowers the import model to the output configuration: unique keys, locations, checks that detect failures
+//! within one TTL, and deduplicated policies.
+
+use std::collections::{BTreeSet, HashSet};
+use std::path::PathBuf;
+
+use super::answer_differences::{choose_answer_count, choose_ipv6_setting, ensure_all_clients_answered};
+use super::checks::{OutputCheck, OutputChecks};
+use super::external_targets::{provider_name, split_sites_by_target};
+use super::format_truncated_list;
+use super::guess_location::{LocationGuess, guess_site_location};
+use super::merge::MAX_RULES;
+use super::model::{ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
+use super::simplify::simplify_service;
+use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::location_table::LocationTable;
+
+const MAX_ANSWERS: usize = 64;
+const MAX_TTL_SECS: u32 = 86_400;
+/// The maximum key length in bytes. Keys are also DNS labels, and need space for a suffix that makes them
+/// unique.
+const MAX_KEY_LEN: usize = 48;
+
+/// The contents of the generated files, which `emit` and `zonefile` render.
+pub(super) struct OutputConfig {
+    pub(super) checks: Vec<OutputCheck>,
+    pub(super) clusters: Vec<OutputCluster>,
+    pub(super) policies: Vec<OutputPolicy>,
+    policy_keys: HashSet<String>,
+    /// Each zone with its services.
+    pub(super) zones: Vec<(ImportedZone, Vec<OutputService>)>,
+    pub(super) databases: Vec<(PathBuf, bool)>,
+}
+
+/// A `[cluster.…]` table.
+pub(super) struct OutputCluster {
+    pub(super) key: String,
+    /// The region name that the rules of a shared policy use for this cluster.
+    pub(super) region: Option<String>,
+    /// `None` if the cluster is an external target and the source gives no location.
+    pub(super) location: Option<GeoPoint>,
+    /// The comment after `place`: the city, or the basis of the guess.
+    pub(super) location_comment: String,
+    pub(super) check: Option<String>,
+    pub(super) min_nodes: usize,
+    pub(super) nodes: Vec<ImportedNode>,
+    /// The site that the cluster was created from. Sites for which `is_same_cluster` holds share one cluster.
+    site: ImportedSite,
+    /// The first label of the cluster's service, used to distinguish clusters with the same name.
+    service_label: String,
+    is_guessed: bool,
+}
+
+impl OutputCluster {
+    /// Returns the source's name for this cluster, or an empty string if it has none.
+    pub(super) fn site_name(&self) -> &str {
+        &self.site.name
+    }
+
+    pub(super) fn target(&self) -> Option<&Name> {
+        self.site.target()
+    }
+}
+
+/// A `[policy.…]` table.
+#[derive(PartialEq)]
+pub(super) struct OutputPolicy {
+    pub(super) key: String,
+    /// Indexes of the policy's clusters.
+    pub(super) clusters: Vec<usize>,
+    pub(super) rules: Vec<OutputRule>,
+    pub(super) ecs: bool,
+    /// Whether the rules name regions, because each service that uses the policy has its own clusters.
+    pub(super) is_shared: bool,
+}
+
+/// A `[[policy.….rule]]` table.
+#[derive(PartialEq)]
+pub(super) struct OutputRule {
+    pub(super) clients: ClientMatch,
+    /// Whether clients get no other clusters: `only` instead of `prefer`.
+    pub(super) is_exclusive: bool,
+    /// Cluster indexes in failover tiers. Within a tier, the nearest cluster comes first.
+    pub(super) clusters: Vec<Vec<usize>>,
+    /// The clusters that split the clients, each with its share in tenths of a percent.
+    pub(super) share: Vec<(usize, u16)>,
+}
+
+/// A `[service.…]` table.
+pub(super) struct OutputService {
+    pub(super) owner: Name,
+    /// The index of the service's policy.
+    pub(super) policy: usize,
+    /// The service's own clusters, if its policy is shared.
+    pub(super) clusters: Option<Vec<usize>>,
+    pub(super) check: Option<String>,
+    pub(super) ttl_secs: u32,
+    /// The number of addresses in an answer. 0 if all clusters of the service are external targets.
+    pub(super) answers: usize,
+    /// The `ipv6` setting, which applies if only some clusters have IPv6. `None` if all or none have it.
+    pub(super) ipv6: Option<&'static str>,
+}
+
+/// Addresses without a health check get a TCP check on `default_port`.
+pub(super) fn lower_model(
+    mut model: ImportModel,
+    default_port: u16,
+    locations: &LocationTable,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> OutputConfig {
+    for service in model.zones.iter_mut().flat_map(|zone| &mut zone.services) {
+        apply_service_limits(service, diagnostics);
+        ensure_all_clients_answered(service, diagnostics);
+        split_sites_by_target(service, diagnostics);
+        simplify_service(service);
+    }
+    let services: Vec<&ImportedService> = model.zones.iter().flat_map(|zone| &zone.services).collect();
+    let checks = OutputChecks::from_services(&services, default_port, diagnostics);
+    let mut config = OutputConfig {
+        checks: Vec::new(),
+        clusters: Vec::new(),
+        policies: Vec::new(),
+        policy_keys: HashSet::new(),
+        zones: Vec::new(),
+        databases: model.databases,
+    };
+    let mut first_span: Option<SourceSpan> = None;
+    for mut zone in model.zones {
+        let services = std::mem::take(&mut zone.services);
+        first_span = first_span.or_else(|| services.first().map(|service| service.span.clone()));
+        let output_services = services.iter().filter(|service| !service.sites.is_empty());
+        let output_services = output_services
+            .map(|service| config.add_service(service, &checks, locations, diagnostics))
+            .collect();
+        config.zones.push((zone, output_services));
+    }
+    config.checks = checks.into_list();
+    config.make_cluster_keys_unique();
+    if let Some(span) = first_span {
+        config.warn_guessed_locations(span, diagnostics);
+    }
+    config
+}
+
+impl OutputConfig {
+    /// Adds the service's clusters and policy, reusing equal ones.
+    fn add_service(
+        &mut self,
+        service: &ImportedService,
+        checks: &OutputChecks,
+        locations: &LocationTable,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> OutputService {
+        let keys: Vec<String> = service.sites.iter().map(|site| checks.key_for_site(site)).collect();
+        let check = keys.first().filter(|first| keys.iter().all(|key| key == *first)).cloned();
+        let clusters = (0..).zip(&keys).map(|(index, key)| {
+            let cluster_check = check.is_none().then_some(key);
+            self.find_or_add_cluster(service, index, cluster_check, locations)
+        });
+        let clusters: Vec<usize> = clusters.collect();
+        let unique_clusters = dedup_in_order(clusters.iter().copied());
+        let ipv6 = choose_ipv6_setting(service, diagnostics);
+        let has = |family| service.sites.iter().any(|site| site.has_family(family));
+        let families = IpFamily::ALL.into_iter().filter(|family| has(*family));
+        let families: Vec<IpFamily> =
+            families.filter(|family| *family == IpFamily::V4 || ipv6 != Some("off")).collect();
+        let rules = if unique_clusters.len() == 1 { &[][..] } else { &service.rules };
+        let convert_rule = |rule: &ImportedRule| {
+            let mut seen = BTreeSet::new();
+            let groups = rule.tiers.iter().map(|group| {
+                group.iter().map(|site| clusters[*site]).filter(|cluster| seen.insert(*cluster)).collect()
+            });
+            let groups: Vec<Vec<usize>> = groups.collect();
+            // Only its operator knows whether an external target has IPv6.
+            let has = |site: &ImportedSite, family| site.target().is_some() || site.has_family(family);
+            let serves_family = |family| rule.site_indexes().any(|site| has(&service.sites[site], family));
+            let is_exclusive =
+                seen.len() < unique_clusters.len() && families.iter().all(|family| serves_family(*family));
+            let share = rule.shares.iter().map(|(site, part)| (clusters[*site], *part)).collect();
+            let clusters = groups.into_iter().filter(|group| !group.is_empty()).collect();
+            OutputRule { clients: rule.clients.clone(), is_exclusive, clusters, share }
+        };
+        let mut rules: Vec<OutputRule> = rules.iter().map(convert_rule).collect();
+        // A final catch-all rule for the nearest of all clusters is the default, so it is omitted.
+        rules.pop_if(|last| {
+            last.clients == ClientMatch::default() && last.clusters[0].len() == unique_clusters.len()
+        });
+        let policy = OutputPolicy {
+            key: String::new(),
+            rules,
+            ecs: service.ecs,
+            is_shared: false,
+            clusters: unique_clusters,
+        };
+        let same = self.policies.iter().position(|other| {
+            (&other.clusters, &other.rules, other.ecs) == (&policy.clusters, &policy.rules, policy.ecs)
+        });
+        let policy = same.unwrap_or_else(|| {
+            let key = unique_key(&sanitize_key(&service.policy_name, "steered"), |key| {
+                self.policy_keys.contains(key)
+            });
+            self.policy_keys.insert(key.clone());
+            self.policies.push(OutputPolicy { key, ..policy });
+            self.policies.len() - 1
+        });
+        OutputService {
+            owner: service.owner.clone(),
+            policy,
+            clusters: None,
+            check,
+            ttl_secs: service.ttl_secs,
+            answers: match service.sites.iter().all(|site| site.target().is_some()) {
+                true => 0,
+                false => choose_answer_count(service, diagnostics).clamp(1, MAX_ANSWERS),
+            },
+            ipv6,
+        }
+    }
+
+    /// `check` names the cluster's own health check, if it has one.
+    fn find_or_add_cluster(
+        &mut self,
+        service: &ImportedService,
+        site_index: usize,
+        check: Option<&String>,
+        locations: &LocationTable,
+    ) -> usize {
+        let site = &service.sites[site_index];
+        let same = self.clusters.iter().position(|cluster| {
+            let has_compatible_check =
+                check.is_none() || cluster.check.is_none() || cluster.check.as_ref() == check;
+            has_compatible_check && is_same_cluster(&cluster.site, site)
+        });
+        if let Some(same) = same {
+            let existing = &mut self.clusters[same];
+            existing.check = existing.check.take().or_else(|| check.cloned());
+            // A target that several sites point to is named after its provider instead of any one site.
+            if let Some(target) = site.target().filter(|_| existing.site.name != site.name) {
+                existing.key = sanitize_key(&provider_name(target), "site");
+            }
+            return same;
+        }
+        let LocationGuess { location, comment, default_name, is_guessed } =
+            guess_site_location(service, site_index, locations);
+        let service_name = service.owner.to_string();
+        self.clusters.push(OutputCluster {
+            key: sanitize_key(if site.name.is_empty() { &default_name } else { &site.name }, "site"),
+            region: None,
+            location,
+            location_comment: comment,
+            check: check.cloned(),
+            min_nodes: site.min_nodes,
+            nodes: assign_node_keys(&site.nodes),
+            site: site.clone(),
+            service_label: sanitize_key(service_name.split('.').next().unwrap_or_default(), "apex"),
+            is_guessed: is_guessed && is_selected_by_distance(service, site_index),
+        });
+        self.clusters.len() - 1
+    }
+
+    /// Appends the label of each cluster's service to a shared name, and a number if needed.
+    fn make_cluster_keys_unique(&mut self) {
+        let wanted: Vec<String> = self.clusters.iter().map(|cluster| cluster.key.clone()).collect();
+        let mut taken: BTreeSet<String> = BTreeSet::new();
+        for cluster in &mut self.clusters {
+            let is_unique = wanted.iter().filter(|other| **other == cluster.key).count() == 1;
+            let is_unique = is_unique || cluster.key == cluster.service_label;
+            let key = if is_unique {
+                cluster.key.clone()
+            } else {
+                format!("{}-{}", cluster.key, cluster.service_label)
+            };
+            cluster.key = unique_key(&key, |key| taken.contains(key));
+            taken.insert(cluster.key.clone());
+        }
+    }
+
+    /// Adds one warning that lists the clusters whose location was guessed, if there are any.
+    fn warn_guessed_locations(&self, span: SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
+        let guessed: Vec<&str> =
+            self.clusters.iter().filter(|cluster| cluster.is_guessed).map(|cluster| &*cluster.key).collect();
+        if guessed.is_empty() {
+            return;
+        }
+        let message = format!(
+            "guessed the location of {} because the source configuration has no coordinates",
+            format_truncated_list(guessed)
+        );
+        diagnostics
+            .push(Diagnostic::warning(span, message).with_hint("review each `place` in zones/clusters.toml"));
+    }
+}
+
+/// Clamps the TTL. Warns if that changes it, or if the service lost rules because it had too many.
+fn apply_service_limits(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
+    let (owner, span) = (&service.owner, &service.span);
+    if service.sites.iter().any(|site| site.has_dropped_rules) {
+        let message = format!("`{owner}` has more than {MAX_RULES} routing rules");
+        let hint = format!(
+            "only the first {MAX_RULES} rules and the default rule are imported; add the others to \
+             zones/clusters.toml, where one rule can list many locations or networks"
+        );
+        diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint).omitting(1));
+    }
+    let ttl_secs = service.ttl_secs.clamp(1, MAX_TTL_SECS);
+    if ttl_secs != service.ttl_secs {
+        let message = format!(
+            "`{owner}` has a TTL of {}s, but the TTL of a service must be from 1s to {MAX_TTL_SECS}s",
+            service.ttl_secs
+        );
+        let hint = format!("the service is imported with a TTL of {ttl_secs}s");
+        diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+    }
+    service.ttl_secs = ttl_secs;
+}
+
+/// Returns whether any client chooses between this site and another by distance, so that its location
+/// matters.
+fn is_selected_by_distance(service: &ImportedService, site_index: usize) -> bool {
+    let mut groups = service.rules.iter().flat_map(|rule| &rule.tiers);
+    match service.rules.is_empty() {
+        true => service.sites.len() > 1,
+        false => groups.any(|group| group.len() > 1 && group.contains(&site_index)),
+    }
+}
+
+fn dedup_in_order(clusters: impl Iterator<Item = usize>) -> Vec<usize> {
+    let mut seen = BTreeSet::new();
+    clusters.filter(|cluster| seen.insert(*cluster)).collect()
+}
+
+/// True if they have the same location, and either the same name, nodes and `min_nodes`, or the same target
+/// and override.
+fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
+    if let (Some(name), [node], [other_node]) = (site.target(), &site.nodes[..], &other.nodes[..]) {
+        return other.target() == Some(name)
+            && site.location == other.location
+            && node.override_state == other_node.override_state;
+    }
+    let is_similar = site.name == other.name
+        && site.location == other.location
+        && site.min_nodes == other.min_nodes
+        && site.nodes.len() == other.nodes.len();
+    let nodes = |site: &ImportedSite| -> BTreeSet<_> {
+        site.nodes
+            .iter()
+            .map(|node| (node.addresses.clone(), node.weight, node.override_state.clone()))
+            .collect()
+    };
+    // Most sites differ in their first address, which avoids building the sets.
+    let first = site.nodes.first().and_then(|node| node.addresses.first());
+    let has_first_address =
+        || other.nodes.iter().flat_map(|node| &node.addresses).any(|address| Some(address) == first);
+    is_similar && has_first_address() && nodes(site) == nodes(other)
+}
+
+/// Returns copies of `nodes`, renamed so that each name is unique and valid as a node key in clusters.toml.
+fn assign_node_keys(nodes: &[ImportedNode]) -> Vec<ImportedNode> {
+    let mut taken = BTreeSet::new();
+    let nodes = nodes.iter().map(|node| {
+        let name = sanitize_key(&node.name, "node");
+        let name = if name.bytes().all(|byte| byte.is_ascii_digit()) { format!("node-{name}") } else { name };
+        let name = unique_key(&name, |key| taken.contains(key));
+        taken.insert(name.clone());
+        ImportedNode { name, ..node.clone() }
+    });
+    nodes.collect()
+}
+
+/// Converts `text` to a key of lowercase letters, digits and hyphens. Returns `default` if nothing remains.
+pub(super) fn sanitize_key(text: &str, default: &str) -> String {
+    let sanitized =
+        text.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' });
+    let sanitized: String = sanitized.take(MAX_KEY_LEN).collect();
+    let parts: Vec<&str> = sanitized.split('-').filter(|part| !part.is_empty()).collect();
+    if parts.is_empty() { default.into() } else { parts.join("-") }
+}
+
+/// Returns `key`, with a number appended if it is already taken.
+pub(super) fn unique_key(key: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let numbered = (2..).map(|number: u32| format!("{key}-{number}"));
+    std::iter::once(key.to_owned())
+        .chain(numbered)
+        .find(|key| !is_taken(key))
+        .expect("cannot generate a unique key for the imported configuration: no numeric suffix is available")
+}
