@@ -14,7 +14,7 @@
 //! # Crates
 //!
 //! Each directory of `src` except `cli` is a crate. Imports point only to earlier rows of this table, and
-//! `tests/core/repository/layering.rs` checks the same within a crate.
+//! `tests/core/repository/layering.rs` checks the same within a crate and within `cli`.
 //!
 //! | directory | contents |
 //! | --- | --- |
@@ -31,7 +31,7 @@
 //! | `net` | DNS transports: UDP, XDP, TCP, TLS, HTTPS and QUIC |
 //! | `io` | all other I/O: probes, file loading, the state directory, the admin API and dashboard, notifications, fleet gossip, Git, logs |
 //! | `server` | starts the threads and tasks, and connects them |
-//! | [`cli`] | the commands |
+//! | [`cli`] | the commands, and in `support` what they share |
 //!
 //! `core`, `config` and `import` use no sockets and no clock: time, bytes and randomness are arguments. Their tests run
 //! in virtual time.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::live_notes::LiveNotes;
-use crate::cli::monitor::status_text::answer_counts;
 use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::status_text::answer_counts;
 use steerdns_core::observability::status::ServerStatus;
 
 /// How many queries a server has steered to each cluster, by cluster name.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::delegation::check_delegations;
 use super::stored_nodes::StoredNodes;
+use crate::cli::support::output::DiagnosticFormatArg;
 use crate::cli::{ConfigArgs, print_stdout};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
@@ -62,30 +63,6 @@ impl StrictLevel {
             None => Severity::Error,
             Some(StrictLevel::Warnings) => Severity::Warning,
             Some(StrictLevel::New) => Severity::Note,
-        }
-    }
-}
-
-/// The output format for diagnostics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum DiagnosticFormatArg {
-    /// Human-readable, with source excerpts (alias: `text`)
-    #[value(alias = "text")]
-    Full,
-    /// One line per diagnostic, for editors
-    Short,
-    /// One JSON object per line
-    Json,
-}
-
-impl DiagnosticFormatArg {
-    /// The full format is colored on a terminal.
-    pub(crate) fn to_render_format(self, is_terminal: bool) -> render::DiagnosticFormat {
-        match self {
-            DiagnosticFormatArg::Full if is_terminal => render::DiagnosticFormat::Colored,
-            DiagnosticFormatArg::Full => render::DiagnosticFormat::Full,
-            DiagnosticFormatArg::Short => render::DiagnosticFormat::Short,
-            DiagnosticFormatArg::Json => render::DiagnosticFormat::Json,
         }
     }
 }

@@ -11,12 +11,13 @@ use serde_json::json;
 
 use super::answer_weights::AnswerWeights;
 use super::git_revision::GitRevision;
+use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use super::live_notes::LiveNotes;
 use super::live_server::LiveServer;
 use super::simulation::{SimulatedFailure, SimulationBaseline};
 use super::stored_nodes::StoredNodes;
-use crate::cli::drill::{FailureDomain, ImpactFormat, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::output::ImpactFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::{FileSystem, parent_directory};

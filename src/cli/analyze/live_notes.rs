@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::cli::drill::ImpactFormat;
 use crate::cli::print_stdout;
+use crate::cli::support::output::ImpactFormat;
 use steerdns_core::authority::publisher::live_state::OmittedState;
 use steerdns_core::authority::snapshot::{ClusterPools, Snapshot};
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};

@@ -6,6 +6,7 @@ pub(crate) mod delegation;
 pub(crate) mod diff;
 pub(crate) mod explain;
 pub(crate) mod git_revision;
+pub(crate) mod impact_args;
 pub(crate) mod learn;
 pub(crate) mod live_notes;
 pub(crate) mod live_server;

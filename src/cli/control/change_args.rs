@@ -4,8 +4,9 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
-use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlError, extract_outcome};
+use crate::cli::support::offline_change::login_name;
+use crate::cli::support::output::OutputFormat;
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_io::admin::requests::to_query_string;
 
@@ -71,10 +72,4 @@ impl ChangeArgs {
     pub(super) fn print_message(&self, message: &str) {
         self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
     }
-}
-
-/// Returns the name of the logged-in user, even under `sudo`, or an empty string if it is unknown.
-pub(crate) fn login_name() -> String {
-    let mut names = ["SUDO_USER", "USER", "LOGNAME"].into_iter().filter_map(|name| std::env::var(name).ok());
-    names.find(|name| !name.is_empty()).unwrap_or_default()
 }

@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::drain_wait::{AwaitedOverride, BrowserCaches, wait_until_safe_to_stop};
-use super::overrides::{SetOverrideArgs, format_override};
+use super::overrides::SetOverrideArgs;
 use crate::cli::support::control_client::{ControlClient, parse_reply};
+use crate::cli::support::status_text::format_override;
 use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::parse_duration;
 use steerdns_core::health::overrides::NodeSelector;

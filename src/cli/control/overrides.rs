@@ -9,11 +9,9 @@ use serde_json::Value;
 
 use super::change_args::ChangeArgs;
 use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply};
-use crate::cli::support::table::format_age;
+use crate::cli::support::status_text::{format_override, scheduled_start};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
-use steerdns_core::base::text::format_time_span;
-use steerdns_core::observability::alert::text::message::humanize_rfc3339;
 use steerdns_core::observability::status::OverrideStatus;
 use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
 
@@ -180,40 +178,6 @@ impl ListOverridesArgs {
             OverridesFormat::Toml => export_as_toml(&overrides),
         })
     }
-}
-
-pub(crate) fn format_override(entry: &OverrideStatus) -> String {
-    let end = match (scheduled_start(entry), entry.ends_in_s) {
-        (Some((starts_in_secs, _)), Some(seconds)) => {
-            format!("for {}", format_age(seconds.saturating_sub(starts_in_secs)))
-        }
-        (None, Some(seconds)) => format!("expires in {}", format_age(seconds)),
-        (_, None) => "until cleared".into(),
-    };
-    let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
-        format!("starts at {start_time} (in {}), ", format_time_span(Duration::from_secs(starts_in_secs)))
-    });
-    let nodes = match entry.nodes.len() {
-        1 => "1 node".into(),
-        count => format!("{count} nodes"),
-    };
-    let OverrideStatus { target, verdict, who, why, .. } = entry;
-    let unsaved_note =
-        if entry.is_persisted { "" } else { " (not yet saved to disk; a restart would discard it)" };
-    let scope = if entry.fleet { ", fleet-wide" } else { "" };
-    let progress = entry
-        .progress
-        .as_ref()
-        .map_or_else(String::new, |progress| format!(" ({})", progress.describe(format_age)));
-    format!(
-        "{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{progress}{unsaved_note}\n"
-    )
-}
-
-/// Returns the seconds until the override starts and its formatted start time, or `None` if it is not
-/// scheduled for later.
-fn scheduled_start(entry: &OverrideStatus) -> Option<(u64, String)> {
-    Some((entry.begins_in_s?, humanize_rfc3339(entry.begins.as_deref()?)))
 }
 
 /// Formats overrides as clusters.toml keys, newest first.

@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use super::change_args::login_name;
-use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::control_client::{ControlClient, ControlError, extract_outcome, parse_reply};
+use crate::cli::support::offline_change::login_name;
+use crate::cli::support::output::OutputFormat;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_core::authority::dynamic::DynamicZones;

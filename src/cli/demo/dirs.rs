@@ -1,24 +1,21 @@
-//! Manages the directories of running demos, so that commands in other terminals can find them.
-//!
-//! ```text
-//! /tmp/steerdns-demo-1000/     one directory for each user ID, accessible only to that user
-//!   1/steerdns.toml            the first demo's `--config`, with zones/ and geoip/ next to it
-//!   1/state/control.sock       that demo's control socket
-//! ```
+//! Creates and removes the [directory](crate::cli::support::running_demos) of a demo.
 #![allow(clippy::disallowed_methods)] // I/O layer: writes the demo's files.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use super::learn::{self, CARRIER_GEOFEED};
+use crate::cli::support::running_demos::{
+    EXAMPLE_CONFIG, demo_config_path, demo_root, demo_state_dir, is_private_dir, list_demo_dirs,
+};
 use steerdns_io::admin::control;
 
 /// The example configuration that ships in the repository.
 const EXAMPLE_FILES: [(&str, &str); 5] = [
-    ("steerdns.toml", include_str!("../../../steerdns.toml")),
+    EXAMPLE_CONFIG,
     ("zones/clusters.toml", include_str!("../../../zones/clusters.toml")),
     ("zones/live.example.com.toml", include_str!("../../../zones/live.example.com.toml")),
     ("zones/live.example.com.zone", include_str!("../../../zones/live.example.com.zone")),
@@ -76,7 +73,7 @@ impl DemoDir {
             let inserted = INSERTIONS.iter().find(|(file, ..)| *file == name);
             let (_, anchor, inserted) = inserted.copied().unwrap_or_default();
             let text = text.replacen(anchor, &[anchor, inserted].concat(), 1);
-            let appended = if name == EXAMPLE_FILES[0].0 { EXTRA_CONFIG } else { "" };
+            let appended = if name == EXAMPLE_CONFIG.0 { EXTRA_CONFIG } else { "" };
             let created = path.parent().map_or(Ok(()), fs::create_dir_all);
             created.and_then(|()| fs::write(&path, text + appended)).map_err(write_error)?;
         }
@@ -94,56 +91,9 @@ impl Drop for DemoDir {
     }
 }
 
-/// Returns the steerdns.toml of each demo that this user is running, ordered by directory number.
-pub(crate) fn running_demo_configs() -> Vec<PathBuf> {
-    let root = demo_root();
-    // In a directory that other users can write to, the server could be theirs.
-    let dirs = if is_private_dir(&root) { list_demo_dirs(&root) } else { Vec::new() };
-    dirs.iter()
-        .filter(|dir| control::is_server_reachable(&demo_state_dir(dir)))
-        .map(|dir| demo_config_path(dir))
-        .collect()
-}
-
-/// Returns whether `config` is the unmodified example steerdns.toml, as in a checkout of the repository.
-pub(crate) fn is_example_config(config: &Path) -> bool {
-    fs::read(config).is_ok_and(|bytes| bytes == EXAMPLE_FILES[0].1.as_bytes())
-}
-
-fn demo_root() -> PathBuf {
-    std::env::temp_dir().join(format!("steerdns-demo-{}", rustix::process::geteuid().as_raw()))
-}
-
-/// Returns whether `directory` is a real directory, not a symlink, that only this user can access.
-fn is_private_dir(directory: &Path) -> bool {
-    fs::symlink_metadata(directory).is_ok_and(|metadata| {
-        metadata.is_dir()
-            && metadata.uid() == rustix::process::geteuid().as_raw()
-            && metadata.mode() & 0o077 == 0
-    })
-}
-
-/// Returns the numbered subdirectories of `root`, in order.
-fn list_demo_dirs(root: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(root).into_iter().flatten().flatten();
-    let mut dirs: Vec<(u32, PathBuf)> =
-        entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path()))).collect();
-    dirs.sort();
-    dirs.into_iter().map(|(_, dir)| dir).collect()
-}
-
 /// Returns whether a demo's control socket exists but nothing listens on it. A demo that is still starting
 /// has no socket yet.
 fn has_crashed(dir: &Path) -> bool {
     let connected = UnixStream::connect(control::socket_path(&demo_state_dir(dir)));
     connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-}
-
-fn demo_config_path(dir: &Path) -> PathBuf {
-    dir.join(EXAMPLE_FILES[0].0)
-}
-
-/// Returns a demo's state directory, as set in the example steerdns.toml.
-fn demo_state_dir(dir: &Path) -> PathBuf {
-    dir.join("state")
 }

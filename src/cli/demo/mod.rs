@@ -23,6 +23,7 @@ use self::dirs::DemoDir;
 use self::mock_cluster::{MockNodeKey, MockNodeSet};
 use self::mock_node::MockNodeState;
 use super::{print_stdout, report_failure};
+use crate::cli::support::running_demos::running_demo_configs;
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::admin::AdminConfig;
@@ -62,7 +63,7 @@ impl DemoArgs {
     pub(super) fn run(self) -> ExitCode {
         // Warnings would clutter the prompt. RUST_LOG turns them back on.
         let _logs = LogHandle::init(LogLevel::Error, LogFormat::Auto);
-        let is_first = dirs::running_demo_configs().is_empty();
+        let is_first = running_demo_configs().is_empty();
         let demo_dir = match DemoDir::create() {
             Ok(demo_dir) => demo_dir,
             Err(message) => return report_failure(message),

@@ -8,19 +8,20 @@ pub(crate) mod scheduled;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use serde_json::json;
 
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
-use super::analyze::answer_weights::AnswerWeights;
-use super::analyze::live_notes::LiveNotes;
-use super::analyze::live_server::LiveServer;
-use super::analyze::simulation::{FailureSimulator, SimulationBaseline};
-use super::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
-use super::support::control_client::ControlClient;
 use super::{print_stdout, report_failure};
+use crate::cli::analyze::answer_weights::AnswerWeights;
+use crate::cli::analyze::impact_args::{FailureDomain, check_moved_limit, parse_percent};
+use crate::cli::analyze::live_notes::LiveNotes;
+use crate::cli::analyze::live_server::LiveServer;
+use crate::cli::analyze::simulation::{FailureSimulator, SimulationBaseline};
+use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
+use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::output::{EXIT_USAGE, ImpactFormat};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
@@ -80,66 +81,9 @@ pub(super) struct DrillArgs {
     server: ControlClient,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-pub(crate) enum ImpactFormat {
-    /// Plain text
-    Text,
-    /// JSON
-    Json,
-    /// Markdown, for tickets and pull requests
-    Markdown,
-}
-
-/// Kinds of single failures.
-#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-pub(super) enum FailureDomain {
-    Node,
-    Cluster,
-    Region,
-}
-
-impl FailureDomain {
-    pub(super) const ALL: [FailureDomain; 3] =
-        [FailureDomain::Node, FailureDomain::Cluster, FailureDomain::Region];
-
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            FailureDomain::Node => "node",
-            FailureDomain::Cluster => "cluster",
-            FailureDomain::Region => "region",
-        }
-    }
-
-    pub(super) fn selectors(self, inventory: &Inventory) -> Vec<NodeSelector> {
-        let clusters = &inventory.clusters;
-        let keys: Vec<String> = match self {
-            FailureDomain::Cluster => clusters.iter().map(|cluster| cluster.key.to_string()).collect(),
-            FailureDomain::Region => {
-                let regions: BTreeSet<_> =
-                    clusters.iter().filter_map(|cluster| cluster.region.as_ref()).collect();
-                regions.into_iter().map(|region| format!("region:{region}")).collect()
-            }
-            FailureDomain::Node => {
-                let nodes = |cluster: &steerdns_core::topology::cluster::Cluster| {
-                    let key = Arc::clone(&cluster.key);
-                    cluster.nodes.iter().map(move |node| format!("{key}/{}", node.key)).collect::<Vec<_>>()
-                };
-                clusters.iter().flat_map(nodes).collect()
-            }
-        };
-        keys.iter().filter_map(|key| NodeSelector::parse(key).ok()).collect()
-    }
-}
-
-/// The tolerance for rounding errors in sums of many shares.
-pub(super) const ROUNDING_TOLERANCE: f64 = 1e-9;
-
 /// The note on a simulation that does not start from a running server's state.
 const OFFLINE_NOTE: &str =
     "This simulation ignores current outages and runtime overrides; use `--live` to include them.";
-
-/// The exit status for a usage error.
-pub(super) const EXIT_USAGE: u8 = 2;
 
 /// Why a drill produced no result.
 pub(crate) enum DrillError {
@@ -358,16 +302,6 @@ fn impacts_section(
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks }
 }
 
-/// `moved` and `limit` are fractions. `subject` names what moves in the message.
-pub(super) fn check_moved_limit(limit: Option<f64>, moved: f64, subject: &str) -> Option<String> {
-    let limit = limit.filter(|limit| moved > *limit + ROUNDING_TOLERANCE)?;
-    Some(format!(
-        "{:.1}% of {subject} move to another cluster, exceeding the limit of {:.1}%",
-        moved * 100.0,
-        limit * 100.0
-    ))
-}
-
 /// Explains why there is nothing of this `kind` to fail: all are already down, or no cluster has a region.
 fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
     match kind {
@@ -376,13 +310,4 @@ fn no_failure_reason(kind: FailureDomain, inventory: &Inventory) -> String {
         }
         kind => format!("cannot simulate a {} failure: all nodes are already down", kind.as_str()),
     }
-}
-
-/// Parses `5%`, `5 %` or `5` as the fraction 0.05.
-pub(super) fn parse_percent(text: &str) -> Result<f64, String> {
-    let number = text.trim_end_matches('%').trim().parse::<f64>().ok();
-    let number = number.filter(|number| number.is_finite() && (0.0..=1000.0).contains(number));
-    number
-        .map(|number| number / 100.0)
-        .ok_or_else(|| "expected a percentage from 0 to 1000, such as `5%`".into())
 }

@@ -9,13 +9,14 @@ use std::time::Instant;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::DrillError;
 use super::dns_client::{DrillClient, DrillQuery};
 use super::report::{DrillQueryStats, LiveDrillReport, RECOVERY_TIMEOUT};
 use super::scheduled::DrillRunOutcome;
-use super::{DrillError, ImpactFormat};
-use crate::cli::control::change_args::login_name;
 use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::support::offline_change::login_name;
+use crate::cli::support::output::ImpactFormat;
 use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;

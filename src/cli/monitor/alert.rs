@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::status::OutputFormat;
+use crate::cli::support::output::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::text::wording::closest_match;

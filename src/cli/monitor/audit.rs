@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use super::status::OutputFormat;
-use super::status_text::json_str;
 use crate::cli::support::control_client::{ControlClient, ControlError};
+use crate::cli::support::output::OutputFormat;
+use crate::cli::support::status_text::json_str;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::diagnostic::render;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::status::OutputFormat;
-use super::status_text::json_str;
 use crate::cli::support::control_client::{ControlClient, connect_error};
+use crate::cli::support::output::OutputFormat;
+use crate::cli::support::status_text::json_str;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_io::admin::control;

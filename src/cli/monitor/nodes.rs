@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use super::status::OutputFormat;
-use super::status_text::{has_problem, rows_by_node, target_row};
 use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::output::OutputFormat;
+use crate::cli::support::status_text::{has_problem, rows_by_node, target_row};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_core::base::text::format_count;

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::report_period::{ParsedPeriod, parse_period};
-use crate::cli::drill::EXIT_USAGE;
 use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::support::output::EXIT_USAGE;
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::server::ServerConfig;

@@ -3,10 +3,13 @@
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
+use super::fleet_status::format_fleet_status;
 use super::status_check::PluginState;
 use crate::cli::support::control_client::{ControlClient, parse_reply};
+use crate::cli::support::output::OutputFormat;
+use crate::cli::support::status_text;
 use crate::cli::support::table::{format_age, format_table, is_color_enabled};
-use crate::cli::{control::fleet, control::overrides, monitor::status_text, print_stdout, report_failure};
+use crate::cli::{print_stdout, report_failure};
 use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::observability::status::{self, NodeStateCounts};
 
@@ -28,12 +31,6 @@ pub(crate) struct StatusArgs {
     check: bool,
     #[command(flatten)]
     server: ControlClient,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
-pub(crate) enum OutputFormat {
-    Text,
-    Json,
 }
 
 impl StatusArgs {
@@ -69,7 +66,7 @@ impl StatusArgs {
         match self.format.unwrap_or(if self.fleet { OutputFormat::Text } else { default_format }) {
             OutputFormat::Json => print_stdout(format_args!("{reply}\n")),
             OutputFormat::Text if self.fleet => match serde_json::from_str(reply) {
-                Ok(status) => print_stdout(fleet::format_fleet_status(&status, is_color_enabled())),
+                Ok(status) => print_stdout(format_fleet_status(&status, is_color_enabled())),
                 Err(_) => report_failure("invalid JSON response from the server"),
             },
             OutputFormat::Text => match serde_json::from_str(reply) {
@@ -98,7 +95,7 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
         vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), share, rest]
     });
-    let overrides = status.overrides.iter().map(|entry| vec![overrides::format_override(entry)]);
+    let overrides = status.overrides.iter().map(|entry| vec![status_text::format_override(entry)]);
     for (title, rows) in [
         ("problems", status_text::problem_rows(status)),
         ("nodes with problems or overrides", status_text::problem_node_rows(status)),

@@ -10,10 +10,10 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::status_text::{self, answer_counts, json_str};
 use crate::cli::report_failure;
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::cli::support::screen::AlternateScreen;
+use crate::cli::support::status_text::{self, answer_counts, json_str};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{ClusterLoadStatus, NodeStateCounts, ServerStatus};

@@ -6,7 +6,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::cli::analyze::check::DiagnosticFormatArg;
+use crate::cli::support::output::DiagnosticFormatArg;
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::diagnostic::render;

@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use super::{init_files, init_prompts};
 use crate::cli::support::table::format_table;
-use crate::cli::{PACKAGED_CONFIG_DIR, print_stdout, report_failure, setup::init_files, setup::init_prompts};
+use crate::cli::{PACKAGED_CONFIG_DIR, print_stdout, report_failure};
 use steerdns_config::clusters::location::format_point;
 use steerdns_config::diagnostic::render;
 use steerdns_config::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};

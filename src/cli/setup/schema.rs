@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::cli::monitor::status::OutputFormat;
 use crate::cli::print_stdout;
+use crate::cli::support::output::OutputFormat;
 use steerdns_config::schema;
 
 /// Print the configuration schema or key reference.

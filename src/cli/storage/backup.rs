@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::cli::monitor::status::OutputFormat;
+use crate::cli::support::output::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_core::base::text::format_count;
 use steerdns_server::backup::create_backup;

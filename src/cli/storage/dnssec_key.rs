@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use serde_json::json;
 
+use super::dnssec_key_files;
 use crate::cli::support::offline_change::{AttributionArgs, OfflineOutcome, StateDirAccess};
 use crate::cli::support::table::{format_age, format_table, is_color_enabled};
-use crate::cli::{ConfigArgs, block_on, print_stdout, report_failure, storage::dnssec_key_files};
+use crate::cli::{ConfigArgs, block_on, print_stdout, report_failure};
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ServedZone;

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::cli::monitor::status::OutputFormat;
 use crate::cli::support::offline_change::AttributionArgs;
+use crate::cli::support::output::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::text::wording::format_value;
 use steerdns_core::base::text::format_count;

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path, demo::dirs};
+use super::running_demos::{is_example_config, running_demo_configs};
+use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, has_errors};
 use steerdns_io::admin::control::{self, CallError};
@@ -109,12 +110,12 @@ impl ControlClient {
 /// no demo. Fails if several demos are running.
 fn discover_config() -> Result<PathBuf, String> {
     let default_path = default_config_path();
-    let (exists, is_example) = (default_path.exists(), dirs::is_example_config(&default_path));
+    let (exists, is_example) = (default_path.exists(), is_example_config(&default_path));
     let is_custom = exists && !default_path.starts_with(PACKAGED_CONFIG_DIR) && !is_example;
     if is_custom || exists && is_server_reachable(&default_path) {
         return Ok(default_path);
     }
-    let demos = dirs::running_demo_configs();
+    let demos = running_demo_configs();
     match &demos[..] {
         [] => Ok(default_path),
         [demo] => {
@@ -204,7 +205,7 @@ pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String>
 pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
     let (display_path, is_permission_denied) =
         (socket.display(), error.kind() == io::ErrorKind::PermissionDenied);
-    let message = match (is_permission_denied, dirs::running_demo_configs().first()) {
+    let message = match (is_permission_denied, running_demo_configs().first()) {
         (true, _) => {
             format!(
                 "permission denied for the control socket `{display_path}`: use sudo, or run this command as \

@@ -2,5 +2,8 @@
 
 pub(crate) mod control_client;
 pub(crate) mod offline_change;
+pub(crate) mod output;
+pub(crate) mod running_demos;
 pub(crate) mod screen;
+pub(crate) mod status_text;
 pub(crate) mod table;

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::cli::control::change_args::login_name;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::base::text::to_single_line;
 use steerdns_core::health::overrides::MAX_TEXT_CHARS;
@@ -101,4 +100,10 @@ impl StateDirAccess<'_> {
 /// Shortens a user name or reason to one line of at most [`MAX_TEXT_CHARS`] characters.
 fn sanitize_text(text: &str) -> String {
     to_single_line(text.trim(), MAX_TEXT_CHARS)
+}
+
+/// Returns the name of the logged-in user, even under `sudo`, or an empty string if it is unknown.
+pub(crate) fn login_name() -> String {
+    let mut names = ["SUDO_USER", "USER", "LOGNAME"].into_iter().filter_map(|name| std::env::var(name).ok());
+    names.find(|name| !name.is_empty()).unwrap_or_default()
 }

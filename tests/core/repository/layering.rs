@@ -75,6 +75,10 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["handover"],
         ],
     ),
+    (
+        "cli",
+        &[&[""], &["support"], &["analyze", "control", "monitor", "setup", "storage"], &["drill"], &["demo"]],
+    ),
 ];
 
 /// Dependencies that only some modules of a crate may use, by their path below `src`. The manifests decide
@@ -120,7 +124,16 @@ fn imports_only_point_down() {
                 violations.push(format!("{location}: `super::super` hides what it refers to"));
             }
             let Some(layers) = layers else { continue };
-            for path in crate_paths(line) {
+            if line.split_once("crate::cli::{").is_some_and(|(_, items)| items.contains("::")) {
+                violations.push(format!("{location}: a nested import hides its layer"));
+            }
+            // In the root file of a top-level module, `super` is the crate or `cli`.
+            let is_top_level = !module.trim_end_matches("/mod").contains('/');
+            let line = line
+                .strip_prefix("use super::")
+                .filter(|_| is_top_level)
+                .map_or(line.into(), |path| format!("crate::{path}"));
+            for path in crate_paths(&line).map(|path| path.trim_start_matches("cli::")) {
                 match (own, find_layer(layers, path)) {
                     (Some(own), Some(target)) if target == own || target.0 < own.0 => {}
                     _ => violations.push(format!("{location}: {module} -> {path}")),

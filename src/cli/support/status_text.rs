@@ -1,18 +1,20 @@
-//! Formats parts of `/status` as text: the server summary, current problems, and unhealthy nodes.
+//! Formats parts of `/status` as text: the server summary, current problems, unhealthy nodes and overrides.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::cli::support::table::format_age;
-use steerdns_core::base::text::format_count;
+use steerdns_core::base::text::{format_count, format_time_span};
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::alert::text::message::humanize_rfc3339;
 use steerdns_core::observability::status::{
-    InventoryStatus, PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,
+    InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,
 };
 use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 
@@ -195,4 +197,38 @@ fn truncate_rows(mut rows: Vec<Vec<String>>, command: &str) -> Vec<Vec<String>> 
         rows.push(vec![more]);
     }
     rows
+}
+
+pub(crate) fn format_override(entry: &OverrideStatus) -> String {
+    let end = match (scheduled_start(entry), entry.ends_in_s) {
+        (Some((starts_in_secs, _)), Some(seconds)) => {
+            format!("for {}", format_age(seconds.saturating_sub(starts_in_secs)))
+        }
+        (None, Some(seconds)) => format!("expires in {}", format_age(seconds)),
+        (_, None) => "until cleared".into(),
+    };
+    let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
+        format!("starts at {start_time} (in {}), ", format_time_span(Duration::from_secs(starts_in_secs)))
+    });
+    let nodes = match entry.nodes.len() {
+        1 => "1 node".into(),
+        count => format!("{count} nodes"),
+    };
+    let OverrideStatus { target, verdict, who, why, .. } = entry;
+    let unsaved_note =
+        if entry.is_persisted { "" } else { " (not yet saved to disk; a restart would discard it)" };
+    let scope = if entry.fleet { ", fleet-wide" } else { "" };
+    let progress = entry
+        .progress
+        .as_ref()
+        .map_or_else(String::new, |progress| format!(" ({})", progress.describe(format_age)));
+    format!(
+        "{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{progress}{unsaved_note}\n"
+    )
+}
+
+/// Returns the seconds until the override starts and its formatted start time, or `None` if it is not
+/// scheduled for later.
+pub(crate) fn scheduled_start(entry: &OverrideStatus) -> Option<(u64, String)> {
+    Some((entry.begins_in_s?, humanize_rfc3339(entry.begins.as_deref()?)))
 }
