@@ -150,6 +150,20 @@ const scenarios = {
     assert.deepEqual(await attempts(), []);
   },
 
+  async "a viewer keeps trying after `createPlayer` has thrown"(browser) {
+    const { page, primary, backup, playsFrom } = await startViewer(browser, 1);
+    await page.evaluate(() => {
+      const { createPlayer } = window.mpegts;
+      let calls = 0;
+      window.mpegts.createPlayer = (source, config) => {
+        if (++calls <= 3) throw new Error("no token yet");
+        return createPlayer(source, config);
+      };
+    });
+    primary.interrupt("killed");
+    await playsFrom(backup);
+  },
+
   async "a paused viewer reconnects only after resuming"(browser) {
     const { page, primary, backup, attempts, playsFrom } = await startViewer(browser, 1);
     await page.evaluate("video.pause()");

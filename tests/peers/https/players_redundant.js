@@ -1,4 +1,4 @@
-// Players use the manual's redundant playlist, without Content Steering: `node players_redundant.js PROGRAM CHROMIUM DIR`. DIR must be empty.
+// Players use the manual's redundant playlist, mostly without Content Steering: `node players_redundant.js PROGRAM CHROMIUM DIR`. DIR must be empty.
 "use strict";
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
@@ -39,7 +39,7 @@ class Viewer {
   /** @type {(browser: Browser, name?: string, code?: string) => Promise<Viewer>} */
   async start(browser, name = "hls.js", code = SCRIPTED_PLAYER) {
     this.page = await createPage(browser, name, `const url = "http://play.${ZONE}/show/all.m3u8"; ${code}`);
-    await this.page.route(/\.(m3u8|ts)(\?|$)/, (route) => this.respond(route));
+    await this.page.route(/\.(json|m3u8|ts)(\?|$)/, (route) => this.respond(route));
     setInterval(() => (this.firstSegment += Number(!this.isEncoderPaused)), 2000);
     await this.page.goto(`http://play.${ZONE}/`);
     await waitUntil(`${name} starts`, async () => {
@@ -60,6 +60,7 @@ class Viewer {
     if (fault === "refusing") return route.abort("connectionrefused");
     if (fault === "missing" && pathname.startsWith("/show/")) return route.fulfill({ status: 404 });
     if (pathname.endsWith("all.m3u8")) return send(this.playlist);
+    if (pathname.endsWith(".json")) return send(JSON.stringify({ VERSION: 1, TTL: 300, "PATHWAY-PRIORITY": [BACKUP] }), "application/json");
     if (pathname.endsWith(".ts")) {
       if (fault === "corrupt") return send("not a segment", "video/mp2t");
       this.segments.push(host);
@@ -175,6 +176,18 @@ const scenarios = {
     viewer.faults["cdn-a"] = "refusing";
     await viewer.waitForSegments(2);
     assert.equal(viewer.segments.at(-1), "cdn-b");
+  },
+
+  async "the script retries a steering server that was unreachable at the start"(browser) {
+    const viewer = new Viewer();
+    const entries = [PRIMARY, BACKUP].map((host) => `#EXT-X-STREAM-INF:BANDWIDTH=15000,PATHWAY-ID="${host}"\nhttp://${host}.${ZONE}/show/720p.m3u8\n`);
+    viewer.playlist = `#EXTM3U\n#EXT-X-CONTENT-STEERING:SERVER-URI="http://dns.${ZONE}/steering.json",PATHWAY-ID="${PRIMARY}"\n${entries.join("")}`;
+    viewer.faults.dns = "refusing";
+    await viewer.start(browser);
+    // Longer than any retry of stock hls.js.
+    await waitForPlayback(viewer.page, 3);
+    viewer.faults = {};
+    await viewer.waitForSegments(1, BACKUP);
   },
 
   async "the script returns after hls.js has left a host with corrupt segments"(browser) {
