@@ -201,7 +201,7 @@ async function startPlayer(page, name, token = "", options = { segmentSeconds: 2
   fs.copyFileSync(PLAYER_SCRIPT, workPath(`failover${token}.js`));
   const scriptTags = `<script>(${observeMediaSource})()</script><script src="/player${token}.js"></script><script src="/failover${token}.js"></script>`;
   fs.writeFileSync(workPath(`page${token}.html`), `<!doctype html>${scriptTags}<video muted autoplay></video>`);
-  await page.goto(`http://play.${ZONE}/page${token}.html?token=${token}`);
+  await page.goto(`http://play.${ZONE}/page${token}.html?token=${token}`, { timeout: TIMEOUT_MS });
   await page.evaluate(`void (${launchers[name]})(document.querySelector("video"), ${JSON.stringify(options)})`);
 }
 

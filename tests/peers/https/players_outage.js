@@ -3,7 +3,7 @@
 "use strict";
 const assert = require("node:assert/strict");
 const http = require("node:http");
-const { ZONE, playbackTime, startPlayer, launchBrowser, startCluster, players, startServer, createStream, waitUntil } = require("./players_fixture.js");
+const { ZONE, isMediaSourceUnopened, playbackTime, startPlayer, launchBrowser, startCluster, players, startServer, createStream, waitUntil } = require("./players_fixture.js");
 
 // The steering manifests that each player received, and the requests that the proxy rejected.
 const manifestLog = players.map(() => []);
@@ -47,6 +47,18 @@ const startOrigin = (steerdns, clusters) => listen(async (request, response) => 
   response.end(Buffer.from(await upstream.arrayBuffer()));
 });
 
+// Runs in the browser. Records when a request for a steering manifest timed out. A busy browser can time out after the proxy has responded.
+function observeTimeouts(timedOutMs) {
+  const { open } = XMLHttpRequest.prototype;
+  window.timeoutTimes = [];
+  XMLHttpRequest.prototype.open = function (method, url, ...rest) {
+    const openedAt = Date.now();
+    const record = () => Date.now() - openedAt > timedOutMs && window.timeoutTimes.push(Date.now());
+    if (String(url).includes("/steering/")) for (const event of ["abort", "timeout"]) this.addEventListener(event, record);
+    open.call(this, method, url, ...rest);
+  };
+}
+
 async function main() {
   const clusters = { sin: await startCluster(), fra: await startCluster() };
   const server = await startServer(clusters);
@@ -59,15 +71,14 @@ async function main() {
     await waitUntil("both clusters are up", async () => (await priority()).length === 3);
     const pages = await Promise.all(players.map(async (name, token) => {
       const page = await browser.newPage();
+      await page.addInitScript(observeTimeouts, TIMED_OUT_MS);
       const start = async () => {
         manifestLog[token].length = 0;
         await startPlayer(page, name, token);
-        return Date.now();
       };
-      let started = await start();
+      await start();
       await waitUntil(`${name} plays`, async () => {
-        // In Chromium 156, about one in thirty new MediaSources never opens.
-        if (Date.now() - started > 10000 && (await playbackTime(page)) === 0) started = await start();
+        if (await isMediaSourceUnopened(page)) await start();
         // The first manifest leaves an HLS player on the playlist's pathway, and the second moves it to a cluster.
         return manifestLog[token].length > 1 && (await playbackTime(page)) > 0;
       });
@@ -105,7 +116,12 @@ async function main() {
     assert.deepEqual(rejected, []);
     for (const [token, received] of manifestLog.entries()) {
       assert.ok(received.length > 2, `${players[token]} keeps reloading the steering manifest`);
-      const early = received.slice(1).map((next, index) => next.receivedAt - received[index].sentAt < received[index].ttl - 20);
+      const timeoutTimes = await pages[token].evaluate(() => window.timeoutTimes);
+      const early = received.slice(1).map((next, index) => {
+        const { receivedAt, sentAt, ttl } = received[index];
+        const isRetry = timeoutTimes.some((time) => receivedAt < time && time <= next.receivedAt);
+        return !isRetry && next.receivedAt - sentAt < ttl - 20;
+      });
       // The player script can abort a request in flight and repeat it, or reload the stream. The proxy cannot see either,
       // so only consecutive early requests show that a player ignores the TTL.
       const ignoresTtl = early.some((isEarly, index) => isEarly && early[index + 1]);
