@@ -69,7 +69,8 @@ impl StrictLevel {
 
 impl CheckArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let (diagnostics, summary) = self.validate();
+        let (mut diagnostics, summary, delegation) = self.validate();
+        diagnostics.extend_from_slice(&delegation);
         let mut text = render::render_diagnostics(
             &diagnostics,
             self.format.to_render_format(std::io::stdout().is_terminal()),
@@ -77,12 +78,14 @@ impl CheckArgs {
         let has_severity =
             |lowest: Severity| diagnostics.iter().any(|diagnostic| diagnostic.severity >= lowest);
         let (result, exit_code) = if summary.is_none() || has_severity(Severity::Error) {
-            match self.delegation && summary.is_some() {
-                true => ("Configuration or delegation is invalid", ExitCode::FAILURE),
+            match delegation.iter().any(|finding| finding.severity == Severity::Error) {
+                true => ("Delegation check failed", ExitCode::FAILURE),
                 false => ("Configuration is invalid", ExitCode::FAILURE),
             }
         } else if has_severity(StrictLevel::failing_severity(self.strict)) {
             ("Configuration failed strict validation", ExitCode::FAILURE)
+        } else if !delegation.is_empty() {
+            ("Configuration is valid, but the delegation was not fully checked", ExitCode::SUCCESS)
         } else if self.delegation {
             ("Configuration and delegation are valid", ExitCode::SUCCESS)
         } else {
@@ -101,35 +104,30 @@ impl CheckArgs {
         exit_code
     }
 
-    /// Returns all diagnostics, and the lines that summarize the configuration unless it failed to load.
-    fn validate(&self) -> (Vec<Diagnostic>, Option<String>) {
+    /// Returns the configuration's diagnostics, the lines that summarize it unless it failed to load, and the
+    /// findings of `--delegation`.
+    fn validate(&self) -> (Vec<Diagnostic>, Option<String>, Vec<Diagnostic>) {
         let path = self.config.path();
         if self.tree.is_none()
             && let Some((server, mut diagnostics)) = check_before_first_fetch(&path)
         {
             diagnostics.extend(check_machine(&server));
-            if self.delegation {
-                let message = "cannot check the delegation without the zones from the Git repository";
-                diagnostics.push(Diagnostic::global_error(message).with_hint("pass a clone with `--tree`"));
-            }
-            return (diagnostics, Some(String::new()));
+            let message = "cannot check the delegation without the zones from the Git repository";
+            let error = Diagnostic::global_error(message).with_hint("pass a clone with `--tree`");
+            return (diagnostics, Some(String::new()), Vec::from_iter(self.delegation.then_some(error)));
         }
         let loader = ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&path) };
         let loaded = match loader.load() {
             Ok(loaded) => loaded,
-            Err(diagnostics) => return (diagnostics, None),
+            Err(diagnostics) => return (diagnostics, None, Vec::new()),
         };
         let mut diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
         diagnostics.extend(check_machine(&loaded.server));
         diagnostics.extend(check_rtt_table_age(&loaded));
         diagnostics.extend(lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, unix_now()));
-        let mut summary = format!("{}\n", format_summary(&loaded));
-        if self.delegation {
-            let (findings, lines) = check_delegations(&loaded.plan);
-            diagnostics.extend(findings);
-            summary += &lines;
-        }
-        (diagnostics, Some(summary))
+        let (findings, lines) =
+            if self.delegation { check_delegations(&loaded.plan) } else { Default::default() };
+        (diagnostics, Some(format!("{}\n{lines}", format_summary(&loaded))), findings)
     }
 }
 
