@@ -398,7 +398,10 @@ mod tests {
             "{diagnostics:?}"
         );
         let expected = [
-            entry("198.51.100.0/24", "US", "US-UT"),
+            GeofeedEntry {
+                city: places::find_city_in("Salt Lake City", Country::parse("US").unwrap(), None),
+                ..entry("198.51.100.0/24", "US", "US-UT")
+            },
             entry("203.0.113.0/25", "BR", "BR-PB"),
             entry("203.0.113.128/25", "GB", ""),
         ];

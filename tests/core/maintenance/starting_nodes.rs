@@ -188,7 +188,8 @@ fn restart_keeps_which_nodes_have_been_up_even_after_their_verdicts_expire() {
     // The fleet's status is restored, so the node stays in the answers although the local probes failed.
     for (downtime_secs, expected) in [(5, DisplayState::Suspect), (3600, DisplayState::Unknown)] {
         let now = sim.now + Duration::from_secs(downtime_secs);
-        let stored = sim.publisher().health_table().to_stored(now);
+        let mut stored = sim.publisher().health_table().to_stored(sim.now);
+        stored.iter_mut().for_each(|verdict| verdict.last_result_age += now - sim.now);
         let memberships = sim.publisher().memberships().clone();
         let mut restarted =
             Publisher::with_stored_state(&plan, &RecordJournal::default(), memberships, &stored, now);

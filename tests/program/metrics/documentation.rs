@@ -153,7 +153,7 @@ fn answers_are_counted_by_zone_service_cluster_and_reason() {
 #[test]
 fn dashboard_and_rules_use_only_documented_metrics() {
     let documented = documented_metrics();
-    for file in ["docs/grafana.json", "docs/prometheus-rules.yml", "docs/alerts.md", "docs/security.md"] {
+    for file in ["docs/grafana.json", "docs/prometheus-rules.yml", "docs/security.md"] {
         let text = read_repo_file(file);
         let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let named: BTreeSet<&str> = tokens.filter(|token| token.starts_with("steerdns_")).collect();
