@@ -1,6 +1,6 @@
 //! Extracts from the messages of earlier releases what later releases put into fields. Call these
-//! functions only for a stored entry or a reply that lacks the field. The texts here belong to those releases,
-//! and must not follow a rewording.
+//! functions only for a stored entry or a reply that lacks the field, or must be matched with one that does.
+//! The texts here belong to those releases, and must not follow a rewording.
 
 use crate::authority::publisher::changes::MembershipEvent;
 use crate::dns::wire::digest::stable_digest;

@@ -127,7 +127,7 @@ fn drill_comes_first_until_the_outage_is_real() {
 fn resolution_says_that_a_cluster_is_back_only_if_it_is() {
     let (back, not_back) = ("is back up for IPv4 after ", "is no longer alerting for IPv4 after ");
     for (verdict, expected) in
-        [(None, back), (Some("drain"), not_back), (Some("up"), not_back), (Some("up"), back)]
+        [(None, back), (Some("drain"), not_back), (Some("hold-up"), not_back), (Some("hold-up"), back)]
     {
         let (mut sim, mut manager) =
             (start_with_failures(|check, is_ipv4| check == "ingest" && is_ipv4), AlertManager::default());
@@ -149,7 +149,7 @@ fn resolution_says_that_a_cluster_is_back_only_if_it_is() {
 
 #[test]
 fn overrides_are_no_recovery_for_nodes_clusters_or_services() {
-    for verdict in ["up", "drain"] {
+    for verdict in ["hold-up", "drain"] {
         let mut sim = start_with_failures(|_, _| true);
         sim.select_targets("fra", None).iter().for_each(|target| sim.bring_down(target));
         let conditions = health_conditions(&sim.snapshot, sim.now, Duration::ZERO).unwrap();
@@ -164,7 +164,7 @@ fn overrides_are_no_recovery_for_nodes_clusters_or_services() {
         assert_eq!(recovered(&sim), [""; 0], "{verdict}");
         sim.bring_all_up();
         let expected: &[&str] =
-            if verdict == "up" { &["AllDown", "ClusterDown", "NodeDown"] } else { &["NodeDown"] };
+            if verdict == "hold-up" { &["AllDown", "ClusterDown", "NodeDown"] } else { &["NodeDown"] };
         assert_eq!(recovered(&sim), expected);
     }
 }
@@ -178,7 +178,8 @@ fn drill_is_recognized_by_its_field_or_by_the_summary_of_an_earlier_release() {
     {
         let key = AlertKey { kind: AlertKind::NodeDown, labels: Vec::new() };
         let real = AlertCondition::new(key, summary.into(), Duration::ZERO);
-        let (mut manager, mut times) = (AlertManager::default(), (0..200).map(Duration::from_secs));
+        let (mut manager, mut times) =
+            (AlertManager::default(), (1_800_000_000..1_800_000_200).map(Duration::from_secs));
         let [fired, reminder] = [AlertCondition { is_drill, ..real.clone() }, real].map(|condition| {
             manager.update_conditions(vec![condition], times.next().unwrap());
             times.find_map(|now| manager.tick(now).pop())

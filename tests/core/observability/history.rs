@@ -502,6 +502,21 @@ fn alert_rows_end_by_their_subjects_whatever_the_summaries_say() {
 }
 
 #[test]
+fn alert_row_hides_no_larger_or_real_outage() {
+    let log = |server: &str, at, ids: &[u64], is_drill: bool| {
+        let subject = json!({ "scope": "sin", "ids": ids, "is_drill": is_drill });
+        let alert = json!({ "kind": "alert", "alert": "NodeDown", "event": "fired", "summary": server, "subject": subject });
+        server_log(server, &[(at, alert)])
+    };
+    for (ids, is_drill, rows) in [(&[1][..], true, 1), (&[1, 2], true, 2), (&[1], false, 2)] {
+        let logs = [log("ns1", 1, &[1], true), log("ns2", 2, ids, is_drill)];
+        let markdown =
+            build_report_document(&IncidentReport::from_logs(&logs, &[], period(0, 5)), 0).to_markdown();
+        assert_eq!(markdown.matches("NodeDown").count(), rows, "{markdown}");
+    }
+}
+
+#[test]
 fn alert_of_a_fleet_has_one_row_that_names_the_servers_on_which_it_still_fires() {
     let alert = |event: &str, summary: &str| json!({ "kind": "alert", "alert": "ClusterDown", "event": event, "summary": summary });
     let ns1 =

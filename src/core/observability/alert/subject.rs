@@ -16,6 +16,7 @@ pub struct AlertSubject {
     pub ids: Vec<u64>,
     /// Whether alerts of this kind are still firing in the scope.
     pub is_ongoing: bool,
+    pub is_drill: bool,
     /// Selectors for the affected clusters or nodes.
     pub targets: BTreeSet<String>,
 }
@@ -30,6 +31,7 @@ impl AlertSubject {
             ids: keys().filter(|_| keys().len() == notification.count).map(|key| key.id()).collect(),
             is_ongoing: notification.firing > 0
                 || notification.facts.is_some_and(|facts| facts.is_scope_affected),
+            is_drill: notification.is_drill(),
             targets: targets.flat_map(|list| list.split(", ")).map(str::to_owned).collect(),
         }
     }

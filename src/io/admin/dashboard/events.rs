@@ -41,7 +41,7 @@ const REDUNDANT_ALERTS: [&str; 11] = [
     "CommitPinned",
 ];
 /// Alerts that may concern any cluster, and are listed for all.
-const CROSS_CLUSTER_ALERTS: [&str; 3] = ["CapacityShort", "AnswersRemoved", "SegmentsDiffer"];
+const CROSS_CLUSTER_ALERTS: [&str; 4] = ["CheckBlind", "CapacityShort", "AnswersRemoved", "SegmentsDiffer"];
 
 /// Returns whether an event reports a change of a node's health between `up`, `suspect` and `unknown`, which
 /// usually has no effect on answers.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::outage::merge_alerts;
 use super::runbook::RunbookLink;
 use crate::observability::alert::delivery::receiver::SecretString;
+use crate::observability::alert::legacy;
 use crate::observability::alert::notification::{Alert, AlertEvent, Notification, SummaryFacts};
 
 /// The placeholders of a webhook body.
@@ -169,7 +170,10 @@ fn format_details(notification: &Notification) -> String {
 
 /// Returns whether the notification has one alert, which its summary quotes instead of counting it.
 fn is_stated_by_summary(notification: &Notification) -> bool {
-    notification.alerts.len() == 1 && notification.facts.is_some_and(|facts| facts.is_quote)
+    let [only] = &notification.alerts[..] else { return false };
+    notification
+        .facts
+        .map_or_else(|| legacy::quotes_alert(&notification.summary, &only.summary), |facts| facts.is_quote)
 }
 
 /// Formats the summary, followed by one line per alert unless it states the only one. Neutralizes anything that chat
@@ -454,9 +458,12 @@ mod tests {
 
     #[test]
     fn chat_names_the_node_that_the_summary_only_counts() {
-        let summary = "resolved: sin: 1 node recovered, 1 of 8 still down".into();
-        let input = Notification { summary, ..sample_notification("sin-1 is down", 1, 1) };
-        assert!(format_chat_text(&input).contains("\nsin-1 is down, since "));
+        let summary = "resolved: sin: 1 node recovered, 1 of 8 still down";
+        for facts in [Some(SummaryFacts { is_quote: false, ..SummaryFacts::SINGLE_ALERT }), None] {
+            let input =
+                Notification { summary: summary.into(), facts, ..sample_notification("sin-1 is down", 1, 1) };
+            assert!(format_chat_text(&input).contains("\nsin-1 is down, since "));
+        }
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl Outage<'_> {
             return match end.is_back {
                 true => format!("{subject_is} back up for {families} after {duration}"),
                 false => format!(
-                    "{subject_is} no longer alerting for {families} after {duration}, but too few healthy nodes are in rotation"
+                    "{subject_is} no longer alerting for {families} after {duration}, without a return to normal service"
                 ),
             };
         }

@@ -87,8 +87,7 @@ impl<'s> AlertTable<'s> {
     }
 
     fn find_row(&self, record: &'s ReportAlert) -> Option<usize> {
-        let keys = row_keys(record).take(record.subject.ids.len().max(1));
-        keys.filter_map(|key| self.latest.get(&key).copied()).max()
+        row_keys(record).filter_map(|key| self.latest.get(&key).copied()).max()
     }
 
     fn set_latest(&mut self, record: &'s ReportAlert, index: usize) {
@@ -118,11 +117,14 @@ impl<'s> AlertTable<'s> {
             let row = &self.rows[*index];
             // Servers may report the same alert with different figures, and its delivery may be logged first.
             let is_new_server = entry.servers.iter().all(|server| !row.firing_on.contains(server));
-            row.resolved_at.is_none() && (is_new_server || record.event == AlertEvent::Repeated)
+            // A row must not hide a larger outage, or a real one that follows a drill.
+            let shown = &row.record.subject;
+            let is_covered =
+                subject.ids.iter().all(|id| shown.ids.contains(id)) && (subject.is_drill || !shown.is_drill);
+            is_covered && row.resolved_at.is_none() && (is_new_server || record.event == AlertEvent::Repeated)
         };
         let existing = self.find_row(record).filter(is_same);
         let index = existing.unwrap_or_else(|| self.add_row(entry.at, record));
-        self.set_latest(record, index);
         for server in &entry.servers {
             self.rows[index].servers.insert(server);
             if self.rows[index].firing_on.insert(server) {
@@ -207,5 +209,5 @@ impl AlertRow<'_> {
 
 fn row_keys(record: &ReportAlert) -> impl Iterator<Item = RowKey<'_>> {
     let by_id = record.subject.ids.iter().map(|id| RowKey::Alert(&record.alert, *id));
-    by_id.chain([RowKey::Scope(&record.alert, &record.subject.scope)])
+    by_id.chain(record.subject.ids.is_empty().then_some(RowKey::Scope(&record.alert, &record.subject.scope)))
 }
