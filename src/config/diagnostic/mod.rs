@@ -52,6 +52,8 @@ pub struct Diagnostic {
     pub span: Option<SourceSpan>,
     /// The problem in one sentence: lowercase, no final period, values in backticks.
     pub message: String,
+    /// A stable name in JSON, for a diagnostic that scripts must recognize.
+    pub code: Option<&'static str>,
     /// Further lines of explanation, if one sentence is not enough.
     pub details: Vec<String>,
     /// A suggested fix, if one is known, in the same style as `message`.
@@ -98,6 +100,7 @@ impl Diagnostic {
             details: Vec::new(),
             hint: None,
             related: None,
+            code: None,
             external_file: None,
             import_effect: ImportEffect::default(),
         }

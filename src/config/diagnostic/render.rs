@@ -153,6 +153,8 @@ fn render_short<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, o
 #[derive(Serialize)]
 struct JsonDiagnostic<'i> {
     severity: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<&'static str>,
     #[serde(flatten)]
     span: Option<JsonSpan<'i>>,
     message: &'i str,
@@ -193,6 +195,7 @@ fn render_json<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, ou
         severity: severity_label(diagnostic.severity),
         span: diagnostic.span.as_ref().map(&mut to_json_span),
         message: &diagnostic.message,
+        code: diagnostic.code,
         because: &diagnostic.details,
         help: diagnostic.hint.as_deref(),
         also: diagnostic

@@ -441,9 +441,10 @@ pub fn check_before_first_fetch(config_path: &Path) -> Option<(ServerConfig, Vec
     if !matches!(git.value.directory.join(CURRENT_LINK).try_exists(), Ok(false)) {
         return None;
     }
-    // Users' copies of packaging/ci/steerdns-review match "has not been fetched".
+    // Older copies of packaging/ci/steerdns-review match "has not been fetched".
     let message = "the Git repository has not been fetched yet, so its zones were not checked";
-    diagnostics.push(Diagnostic::note(git.span.clone(), message).with_hint(NO_COMMIT_HINT));
+    let note = Diagnostic::note(git.span.clone(), message).with_hint(NO_COMMIT_HINT);
+    diagnostics.push(Diagnostic { code: Some("not_fetched"), ..note });
     Some((server, diagnostics))
 }
 

@@ -23,7 +23,7 @@ use crate::error::StartError;
 use crate::process::memory::tune_allocator;
 use crate::process::privileges;
 use crate::removal_guard::{RemovalCheck, check_probe_limits, read_baseline, read_stored_records};
-use steerdns_config::diagnostic::{Diagnostic, render};
+use steerdns_config::diagnostic::{Diagnostic, Severity, render};
 use steerdns_core::observability::alert::condition::git_sync::{CommitPin, short_commit_id};
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
@@ -155,12 +155,18 @@ fn check_as_reload(
     loaded: LoadedConfig,
     removal_hint: Option<&str>,
 ) -> Result<LoadedConfig, Vec<Diagnostic>> {
-    let loaded = reject_emptied_files(config_path, loaded.require_expectations_met()?)?;
+    let replace_hints = |mut diagnostics: Vec<Diagnostic>| {
+        for error in diagnostics.iter_mut().filter(|diagnostic| diagnostic.severity == Severity::Error) {
+            error.hint = removal_hint.map(Into::into).or(error.hint.take());
+        }
+        diagnostics
+    };
+    let loaded =
+        reject_emptied_files(config_path, loaded.require_expectations_met()?).map_err(replace_hints)?;
     let loaded = check_stored_record_limits(loaded)?;
     let mut errors = find_unsigned_too_early(&loaded);
-    let removals = find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| removals);
     errors.extend(
-        removals.map(|error| Diagnostic { hint: removal_hint.map(Into::into).or(error.hint), ..error }),
+        find_unconfirmed_removals(&loaded).into_iter().flat_map(|(removals, _)| replace_hints(removals)),
     );
     if errors.is_empty() { Ok(loaded) } else { Err(errors) }
 }

@@ -47,6 +47,7 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::dnssec::signer::ZoneSigner;
+use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
@@ -91,18 +92,22 @@ pub(crate) struct ConfigReloader {
     pub(crate) queue: VecDeque<ReloadJob>,
 }
 
-/// The notes on the active configuration, by file and message. A reload reports only new notes.
-pub(crate) struct KnownNotes(HashSet<(Option<Arc<str>>, String)>);
+/// The notes on the active configuration, by file name, source line and message. A reload reports only new notes.
+pub(crate) struct KnownNotes(HashSet<u64>);
 
 impl KnownNotes {
     pub(crate) fn new(diagnostics: &[Diagnostic]) -> KnownNotes {
         KnownNotes(diagnostics.iter().filter_map(KnownNotes::key).collect())
     }
 
-    fn key(diagnostic: &Diagnostic) -> Option<(Option<Arc<str>>, String)> {
-        // Each commit is checked out in a directory of its own.
-        let file = diagnostic.span.as_ref().and_then(|span| span.source.path.rsplit('/').next());
-        (diagnostic.severity == Severity::Note).then(|| (file.map(Arc::from), diagnostic.message.clone()))
+    fn key(diagnostic: &Diagnostic) -> Option<u64> {
+        let [file, before, rest] = diagnostic.span.as_ref().map_or([None; 3], |span| {
+            let (before, rest) = span.source.text.split_at_checked(span.range.start).unwrap_or_default();
+            // Each commit is checked out in a directory of its own.
+            [span.source.path.rsplit('/').next(), before.rsplit('\n').next(), rest.lines().next()]
+        });
+        let parts = [file, before, rest, Some(&diagnostic.message)].into_iter().flatten();
+        (diagnostic.severity == Severity::Note).then(|| stable_digest(parts.map(str::as_bytes)))
     }
 
     fn remove_from(&self, diagnostics: &mut Vec<Diagnostic>) {

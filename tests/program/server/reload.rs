@@ -286,6 +286,10 @@ fn a_reload_reports_only_new_notes() {
     let logged = server.wait_for_log(log_start, "reloaded");
     assert!(logged.contains("note: "), "{logged}");
     assert!(!server.cli_stdout(&["reload"]).contains("note: "));
+    for records in ["a TXT v=spf1 -all\n", "b TXT v=spf1 -all\na TXT v=spf1 -all\n"] {
+        fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}{records}"));
+        assert_eq!(server.cli_stdout(&["reload"]).matches("note: ").count(), 1);
+    }
     drop(server);
     assert!(!fixture.start_warm_server().cli_stdout(&["reload"]).contains("note: "));
 }
