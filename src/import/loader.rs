@@ -11,7 +11,7 @@ use super::ledger::{ImportLedger, LedgerRules};
 use super::relocated_paths::PathRelocator;
 use steerdns_config::diagnostic::{Diagnostic, SourceFile};
 use steerdns_config::foreign::value::SourceValue;
-use steerdns_config::foreign::yaml::IncludeLoader;
+use steerdns_config::foreign::yaml::YamlIncludes;
 use steerdns_config::read::{FileSystem, parent_directory};
 use steerdns_config::text::wording::format_value;
 use steerdns_config::zonefile::encoding;
@@ -160,7 +160,7 @@ impl<'a> ImportFileLoader<'a> {
     }
 }
 
-impl IncludeLoader for ImportFileLoader<'_> {
+impl YamlIncludes for ImportFileLoader<'_> {
     fn read_include(&self, parent: &SourceFile, path: &str) -> Result<Arc<SourceFile>, String> {
         self.read_text(&resolve_relative_to(Path::new(&*parent.path), path))
     }

@@ -16,7 +16,7 @@ const MAX_VALUES: usize = 2_000_000;
 const SCALAR_BYTES_PER_VALUE: usize = 256;
 
 /// Reads the files that `!include` names.
-pub trait IncludeLoader {
+pub trait YamlIncludes {
     /// `path` is relative to `parent`.
     fn read_include(&self, parent: &SourceFile, path: &str) -> Result<Arc<SourceFile>, String>;
 
@@ -60,7 +60,7 @@ pub(super) fn parse_single_document_with_limit(
 /// Parses the first document of an octoDNS file, replacing `!include path` with the contents of that file.
 pub fn parse_with_includes(
     source: &Arc<SourceFile>,
-    loader: &dyn IncludeLoader,
+    loader: &dyn YamlIncludes,
 ) -> Result<SourceValue, Diagnostic> {
     parse_document(source, Some(loader), 0, &ValueBudget::new(MAX_VALUES))
 }
@@ -69,7 +69,7 @@ pub fn parse_with_includes(
 /// `depth` counts the enclosing includes.
 fn parse_document(
     source: &Arc<SourceFile>,
-    loader: Option<&dyn IncludeLoader>,
+    loader: Option<&dyn YamlIncludes>,
     depth: usize,
     budget: &ValueBudget,
 ) -> Result<SourceValue, Diagnostic> {
@@ -126,7 +126,7 @@ struct YamlParser<'s> {
     anchors: Vec<(usize, SourceValue, usize)>,
     budget: &'s ValueBudget,
     /// Loads the files that `!include` names. If `None`, the tag is ignored.
-    loader: Option<&'s dyn IncludeLoader>,
+    loader: Option<&'s dyn YamlIncludes>,
     /// The number of includes that led to this file.
     include_depth: usize,
 }
