@@ -35,7 +35,8 @@ use super::verdict::{ProbeResult, TimedProbeResult, Verdict};
 pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
 
 /// Regular probes start at multiples of this time, so that one wakeup of the prober starts several. That shifts
-/// the phase of a target's schedule, but not its interval.
+/// the phase of a target's schedule, but not its interval. A 50 ms grid is cheaper, but causes more overloads in the
+/// overload simulation.
 pub(super) const START_GRID: Duration = Duration::from_millis(10);
 
 /// An action to take for one target's probes.
