@@ -1,7 +1,7 @@
 //! Determines which member is at each address in `peers`.
 //!
 //! Behind NAT, a member may be unable to dial its own address. It recognizes that address because a peer has found
-//! it there.
+//! it there, or by [elimination](is_own_address).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,6 +15,8 @@ use crate::fleet::members::FleetMember;
 
 /// The gossip key for the members that answered at the addresses in `peers`, by address.
 const DIALED_KEY: &str = "dialed";
+/// The gossip key for all addresses in `peers`.
+const LISTED_KEY: &str = "listed";
 
 /// An address in `peers`, and the member that was found there.
 pub type PeerAddress = (Arc<str>, Option<Arc<str>>);
@@ -26,6 +28,8 @@ impl LocalMember {
             let dialed: BTreeMap<_, _> =
                 addresses.iter().filter_map(|(address, name)| Some((address, name.as_ref()?))).collect();
             self.publish_if_changed(DIALED_KEY, &to_json(&dialed), GossipPriority::Normal, time);
+            let listed: Vec<_> = addresses.iter().map(|(address, _)| address).collect();
+            self.publish_if_changed(LISTED_KEY, &to_json(&listed), GossipPriority::Normal, time);
             self.peer_addresses = addresses;
         }
     }
@@ -70,8 +74,23 @@ impl LocalMember {
         for (address, name) in addresses.iter_mut().filter(|(_, name)| name.is_none()) {
             *name = self.peers.iter().find_map(|(_, peer)| find_reported_member(peer, address));
         }
+        let (count, is_located) = (addresses.len(), has_member(&addresses, &self.settings.name));
+        let mut unidentified = addresses.iter_mut().filter(|(_, name)| name.is_none());
+        if let (false, Some((address, name)), None) = (is_located, unidentified.next(), unidentified.next()) {
+            let list = |peer: &FleetMember| serde_json::from_str(peer.raw_value(LISTED_KEY)?).ok();
+            let lists: Vec<_> = self.peers.iter().map(|(_, peer)| list(peer).unwrap_or_default()).collect();
+            *name = is_own_address(address, count, &lists).then(|| Arc::clone(&self.settings.name));
+        }
         addresses
     }
+}
+
+/// Decides about the only unidentified one of `count` addresses, given the lists of all known peers. It is this
+/// server's if each list has one entry per member and no peer lists it. Otherwise, it may be a missing member's.
+fn is_own_address(address: &str, count: usize, peer_lists: &[BTreeSet<String>]) -> bool {
+    count > 1
+        && count == peer_lists.len() + 1
+        && peer_lists.iter().all(|list| list.len() == count && !list.contains(address))
 }
 
 fn has_member(addresses: &[PeerAddress], member: &str) -> bool {
@@ -139,6 +158,18 @@ mod tests {
     #[test]
     fn member_that_nobody_can_dial_does_not_report_its_own_address() {
         assert!(start_member(&["ns2"], &["", "ns2"]).never_seen_addresses().is_empty());
+    }
+
+    #[test]
+    fn remaining_address_is_own_unless_a_member_may_be_missing() {
+        let is_own = |lists: &[&str]| {
+            let lists = lists.iter().map(|list| list.split(' ').map(str::to_owned).collect());
+            is_own_address("unknown", 2, &lists.collect::<Vec<_>>())
+        };
+        assert!(is_own(&["ns1 public2"]));
+        assert!(!is_own(&["ns1 unknown"]), "both members list a third");
+        assert!(!is_own(&["ns1"]), "the peer does not list the third yet");
+        assert!(!is_own(&["ns1 ns3", "ns1 ns2"]), "the address of ns3 is wrong");
     }
 
     #[test]
