@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::clock_report::ClockReport;
 use super::member_state::MemberState;
 use super::members::LIVENESS_TIMEOUT;
 use crate::health::quorum::VotesByCluster;
@@ -15,6 +16,7 @@ use crate::health::quorum::VotesByCluster;
 pub(super) struct MemberRun {
     pub(super) generation: u64,
     pub(super) state: MemberState,
+    pub(super) clock_report: Option<ClockReport>,
     has_heartbeat: bool,
     has_gossiped_heartbeat: bool,
     /// `None` until the second heartbeat.
