@@ -259,10 +259,13 @@ impl Fleet {
         }
     }
 
-    /// A nameserver that is not among the known members counts as reachable.
+    /// A nameserver that is not among the known members, or has just started, counts as reachable.
     fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
-        let member = self.member();
-        member.peers().get(name).is_none_or(|peer| member.is_reachable(name, peer, Instant::now()))
+        let (member, now) = (self.member(), Instant::now());
+        member
+            .peers()
+            .get(name)
+            .is_none_or(|peer| peer.has_just_started(now) || member.is_reachable(name, peer, now))
     }
 
     /// Returns whether replication cannot reach every server: one runs an old release without a journal, or
