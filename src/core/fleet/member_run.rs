@@ -16,6 +16,7 @@ use crate::health::quorum::VotesByCluster;
 pub(super) struct MemberRun {
     pub(super) generation: u64,
     pub(super) state: MemberState,
+    /// Set if the run started behind the logical clock of an earlier one.
     pub(super) clock_report: Option<ClockReport>,
     has_heartbeat: bool,
     has_gossiped_heartbeat: bool,

@@ -141,6 +141,7 @@ pub(crate) fn load_without_fallback(
     // A first commit that fails these checks must not become active, or the next attempt would not fetch its fix.
     let strict_loader: ConfigLoadFn = Arc::new(move |tree: Option<&Path>| {
         let TrackedLoad { result, stamps } = loader(tree);
+        // Only `ensure_git_checkout` passes a tree, for the first commit.
         let removal_hint = tree.map(|_| FIRST_COMMIT_HINT);
         TrackedLoad { result: result.and_then(|loaded| check_as_reload(&path, loaded, removal_hint)), stamps }
     });

@@ -85,8 +85,8 @@ impl LocalMember {
     }
 }
 
-/// Decides about the only unidentified one of `count` addresses, given the lists of all known peers. It is this
-/// server's if each list has one entry per member and no peer lists it. Otherwise, it may be a missing member's.
+/// Returns whether `address`, the only unidentified one of the `count` in `peers`, is this server's own. That requires
+/// one entry per member in every list. An address that a peer also lists may belong to a missing member.
 fn is_own_address(address: &str, count: usize, peer_lists: &[BTreeSet<String>]) -> bool {
     count > 1
         && count == peer_lists.len() + 1

@@ -35,6 +35,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
         let node = label(AlertLabel::Node);
         let mut targets = pools.targets.iter().filter(|state| *state.target.spec.key.node == *node);
         return cluster.nodes.iter().position(|other| *other.key == *node).is_some_and(|index| {
+            // The alert of an overridden or stopping node can clear while the node is still down.
             let is_muted = matches!(pools.overrides.get(index), Some(Some(_)))
                 || cluster.nodes[index].origin.is_expected_to_stop();
             !is_muted || targets.all(|state| state.effective_verdict != Verdict::Down)
