@@ -1,7 +1,7 @@
 //! Determines which member is at each address in `peers`.
 //!
 //! Behind NAT, a member may be unable to dial its own address. It recognizes that address because a peer has found
-//! it there, or by [elimination](is_own_address).
+//! it there, or by [elimination](is_own_address) if `peers` must list the whole fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -76,7 +76,10 @@ impl LocalMember {
         }
         let (count, is_located) = (addresses.len(), has_member(&addresses, &self.settings.name));
         let mut unidentified = addresses.iter_mut().filter(|(_, name)| name.is_none());
-        if let (false, Some((address, name)), None) = (is_located, unidentified.next(), unidentified.next()) {
+        if self.settings.has_shared_ca
+            && let (false, Some((address, name)), None) =
+                (is_located, unidentified.next(), unidentified.next())
+        {
             let list = |peer: &FleetMember| serde_json::from_str(peer.raw_value(LISTED_KEY)?).ok();
             let lists: Vec<_> = self.peers.iter().map(|(_, peer)| list(peer).unwrap_or_default()).collect();
             *name = is_own_address(address, count, &lists).then(|| Arc::clone(&self.settings.name));
