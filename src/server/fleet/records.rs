@@ -245,7 +245,9 @@ impl Fleet {
                 pending.record_applied(&name);
             }
             pending.set_peers_in_handover(self.member().peers_in_handover(read_clocks()));
-            match pending.poll(pushed_at.elapsed(), |name| self.is_peer_reachable(name)) {
+            match pending
+                .poll(pushed_at.elapsed(), |name| self.member().may_be_answering(name, Instant::now()))
+            {
                 ConfirmationStatus::Waiting => {}
                 ConfirmationStatus::Confirmed => return unconfirmed,
                 ConfirmationStatus::TimedOut(late) => {
@@ -257,15 +259,6 @@ impl Fleet {
                 pending.record_applied(&name);
             }
         }
-    }
-
-    /// A nameserver that is not among the known members, or has just started, counts as reachable.
-    fn is_peer_reachable(&self, name: &Arc<str>) -> bool {
-        let (member, now) = (self.member(), Instant::now());
-        member
-            .peers()
-            .get(name)
-            .is_none_or(|peer| peer.has_just_started(now) || member.is_reachable(name, peer, now))
     }
 
     /// Returns whether replication cannot reach every server: one runs an old release without a journal, or

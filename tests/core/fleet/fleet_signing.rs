@@ -73,8 +73,11 @@ fn forged_and_replayed_values_are_rejected() {
     for invalid in ["", "1", "1 x", "zz == x", &value("a", 9, "x").replace('x', "y")] {
         assert_eq!(receive("ns2", "a", invalid, 1), None, "{invalid}");
     }
-    // After a long silence, a server whose clock was set back is accepted again.
-    assert_eq!(receive("ns2", "a", &value("a", 5, "anew"), 3600).as_deref(), Some("anew"));
+    assert_eq!(receive("ns2", "a", &value("a", 5, "same run"), 3600), None);
+    // After a long silence, a server that restarts with its clock set back is accepted again.
+    let entry =
+        GossipEntry { owner: "ns2".into(), generation: 2, key: "a".into(), value: value("a", 5, "anew") };
+    assert!(members.receive_entry(&own, &entry, 0, start + Duration::from_secs(3600)).is_some());
     let member = members.get("ns2").unwrap();
     assert_eq!((member.clock_offset_ms, member.raw_value("a").map(|value| &**value)), (200, Some("anew")));
     assert!(member.is_alive(start + Duration::from_secs(4)) && !member.is_alive(start + LIVENESS_TIMEOUT));

@@ -1,0 +1,66 @@
+//! What a member concludes from the first values of a peer.
+
+use std::time::{Duration, Instant};
+
+use steerdns_core::base::time::CurrentTime;
+use steerdns_core::fleet::gossip_entry::GossipEntry;
+use steerdns_core::fleet::local::{LocalMember, MemberSettings};
+use steerdns_core::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, LIVENESS_TIMEOUT, sign_value};
+use steerdns_core::fleet::signing::MemberVerifier;
+
+use super::gossip::FakeCredentials;
+
+/// The member `ns1`, which has the certificate of `ns2`.
+struct Observer {
+    member: LocalMember,
+    time: CurrentTime,
+}
+
+impl Observer {
+    fn new(settings: MemberSettings) -> Observer {
+        let time = CurrentTime { instant: Instant::now(), unix_time: Duration::from_secs(1000) };
+        let settings = MemberSettings { name: "ns1".into(), ..settings };
+        let member = LocalMember::new(settings, Default::default(), Default::default(), time);
+        let mut observer = Observer { member, time };
+        observer.receive_raw(CERTIFICATE_KEY, FakeCredentials::new(&"ns2".into()).certificate().to_base64());
+        observer
+    }
+
+    fn receive(&mut self, key: &str, stamp: u64, value: &str) {
+        self.receive_raw(key, sign_value(&FakeCredentials::new(&"ns2".into()), key, stamp, value));
+    }
+
+    fn receive_raw(&mut self, key: &str, value: String) {
+        let entry = GossipEntry { owner: "ns2".into(), generation: 1, key: key.into(), value };
+        self.member.receive_gossiped(&entry, &FakeCredentials::new(&"ns1".into()), self.time);
+    }
+}
+
+#[test]
+fn late_gossip_does_not_end_an_announced_handover() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    ns1.receive("handover", 3, "1000000");
+    ns1.receive("handover", 2, "");
+    assert_eq!(ns1.member.peers_in_handover(ns1.time).join(" "), "ns2");
+    ns1.receive("handover", 4, "");
+    assert!(ns1.member.peers_in_handover(ns1.time).is_empty());
+}
+
+#[test]
+fn updates_wait_for_a_new_peer_until_it_times_out() {
+    let Observer { member, time } = Observer::new(MemberSettings::default());
+    assert!(member.may_be_answering("ns2", time.instant));
+    assert!(!member.may_be_answering("ns2", time.instant + LIVENESS_TIMEOUT));
+}
+
+#[test]
+fn unidentified_address_is_own_only_if_peers_must_list_the_whole_fleet() {
+    for (has_shared_ca, unreached) in [(true, ""), (false, "host3")] {
+        let mut ns1 = Observer::new(MemberSettings { has_shared_ca, ..MemberSettings::default() });
+        let addresses = vec![("host2".into(), Some("ns2".into())), ("host3".into(), None)];
+        ns1.member.set_peer_addresses(addresses, ns1.time);
+        ns1.receive("listed", 2, r#"["host1", "host2"]"#);
+        (3..5).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
+        assert_eq!(ns1.member.unreached_peers(ns1.time.instant).join(" "), unreached);
+    }
+}
