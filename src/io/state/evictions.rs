@@ -1,8 +1,8 @@
 //! Persists which nodes have been evicted, so that a restart does not evict them again, and which machines
 //! may still need an eviction.
 
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use super::{read_json, write_json};
 use steerdns_core::observability::eviction::claim::{EvictionClaim, EvictionClaims, EvictionKey};
@@ -11,8 +11,11 @@ use steerdns_core::observability::eviction::manager::machines::StoredMachines;
 pub const EVICTIONS_FILE: &str = "evictions.json";
 pub const EVICTION_MACHINES_FILE: &str = "eviction-machines.json";
 
+/// Deletes the file if it cannot be replaced, as on a full disk. An outdated claim would make the next run skip an
+/// eviction, whereas a missing one only repeats it.
 pub fn write_evictions(directory: &Path, claims: &EvictionClaims) -> io::Result<()> {
     write_json(directory, EVICTIONS_FILE, &claims.iter().collect::<Vec<_>>())
+        .inspect_err(|_| _ = fs::remove_file(directory.join(EVICTIONS_FILE)))
 }
 
 /// There are no claims if the file does not exist.

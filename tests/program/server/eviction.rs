@@ -51,6 +51,33 @@ fn eviction_is_retried_reported_and_not_repeated_after_a_restart() {
 }
 
 #[test]
+fn node_that_returned_while_writes_failed_is_evicted_again_after_a_restart() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let set_delay = |delay: &str| {
+        let hook = "[evict.edges]\nkind = \"exec\"\ncommand = [\"/bin/true\"]\ncauses = [\"drain\"]";
+        fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{hook}\ndelay = \"{delay}\"\n"));
+    };
+    set_delay("0s");
+    server.cli_stdout(&["reload"]);
+    server.cli_stdout(&["drain", "sin-1", "--reason", "kernel"]);
+    wait_until("the eviction is stored", || {
+        std::fs::read_to_string(fixture.path("state/evictions.json"))
+            .is_ok_and(|text| text.contains("\"done\""))
+    });
+    std::fs::create_dir(fixture.path("state/evictions.json.new")).unwrap();
+    set_delay("5m");
+    server.cli_stdout(&["reload"]);
+    server.cli_stdout(&["clear", "sin-1", "--reason", "rebooted"]);
+    server.wait_for_log(0, "failed to write `evictions.json`");
+    server.cli_stdout(&["drain", "sin-1", "--reason", "firmware"]);
+    assert!(server.stop().success());
+
+    set_delay("0s");
+    fixture.start_warm_server().wait_for_log(0, "evicted the clients of sin/sin-1");
+}
+
+#[test]
 fn shutdown_waits_for_a_running_eviction() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
