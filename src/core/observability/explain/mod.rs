@@ -52,6 +52,9 @@ pub struct AnswerExplanation {
     #[serde(rename = "unknown")]
     pub location_error: String,
     pub rule: String,
+    /// The same, for a line that is already labeled `rule`.
+    #[serde(skip)]
+    pub short_rule: String,
     /// What the costs are based on; empty if the geolocation sources were not read.
     pub basis: String,
     /// The ranked list, best first.
@@ -179,7 +182,8 @@ pub fn explain_name(
             .map(|patch| patch.sources.iter().map(format_source_data).collect())
             .unwrap_or_default(),
         place: patch.map(|patch| format_location(&patch.location)).unwrap_or_default(),
-        rule: ranking.map(|ranking| describe_rule(plan, policy, ranking)).unwrap_or_default(),
+        rule: ranking.map(|ranking| describe_rule(plan, policy, ranking, "rule ")).unwrap_or_default(),
+        short_rule: ranking.map(|ranking| describe_rule(plan, policy, ranking, "#")).unwrap_or_default(),
         basis: ranking
             .map(|ranking| describe_cost_basis(policy, ranking, context.unix_time))
             .unwrap_or_default(),
@@ -277,7 +281,7 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     }
 }
 
-fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> String {
+fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking, number_prefix: &str) -> String {
     let Some(index) = ranking.rule else {
         return "none (no rule matches, so the default ranking applies)".into();
     };
@@ -291,7 +295,7 @@ fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking) -> Strin
         keys[run.start].insert_str(0, "nearest of (");
         keys[run.end - 1].push(')');
     }
-    format!("rule {} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
+    format!("{number_prefix}{} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
 }
 
 fn describe_scope(
@@ -350,12 +354,6 @@ fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
 }
 
 impl AnswerExplanation {
-    /// Formats the rule for an output line that is already labeled `rule`. A leading `rule ` is shortened to
-    /// `#`.
-    fn format_rule(&self) -> String {
-        self.rule.strip_prefix("rule ").map_or_else(|| self.rule.clone(), |rest| format!("#{rest}"))
-    }
-
     /// Returns a suffix for the name of the chosen cluster.
     pub fn format_other_clusters(&self) -> String {
         match self.other_clusters.is_empty() {
@@ -401,7 +399,7 @@ impl AnswerExplanation {
         }
         if !self.place.is_empty() {
             lines.push(format!("place {}", self.place));
-            lines.push(format!("rule {}", self.format_rule()));
+            lines.push(format!("rule {}", self.short_rule));
         } else if !self.location_error.is_empty() {
             lines.push(format!(
                 "place unknown ({}); the costs shown are averages for all clients with the same cluster ranking",
@@ -461,7 +459,7 @@ impl fmt::Display for AnswerExplanation {
         }
         if !self.place.is_empty() {
             writeln!(f, "place    {}", self.place)?;
-            writeln!(f, "rule     {}", self.format_rule())?;
+            writeln!(f, "rule     {}", self.short_rule)?;
             writeln!(f, "costs    {}", self.basis)?;
         }
         for (rank, entry) in self.list.iter().enumerate() {
