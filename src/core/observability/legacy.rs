@@ -96,8 +96,8 @@ pub fn parse_pinned_commit(outcome: &str) -> Option<&str> {
 
 /// The first clause of a summary identifies an alert, and its figures follow.
 pub(super) fn parse_alert_subject(summary: &str) -> AlertSubject {
-    let summary = summary.trim_start_matches("resolved: ").trim_start_matches(DRILL_PREFIX);
-    let clause = text_before(summary, &[": ", "; ", " (and "]);
+    let summary = summary.trim_start_matches("resolved: ");
+    let clause = text_before(summary.trim_start_matches(DRILL_PREFIX), &[": ", "; ", " (and "]);
     // The start and the end of an outage have different verbs.
     let (subject, families) = clause.find(" for IPv").map_or((clause, ""), |start| {
         (text_before(clause, &[" is ", " are ", " has "]), text_before(&clause[start..], &[" after "]))
@@ -108,6 +108,7 @@ pub(super) fn parse_alert_subject(summary: &str) -> AlertSubject {
         scope: subject.split(' ').skip_while(|word| *word != "cluster").nth(1).unwrap_or(subject).into(),
         ids: Vec::from_iter((!is_group).then(|| stable_digest([subject, families].map(str::as_bytes)))),
         is_ongoing: is_group && summary.contains(" still "),
+        is_drill: summary.starts_with(DRILL_PREFIX),
         ..AlertSubject::default()
     }
 }

@@ -165,6 +165,7 @@ mod tests {
             since: Duration::ZERO,
             region: None,
             is_shared: false,
+            is_drill: false,
         }
     }
 

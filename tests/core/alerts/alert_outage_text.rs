@@ -8,6 +8,7 @@ use steerdns_core::observability::alert::condition::recovery::has_recovered;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKey, AlertKind};
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::notification::Notification;
+use steerdns_core::observability::alert::subject::AlertSubject;
 use steerdns_core::observability::alert::text::message::{
     MessageContext, format_bot_message, placeholder_value,
 };
@@ -184,7 +185,9 @@ fn drill_is_recognized_by_its_field_or_by_the_summary_of_an_earlier_release() {
             manager.update_conditions(vec![condition], times.next().unwrap());
             times.find_map(|now| manager.tick(now).pop())
         });
-        let message = placeholder_value("message", &fired.unwrap(), context, None).unwrap();
+        let fired = fired.unwrap();
+        assert_eq!(AlertSubject::from_alert(&fired.alerts[0]).is_drill, expected);
+        let message = placeholder_value("message", &fired, context, None).unwrap();
         assert_eq!((message == summary, reminder.is_some()), (expected, expected), "{summary} {is_drill:?}");
     }
 }

@@ -517,6 +517,18 @@ fn alert_row_hides_no_larger_or_real_outage() {
 }
 
 #[test]
+fn drill_of_an_earlier_release_hides_no_real_outage() {
+    let alert = |event: &str, prefix: &str| json!({ "kind": "alert", "alert": "ClusterDown", "event": event, "summary": format!("{prefix}cluster sin is down") });
+    for (prefix, rows) in [("this is a drill: ", 1), ("", 2)] {
+        let logs =
+            [server_log("ns1", &[(1, alert("fired", "this is a drill: ")), (2, alert("repeated", prefix))])];
+        let markdown =
+            build_report_document(&IncidentReport::from_logs(&logs, &[], period(0, 5)), 0).to_markdown();
+        assert_eq!(markdown.matches("ClusterDown").count(), rows, "{markdown}");
+    }
+}
+
+#[test]
 fn alert_of_a_fleet_has_one_row_that_names_the_servers_on_which_it_still_fires() {
     let alert = |event: &str, summary: &str| json!({ "kind": "alert", "alert": "ClusterDown", "event": event, "summary": summary });
     let ns1 =

@@ -117,6 +117,9 @@ pub struct Alert {
     /// their reports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
+    /// Whether a drill is the only cause. Earlier releases omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_drill: bool,
 }
 
 impl Alert {
@@ -132,6 +135,7 @@ impl Alert {
             since: condition.since,
             region: condition.region().map(|region| Arc::clone(&region.key)),
             is_shared: false,
+            is_drill: condition.is_drill(),
         }
     }
 }

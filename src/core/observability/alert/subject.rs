@@ -37,6 +37,6 @@ impl AlertSubject {
     }
 
     pub fn from_alert(alert: &Alert) -> AlertSubject {
-        AlertSubject { ids: vec![alert.identity.id()], ..AlertSubject::default() }
+        AlertSubject { ids: vec![alert.identity.id()], is_drill: alert.is_drill, ..AlertSubject::default() }
     }
 }

@@ -49,6 +49,7 @@ mod tests {
             since: Duration::ZERO,
             region: region.map(Arc::from),
             is_shared: false,
+            is_drill: false,
         };
         let alerts = [
             alert(AlertKind::NodeDown, Some("sin"), Some("asia")),

@@ -301,8 +301,15 @@ pub fn test_notifications(now: Duration) -> [Notification; 2] {
     use crate::observability::alert::notification::AlertGroup;
     let summary = "test alert from `steerdns alert test`; no action is required";
     let identity = AlertKey { kind: AlertKind::Test, labels: Vec::new() };
-    let alert =
-        Alert { facts: None, identity, summary: summary.into(), since: now, region: None, is_shared: false };
+    let alert = Alert {
+        facts: None,
+        identity,
+        summary: summary.into(),
+        since: now,
+        region: None,
+        is_shared: false,
+        is_drill: false,
+    };
     let fired = Notification {
         event: AlertEvent::Fired,
         kind: AlertKind::Test,
@@ -391,6 +398,7 @@ mod tests {
             since: NOW,
             region: Some("asia".into()),
             is_shared: false,
+            is_drill: false,
         };
         Notification {
             event: if firing == 0 { AlertEvent::Resolved } else { AlertEvent::Fired },
