@@ -76,10 +76,10 @@ fn forged_and_replayed_values_are_rejected() {
     assert_eq!(receive("ns2", "a", &value("a", 5, "same run"), 3600), None);
     // After a long silence, a server that restarts with its clock set back is accepted again.
     let entry =
-        GossipEntry { owner: "ns2".into(), generation: 2, key: "a".into(), value: value("a", 5, "anew") };
+        GossipEntry { owner: "ns2".into(), generation: 2, key: "a".into(), value: value("a", 5, "new run") };
     assert!(members.receive_entry(&own, &entry, 0, start + Duration::from_secs(3600)).is_some());
     let member = members.get("ns2").unwrap();
-    assert_eq!((member.clock_offset_ms, member.raw_value("a").map(|value| &**value)), (200, Some("anew")));
+    assert_eq!((member.clock_offset_ms, member.raw_value("a").map(|value| &**value)), (200, Some("new run")));
     assert!(member.is_alive(start + Duration::from_secs(4)) && !member.is_alive(start + LIVENESS_TIMEOUT));
     assert_eq!(member.raw_value(HEARTBEAT_KEY).map(|value| &**value), Some("1000200"));
 }

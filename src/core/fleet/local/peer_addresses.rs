@@ -77,8 +77,8 @@ impl LocalMember {
         let (count, is_located) = (addresses.len(), has_member(&addresses, &self.settings.name));
         let mut unidentified = addresses.iter_mut().filter(|(_, name)| name.is_none());
         if self.settings.has_shared_ca
-            && let (false, Some((address, name)), None) =
-                (is_located, unidentified.next(), unidentified.next())
+            && !is_located
+            && let (Some((address, name)), None) = (unidentified.next(), unidentified.next())
         {
             let list = |peer: &FleetMember| serde_json::from_str(peer.raw_value(LISTED_KEY)?).ok();
             let lists: Vec<_> = self.peers.iter().map(|(_, peer)| list(peer).unwrap_or_default()).collect();

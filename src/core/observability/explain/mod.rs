@@ -52,7 +52,7 @@ pub struct AnswerExplanation {
     #[serde(rename = "unknown")]
     pub location_error: String,
     pub rule: String,
-    /// The same, for a line that is already labeled `rule`.
+    /// Starts with `#1` instead of `rule 1`, for a line that is already labeled `rule`.
     #[serde(skip)]
     pub short_rule: String,
     /// What the costs are based on; empty if the geolocation sources were not read.

@@ -297,19 +297,11 @@ pub fn to_alertmanager_json(
 
 /// Returns what `steerdns alert test` sends: one firing and one resolved notification.
 pub fn test_notifications(now: Duration) -> [Notification; 2] {
-    use crate::observability::alert::condition::{AlertKey, AlertKind};
+    use crate::observability::alert::condition::{AlertCondition, AlertKey, AlertKind};
     use crate::observability::alert::notification::AlertGroup;
     let summary = "test alert from `steerdns alert test`; no action is required";
     let identity = AlertKey { kind: AlertKind::Test, labels: Vec::new() };
-    let alert = Alert {
-        facts: None,
-        identity,
-        summary: summary.into(),
-        since: now,
-        region: None,
-        is_shared: false,
-        is_drill: false,
-    };
+    let alert = Alert::from_condition(&AlertCondition::new(identity, summary.into(), now));
     let fired = Notification {
         event: AlertEvent::Fired,
         kind: AlertKind::Test,
