@@ -4,12 +4,14 @@ The page's commands must also report a closed fleet port, wrong glue and a wrong
 usage: unshare --map-root-user --net --pid --kill-child --mount-proc python3 production.py STEERDNS
 
 This process is on the workstation, which also routes between the nameservers and runs the Git host, the nodes (nginx), the parent
-zone (Knot), the resolver (Unbound) and the alert receivers. Each nameserver has its own network, /etc/steerdns and /var/lib.
+zone (Knot), the resolver (Unbound), the canaries and the alert receivers. Each nameserver has its own network, /etc/steerdns and
+/var/lib.
 """
 import json
 import os
 import re
 import shutil
+import socketserver
 import subprocess
 import sys
 import tempfile
@@ -88,6 +90,8 @@ stub-zone:
 # The action and the deduplication key of each PagerDuty event.
 pages: list[tuple[str, str]] = []
 chat_paths: list[str] = []
+# The source and destination address of each connection to a canary.
+canary_probes: set[tuple[str, str]] = set()
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -102,6 +106,13 @@ class Receiver(BaseHTTPRequestHandler):
         self.send_response(200)
         self.send_header("Content-Length", "0")
         self.end_headers()
+
+
+class Canary(socketserver.BaseRequestHandler):
+    """Records a connection, and closes it."""
+
+    def handle(self) -> None:
+        canary_probes.add((self.client_address[0], self.request.getsockname()[0]))
 
 
 def run(command: str, host: str | None = None, stdin: str = "", check: bool = True) -> str:
@@ -173,6 +184,16 @@ def create_workstation(directory: Path) -> None:
         run(f"ip address add {address} dev lo")
     run("git init --quiet --bare git/dns/zones.git")
     threading.Thread(target=ThreadingHTTPServer((WORKSTATION, 8080), Receiver).serve_forever, daemon=True).start()
+
+
+def start_canaries(page: str) -> list[str]:
+    """Listens at the page's canaries, inside the scenario's network, and returns their addresses."""
+    (endpoints,) = re.findall(r"(?m)^canaries = (.*)", page)
+    ports = dict(endpoint.split(":") for endpoint in json.loads(endpoints))
+    for address, port in ports.items():
+        run(f"ip address add {address} dev lo")
+        threading.Thread(target=socketserver.TCPServer((address, int(port)), Canary).serve_forever, daemon=True).start()
+    return list(ports)
 
 
 def start_nginx(name: str, server: str, *prefix: str) -> subprocess.Popen[bytes]:
@@ -273,6 +294,7 @@ def main(directory: Path) -> None:
     _, install, zones, first, *rest = page.split("\n## ")
     assert "```" not in install
     create_workstation(directory)
+    canaries = start_canaries(first)
     nodes = {name: start_cluster(name) for name in CLUSTERS}
     for host, address in NAMESERVERS.items():
         install_nameserver(host, address)
@@ -287,6 +309,7 @@ def main(directory: Path) -> None:
     follow(remainder)
     for address in NAMESERVERS.values():
         assert run(f"dig @{address} +short www.live.example.com CNAME") == "play.live.example.com.\n", address
+    assert canary_probes == {(address, canary) for address in NAMESERVERS.values() for canary in canaries}, canary_probes
     run("steerdns restore --check ns1.tar")
     wait_until("the drill pages", lambda: bool(paged_outages()))
     assert set(chat_paths) == {"/services/WEBHOOK-SECRET"}, chat_paths
