@@ -187,6 +187,10 @@ fn run_guide(guide: &str) {
         return;
     }
     let mut guide = read_repo_file(guide);
+    assert!(
+        !guide.contains("\nConfiguration is valid\n"),
+        "end the line with `…`: `check` adds a note once the built-in GeoIP table has aged"
+    );
     // A free port can contain one of the guide's, as 18011 does, so all of them are marked first.
     for port in GUIDE_PORTS {
         guide = guide.replace(port, &format!("\0{port}"));
