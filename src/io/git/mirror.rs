@@ -113,6 +113,9 @@ impl GitMirror {
         let GitConfig { repository, branch, .. } = &self.settings;
         let bare = self.bare_repo_dir();
         if !bare.join("HEAD").exists() {
+            // A killed `git init` leaves locks that would fail the next one.
+            let _ = fs::remove_dir_all(&bare);
+            self.create_directories().map_err(GitError::Io)?;
             GitCommand::new_trusted(&bare, &bare)
                 .with_user(self.user.as_ref())
                 .args(["init", "--quiet", "--bare", "--template="])
@@ -233,6 +236,7 @@ impl GitMirror {
         );
         let _ = fs::remove_dir_all(&temp_path);
         let _ = fs::remove_file(&index);
+        let _ = fs::remove_file(index.with_extension("index.lock"));
         fs::create_dir(&temp_path).map_err(GitError::Io)?;
         self.chown_to_git_user(&temp_path).map_err(GitError::Io)?;
         let git = GitCommand::new_trusted(&temp_path, &self.bare_repo_dir())
@@ -281,7 +285,9 @@ impl GitMirror {
     pub fn collect_garbage(&self, retained: &BTreeSet<String>, limits: GitLimits<'_>) {
         for entry in fs::read_dir(self.working_copies_dir()).into_iter().flatten().flatten() {
             if !retained.iter().any(|commit_id| *commit_id.as_str() == *entry.file_name()) {
-                let path = entry.path();
+                // Under its commit's name, a half-deleted working copy would pass for a complete one.
+                let renamed = entry.path().with_extension("old");
+                let path = if fs::rename(entry.path(), &renamed).is_ok() { renamed } else { entry.path() };
                 let _ = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             }
         }
@@ -297,11 +303,13 @@ impl GitMirror {
 fn remove_stale_locks(directory: &Path, now: SystemTime) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
-        let age = metadata.modified().ok().and_then(|modified| now.duration_since(modified).ok());
+        // A lock from the future was left before the clock was set back.
+        let age =
+            metadata.modified().map(|time| now.duration_since(time).unwrap_or_else(|ahead| ahead.duration()));
         if metadata.is_dir() && path.file_name().is_some_and(|name| name != "objects") {
             remove_stale_locks(&path, now);
         } else if path.extension().is_some_and(|extension| extension == "lock")
-            && age.is_some_and(|age| age > MAX_LOCK_AGE)
+            && age.is_ok_and(|age| age > MAX_LOCK_AGE)
         {
             let _ = fs::remove_file(&path);
         }
@@ -324,4 +332,22 @@ fn sync_recursively(directory: &Path) -> io::Result<()> {
 /// Flushes a directory's entries to disk.
 fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lock_that_a_running_git_may_hold_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = directory.path().join("branch.lock");
+        let now = SystemTime::now();
+        let kept = [now - 2 * MAX_LOCK_AGE, now, now + 2 * MAX_LOCK_AGE].map(|modified| {
+            File::create(&lock).unwrap().set_modified(modified).unwrap();
+            remove_stale_locks(directory.path(), now);
+            lock.exists()
+        });
+        assert_eq!(kept, [false, true, false]);
+    }
 }

@@ -665,6 +665,22 @@ fn a_corrupt_mirror_or_stale_lock_is_repaired_automatically() {
 }
 
 #[test]
+fn kill_during_mirror_creation_or_checkout_does_not_block_the_commit() {
+    let (fixture, repository) = git_fixture();
+    let one = commit_marker(&fixture, &repository, "one");
+    for leftover in [
+        "mirror.git/config.lock".into(),
+        format!("trees/{one}.index.lock"),
+        format!("trees/{one}.new/own.csv"),
+    ] {
+        let path = fixture.path(&format!("state/git/{leftover}"));
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "").unwrap();
+    }
+    wait_for_commit(&fixture.start_warm_server(), &one, "one");
+}
+
+#[test]
 fn good_and_bad_commits_lose_no_query_and_never_mix_configurations() {
     const COMMITS: usize = 6;
     let (fixture, repository) = git_fixture();
