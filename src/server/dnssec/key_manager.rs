@@ -429,4 +429,35 @@ mod tests {
         assert!(fault.description.contains("has not joined its fleet"), "{}", fault.description);
         assert_eq!([report(&[], 31), report(&[&zone], 32)], [[], []], "a later wait is timed separately");
     }
+
+    #[test]
+    fn zone_is_signed_after_a_restart_that_follows_the_deletion_of_a_retired_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let zone = Name::parse("example.com.", None).unwrap();
+        let policy = SigningPolicy { has_separate_zsk: true, ..SigningPolicy::default() };
+        let mut keys = generate_zone_keys(directory.path(), &zone, &policy, 1).unwrap();
+        for flags in [KSK, ZSK] {
+            let key = DnssecKey::generate(policy.algorithm, flags, &keys).unwrap();
+            let times = KeyTiming { inactive: Some(1000), delete: Some(2000), ..KeyTiming::default() };
+            write_key(directory.path(), &zone, &key, &times).unwrap();
+            keys.push(ZoneKey { key: key.into(), times });
+        }
+        let counts = [KEY_DELETION_DELAY / 2, KEY_DELETION_DELAY, KEY_DELETION_DELAY].map(|uptime| {
+            let manager = KeyManager {
+                state_dir: directory.path().into(),
+                signatures: Arc::default(),
+                parent_ds: Arc::new(ParentDsTracker::new(directory.path().into())),
+                is_in_fleet: false,
+                cache: Arc::default(),
+                expired_since: Arc::default(),
+            };
+            manager.refresh_cache().unwrap();
+            assert!(manager.build_signer(&zone, &policy, false).unwrap().is_some());
+            manager.advance_rollovers(&zone).unwrap();
+            lock_ignore_poison(&manager.expired_since).values_mut().for_each(|since| *since -= uptime);
+            manager.advance_rollovers(&zone).unwrap();
+            list_key_files(directory.path()).unwrap().len()
+        });
+        assert_eq!(counts, [4, 3, 3], "the KSK stays until the parent confirms that it has no DS record");
+    }
 }

@@ -29,6 +29,11 @@ thread_local! {
     static HEAP_BYTES: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
+/// Returns the bytes that this thread has allocated and not freed.
+pub(crate) fn live_heap_bytes() -> isize {
+    HEAP_BYTES.get().0
+}
+
 fn record_resize(old_size: usize, new_size: usize) {
     let (live, peak) = HEAP_BYTES.get();
     let live = live + new_size as isize - old_size as isize;

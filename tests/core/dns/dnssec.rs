@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ring::signature::{ECDSA_P256_SHA256_FIXED, ED25519, UnparsedPublicKey, VerificationAlgorithm};
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
-use steerdns_core::authority::export::build_first_version;
+use steerdns_core::authority::export::{build_first_version, build_next_version};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::dnssec::key::{DnssecKey, KSK, PublicKey, ZSK};
@@ -18,6 +18,7 @@ use steerdns_core::dns::wire::compression::compressible_name_layout;
 use steerdns_core::dns::wire::name::{Name, decompress_name};
 use steerdns_core::dns::zone::denial::DenialMethod;
 use steerdns_core::dns::zone::record::{Record, rtype};
+use steerdns_core::dns::zone::version::is_newer_serial;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::signed_zone::{
@@ -403,6 +404,24 @@ fn oversized_answer_is_truncated_over_udp_and_complete_over_tcp() {
             verify_signatures(&answer, &keys, START_SECS);
         }
     }
+}
+
+#[test]
+fn secondaries_get_a_new_version_before_signatures_expire_and_after_a_restart() {
+    let mut files = config_files("sign = true");
+    files.append("steerdns.toml", "[transfer]\nallow = [\"192.0.2.0/24\"]\n");
+    let (snapshot, _) = signed_snapshot_from_plan(files.load().unwrap().plan);
+    let now = Instant::now();
+    let mut unix_secs = START_SECS;
+    let mut version = build_first_version(&snapshot, &snapshot, 0, None, now, unix_secs).unwrap();
+    for _ in 0..4 {
+        let next = |unix_secs| build_next_version(&snapshot, &snapshot, 0, &version, false, now, unix_secs);
+        assert!(next(unix_secs + 3600).is_none());
+        unix_secs += 12 * DAY_SECS;
+        version = next(unix_secs).unwrap();
+    }
+    let restarted = build_first_version(&snapshot, &snapshot, 0, Some(version.checkpoint()), now, unix_secs);
+    assert!(is_newer_serial(restarted.unwrap().serial(), version.serial()));
 }
 
 /// A secondary would misread a signature after the single SOA record as the start of a difference sequence.

@@ -1,6 +1,6 @@
 //! Tests of the DNS protocol and authoritative answers.
 
-mod allocations;
+pub(crate) mod allocations;
 pub(crate) mod answer_properties;
 mod auth_failures;
 mod conformance;

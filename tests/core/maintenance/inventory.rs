@@ -12,6 +12,7 @@ use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
+use steerdns_core::health::quality::QualityMonitor;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
@@ -22,6 +23,7 @@ use steerdns_core::topology::discovery::DiscoverySource;
 use steerdns_core::topology::membership::Memberships;
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList, NodeListError};
 
+use crate::dns::allocations::live_heap_bytes;
 use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
@@ -828,4 +830,34 @@ fn drain_silences_the_outage_of_delisted_nodes_only_until_its_end() {
         assert_eq!(alert_kinds(&sim).contains(&AlertKind::ClusterDown), lifetime.is_some());
         assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.is_empty(), lifetime.is_none());
     }
+}
+
+#[test]
+fn memory_does_not_grow_with_ever_new_nodes() {
+    let mut sim = start_server(&config_files(INVENTORY));
+    let mut quality = QualityMonitor::new(sim.now);
+    let heap_bytes: [isize; 50] = std::array::from_fn(|generation| {
+        let first = 1 + 5 * generation as u8;
+        list_hosts(&mut sim, first..=first + 4);
+        pass_checks(&mut sim, first..=first + 4);
+        fail_checks(&mut sim, first..=first);
+        sim.advance(DRAIN_TIME);
+        let specs = sim.snapshot.plan.targets.iter().map(|target| &target.spec);
+        for spec in specs.clone() {
+            quality.record_pushed_load(
+                Arc::clone(&spec.key.cluster),
+                Arc::clone(&spec.key.node),
+                0.5,
+                sim.now,
+            );
+        }
+        quality.retain_targets(specs);
+        sim.changes = Vec::new();
+        sim.reports = Vec::new();
+        live_heap_bytes()
+    });
+    // A hash table may grow once, but a leak shows in every period.
+    let growth = heap_bytes[20..].chunks(10).map(|period| period[9] - period[0]);
+    assert!(growth.min() < Some(200), "{heap_bytes:?}");
+    assert_eq!(count_nodes(&sim.restart_after(SECOND)), [5, 0, 0]);
 }

@@ -255,4 +255,25 @@ mod tests {
             assert_eq!(overrides.to_stored(start + minutes(2)).len(), 1);
         }
     }
+
+    #[test]
+    fn daily_restarts_report_an_expiry_once_and_keep_only_the_indefinite_override() {
+        let start = Instant::now();
+        let mut overrides = OverrideStore::default();
+        overrides.apply_change(set_override("sin", OverrideKind::Drain, start, Some(60)), &mut Vec::new());
+        overrides.apply_change(set_override("fra", OverrideKind::Down, start, None), &mut Vec::new());
+        let mut stored = overrides.to_stored(start);
+        let mut events = Vec::new();
+        let counts = [1, 2, 3, 4000].map(|days: u32| {
+            let now = start + days * CLOCK_EXPIRED_RETENTION;
+            let mut restarted = OverrideStore::default();
+            restarted.restore(stored.clone(), now);
+            restarted.advance_time(now, &mut events);
+            assert!(restarted.active_overrides().map(|runtime| runtime.kind).eq([OverrideKind::Down]));
+            stored = restarted.to_stored(now);
+            stored.len()
+        });
+        assert_eq!(counts[1..], [1; 3]);
+        assert_eq!(events.iter().map(|event| event.stage).collect::<Vec<_>>(), [OverrideStage::Expired]);
+    }
 }

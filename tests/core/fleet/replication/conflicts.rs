@@ -197,6 +197,17 @@ fn a_challenge_expires_by_the_clock_of_each_server_and_is_collected_later() {
     assert_eq!(one.journal.digest(), other.journal.digest());
     let collected = |now_ms| find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, now_ms).len();
     assert_eq!([collected(2000), collected(31 * 86_400_000)], [0, 1]);
+
+    // A new server first syncs with one that missed the collection.
+    one.edit_record(0, 1, 60, &[1]);
+    let dots = find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, 31 * 86_400_000);
+    one.journal.apply(&build_deletion_delta(&mut one.replica, dots));
+    let mut joined = TestServer::new(3);
+    sync_both(&mut joined, &mut other);
+    for peer in [&mut joined, &mut other] {
+        assert_eq!(sync_both(&mut one, peer), (60, vec![1]));
+        assert_eq!(peer.journal.rrsets().count(), 1, "the challenge does not return");
+    }
 }
 
 #[test]
