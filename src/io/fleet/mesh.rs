@@ -26,6 +26,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use super::credentials::{FleetCredentials, FleetTlsConfig};
 use super::handshakes::PendingHandshakes;
 use super::rpc::RpcDispatcher;
+use crate::connect::{ConnectError, connect_to_any};
 use crate::detached::detach_blocking;
 use steerdns_core::base::io_error;
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -332,21 +333,18 @@ impl FleetMesh {
     /// Connects to `address` and exchanges messages until the connection closes.
     async fn connect_and_run(self: &Arc<FleetMesh>, address: &str) -> Result<(), String> {
         let handshake = timeout(HANDSHAKE_TIMEOUT, async {
-            let mut reason = "the hostname does not resolve to any address".to_owned();
-            for to in detach_blocking(lookup_host(address)).await.map_err(|error| error.to_string())? {
-                let stream = match TcpStream::connect(to).await {
-                    Ok(stream) => stream,
-                    Err(error) => {
-                        reason = io_error::describe_error(&error);
-                        continue;
-                    }
-                };
-                let _ = stream.set_nodelay(true);
-                let FleetTlsConfig { client, server_name: name, .. } = self.tls_config();
-                let stream = TlsConnector::from(client).connect(name, stream).await;
-                return Ok((stream.map_err(|error| io_error::describe_error(&error))?, to));
-            }
-            Err(reason)
+            let sockets = detach_blocking(lookup_host(address)).await.map_err(|error| error.to_string())?;
+            let (stream, to) = match connect_to_any(sockets.collect(), HANDSHAKE_TIMEOUT).await {
+                Ok(connection) => connection,
+                Err(ConnectError::NoAddress) => {
+                    return Err("the hostname does not resolve to any address".to_owned());
+                }
+                Err(ConnectError::Failed(_, error)) => return Err(io_error::describe_error(&error)),
+            };
+            let _ = stream.set_nodelay(true);
+            let FleetTlsConfig { client, server_name: name, .. } = self.tls_config();
+            let stream = TlsConnector::from(client).connect(name, stream).await;
+            Ok((stream.map_err(|error| io_error::describe_error(&error))?, to))
         });
         let (stream, to) = handshake.await.map_err(|_| "timed out after 10s".to_owned())??;
         let stream = TlsStream::from(stream);

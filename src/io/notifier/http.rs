@@ -20,6 +20,7 @@ use super::redact::SecretRedactor;
 use super::response::{self, MAX_RETRY_AFTER, WebhookResponse};
 use super::{DeliveryError, MAX_RESPONSE_BYTES, proxy, tls, with_timeout};
 use crate::clock::unix_now;
+use crate::connect::{ConnectError, connect_to_any};
 use crate::detached::detach_blocking;
 use steerdns_core::base::io_error;
 use steerdns_core::observability::alert::condition::sanitize_line;
@@ -33,8 +34,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of a host's addresses to try.
-const MAX_ADDRESSES: usize = 4;
 
 /// Posts `body` to `path` on the endpoint and classifies the response. For a chat bot, `platform` determines
 /// how the response must confirm delivery. Does not follow redirects.
@@ -114,25 +113,14 @@ pub(crate) async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Deli
     let addresses = addresses.map_err(|error| {
         DeliveryError::Transient(format!("cannot resolve `{host}`: {}", io_error::describe_error(&error)))
     })?;
-    let mut last_error = DeliveryError::Transient(format!("cannot resolve `{host}`: no addresses found"));
-    for address in addresses.take(MAX_ADDRESSES) {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => {
-                last_error = DeliveryError::Transient(format!(
-                    "cannot connect to {address}: {}",
-                    io_error::describe_error(&error)
-                ))
-            }
-            Err(_) => {
-                last_error = DeliveryError::Transient(format!(
-                    "cannot connect to {address}: timed out after {}s",
-                    CONNECT_TIMEOUT.as_secs()
-                ))
-            }
+    let message = match connect_to_any(addresses.collect(), CONNECT_TIMEOUT).await {
+        Ok((stream, _)) => return Ok(stream),
+        Err(ConnectError::NoAddress) => format!("cannot resolve `{host}`: no addresses found"),
+        Err(ConnectError::Failed(address, error)) => {
+            format!("cannot connect to {address}: {}", io_error::describe_error(&error))
         }
-    }
-    Err(last_error)
+    };
+    Err(DeliveryError::Transient(message))
 }
 
 /// Returns the delay requested by the `Retry-After` header, which holds seconds or a date (RFC 9110 §10.2.3).

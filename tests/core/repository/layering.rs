@@ -47,7 +47,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "io",
         &[
-            &["clock", "detached", "subprocess"],
+            &["clock", "connect", "detached", "subprocess"],
             &["admin", "dns_notify", "dnstap", "fleet", "git", "load", "logs", "notifier", "probe", "state"],
             &["inventory"],
         ],
