@@ -2,7 +2,7 @@
 //! unbound, dnsperf, dig, and two players in a browser.
 #![cfg(unix)]
 
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -86,7 +86,7 @@ fn documented_console_sessions_match_actual_output() {
                 .replace("curl", &curl)
                 .replace("//dns.live.example.com/", &format!("//dns.live.example.com:{port}/"))
                 .replace("@ns1.example.com", &format!("@127.0.0.1 -p {}", listener.port()));
-            let programs = if command.starts_with("curl") { &["curl", "jq"][..] } else { &["kdig"] };
+            let programs = if command.contains("curl") { &["curl", "jq"][..] } else { &["kdig"] };
             let Some(output) = run_shell(programs, &line) else { continue };
             assert_eq!(
                 String::from_utf8(output.stdout).unwrap().trim_end(),
@@ -97,6 +97,18 @@ fn documented_console_sessions_match_actual_output() {
         }
     }
     assert!(sessions >= 6 || std::env::var_os(crate::support::REQUIRE_PEERS_VAR).is_none(), "{sessions}");
+}
+
+#[test]
+fn documented_ingest_lookup_retries_a_silent_nameserver_and_then_fails() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let session = MANUAL_PAGES.lines().find(|line| line.contains("/d?host=ingest.")).unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let command = session.trim_start_matches("$ ").replace("dns.live.example.com", &address);
+    let Some(output) = run_shell(&["curl", "jq"], &format!("{command} || echo failed")) else { return };
+    assert_eq!(output.stdout, b"failed\n");
+    silent.set_nonblocking(true).unwrap();
+    assert!(silent.incoming().map_while(Result::ok).count() > 1);
 }
 
 #[test]
@@ -228,6 +240,11 @@ fn steered_players_all_show_a_picture() {
 #[test]
 fn players_retry_a_missing_manifest_and_leave_a_frozen_stream() {
     run_player_script("players_recovery.js");
+}
+
+#[test]
+fn players_start_without_their_steering_host_and_follow_it_when_it_returns() {
+    run_player_script("players_steering_host.js");
 }
 
 #[test]
