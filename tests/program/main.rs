@@ -18,6 +18,7 @@ mod diff;
 mod encrypted;
 mod expectations;
 mod fleet;
+mod fleet_procedures;
 mod geofeeds;
 mod import;
 mod init;
