@@ -1,13 +1,14 @@
 //! Tests that a failover has the same course whether the displaced viewers use the service's name or its backup name.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
-use super::simulation::{NodeModel, OverloadSimulation, SITES, init_files};
+use super::deployment::{files_with_capacities, init_files};
+use super::node::{Node, NodeModel};
+use super::simulation::OverloadSimulation;
 use super::{REFERENCE, SINGAPORE};
 use crate::support::sim_server::MemoryFiles;
 
@@ -22,22 +23,23 @@ struct Sample {
 /// Returns a sample for each second of an outage of Singapore.
 fn compare_names(files: &MemoryFiles, model: NodeModel) -> Vec<Sample> {
     let plan = Arc::new(files.load().unwrap().plan);
-    let [primary, backup] = ["play.live.example.com.", "play-backup.live.example.com."].map(|name| {
+    let [primary, backup] = [false, true].map(|uses_backup_name| {
         let mut sim = OverloadSimulation::new(&plan, &REFERENCE, 1, 0);
         sim.model = model;
         sim.stop(SINGAPORE, None);
         // Until the failure is detected, the backup name is meant to differ.
         sim.run_for(2.0);
-        sim.switch_name(SINGAPORE, name);
+        sim.uses_backup_name = uses_backup_name;
+        sim.reports_load = true;
         let sample = |_| {
             sim.run_for(1.0);
-            let (loads, snapshot) = (sim.report_loads(), sim.snapshots().next().unwrap());
+            let snapshot = sim.snapshots().next().unwrap();
             let alerts = health_conditions(snapshot, sim.now, Duration::from_secs(9999)).unwrap();
             Sample {
-                loads,
+                loads: sim.nodes.iter().map(Node::load).collect(),
                 limits: snapshot.pools.iter().map(|pools| pools.client_limit()).collect(),
                 alerts: alerts.iter().map(|alert| alert.identity.kind).collect(),
-                frozen_secs: sim.outcome().frozen_secs,
+                frozen_secs: sim.outcome.frozen_secs,
             }
         };
         (0..240).map(sample).collect::<Vec<_>>()
@@ -58,13 +60,7 @@ fn client_limits_protect_the_neighbor_under_both_names() {
 
 #[test]
 fn load_balancing_protects_the_neighbor_under_both_names() {
-    let mut files = init_files(&REFERENCE);
-    let text = files.0.get_mut(Path::new("zones/clusters.toml")).unwrap();
-    for ((key, _), size) in SITES.iter().zip(REFERENCE) {
-        let header = format!("[cluster.{key}]");
-        *text = text.replace(&header, &format!("{header}\ncapacity = {}", size.nodes * size.capacity));
-    }
-    let samples = compare_names(&files, NodeModel::AlwaysFast);
+    let samples = compare_names(&files_with_capacities(&REFERENCE), NodeModel::AlwaysFast);
     let is_overloaded = |sample: &Sample| sample.alerts.contains(&AlertKind::ClusterOverloaded);
     assert!(
         samples[..60].iter().any(is_overloaded) && !is_overloaded(samples.last().unwrap()),

@@ -9,7 +9,7 @@ use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
-use super::simulation::{ClusterSize, files_with_private_viewers_and_lab, init_files};
+use super::deployment::{ClusterSize, files_with_private_viewers_and_lab, init_files};
 use super::{JAKARTA, REFERENCE};
 use crate::support::dns_client::TestQuery;
 use crate::support::scenario::response_lines;

@@ -8,10 +8,10 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::steering::choose::{PoolAvailability, PoolStatus, choose_cluster};
 use steerdns_core::topology::cluster::ClusterId;
 
+use super::deployment::{ClusterSize, SITES, files_with_private_viewers_and_lab, init_files};
+use super::node::NodeModel;
 use super::seed_count;
-use super::simulation::{
-    ClusterSize, NodeModel, OverloadSimulation, SITES, files_with_private_viewers_and_lab, init_files,
-};
+use super::simulation::OverloadSimulation;
 use crate::support::seeded_rng::SeededRng;
 
 const MAX_LIMIT_SECS: u64 = 300;
@@ -101,7 +101,7 @@ impl OrdinaryDay {
         for cluster in 0..self.clusters.len() {
             assert_eq!(self.sim.share_at_home(cluster), 1.0, "seed {}, cluster {cluster}", self.seed);
         }
-        assert_eq!(self.sim.outcome().overloads, 0);
+        assert_eq!(self.sim.outcome.overloads, 0);
         self.longest_step_secs
     }
 }
