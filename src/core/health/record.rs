@@ -22,6 +22,9 @@ pub struct HealthRecord {
     pub(super) is_slow: bool,
     /// Whether the target was [responding](super::responsiveness) when it was last down.
     pub(crate) is_responding: Option<bool>,
+    /// Whether the last failed response was a [server error](FailureCause::is_server_error). A lost probe does not
+    /// change this.
+    pub(crate) has_server_error: bool,
     /// How many times in a row the target went down soon after recovering.
     pub flap_count: u32,
     /// When the target's hold-down for flapping ends. The time may have passed.
@@ -42,6 +45,7 @@ impl HealthRecord {
             status,
             is_slow,
             is_responding: None,
+            has_server_error: false,
             flap_count,
             hold_down_until,
             certificate,

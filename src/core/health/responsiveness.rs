@@ -1,5 +1,5 @@
 //! Distinguishes a target that is down but *responding*, for example with an error or a stalled playlist, from one
-//! that refuses or ignores connections. Only the first may still serve clients, so failing open prefers it.
+//! that refuses or ignores connections. Failing open may prefer the first.
 
 /// How many failed probes in a row change the classification, so that lost packets do not.
 const CHANGE_STREAK: u8 = 3;

@@ -102,6 +102,7 @@ impl SharedDetails {
             status: DatedVerdict { verdict: Verdict::Unknown, since: time.instant, cause },
             is_slow: self.is_slow,
             is_responding: self.is_responding,
+            has_server_error: false,
             flap_count,
             hold_down_until: hold_down_until.map(instant),
             certificate: self.certificate.map(|(is_soon, at)| {

@@ -187,6 +187,13 @@ impl FailureCause {
         FailureCause { layer, message: REFUSED.into(), is_refused: true, has_response: false }
     }
 
+    /// Returns whether the HTTP status is 5xx or 429, as from a broken or overloaded node. A message of the `status`
+    /// layer starts with the code, which is how state files and gossip carry it.
+    pub(crate) fn is_server_error(&self) -> bool {
+        let code = self.message.get(..3).and_then(|code| code.parse::<u16>().ok());
+        self.layer == "status" && matches!(code, Some(429 | 500..=599))
+    }
+
     pub(crate) fn from_stored(layer: &'static str, message: &str) -> FailureCause {
         match message {
             REFUSED => FailureCause::refused(layer),

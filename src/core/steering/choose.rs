@@ -253,14 +253,14 @@ pub(crate) fn choose_backup(
 /// Applies the `all_down` action after [`choose_cluster`] found every cluster in `list` down. `None` means
 /// SERVFAIL.
 ///
-/// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up, and prefers one
-/// that `is_responding`. `Fallback` does the same if the fallback cluster is down.
+/// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up, or the first that
+/// [`is_preferred`](super::fail_open). `Fallback` does the same if the fallback cluster is down.
 #[cold]
 pub(crate) fn choose_last_resort(
     list: &[ClusterId],
     all_down: AllDownAction,
     availability: impl Fn(ClusterId) -> PoolAvailability,
-    is_responding: impl Fn(ClusterId) -> bool,
+    is_preferred: impl Fn(ClusterId) -> bool,
 ) -> Option<ClusterChoice> {
     let serve_all = || {
         // This function is also called while recovered clusters wait for the others. Drained nodes may be up
@@ -268,8 +268,8 @@ pub(crate) fn choose_last_resort(
         let is_excluded =
             |cluster| matches!(availability(cluster).status, PoolStatus::Withdrawn | PoolStatus::Drained);
         let allowed = || list.iter().copied().filter(|&cluster| !is_excluded(cluster));
-        let cluster = match allowed().any(&is_responding) {
-            true => allowed().find(|&id| is_responding(id) || availability(id).status == PoolStatus::Up)?,
+        let cluster = match allowed().any(&is_preferred) {
+            true => allowed().find(|&id| is_preferred(id) || availability(id).status == PoolStatus::Up)?,
             false => allowed().next()?,
         };
         Some(ClusterChoice { cluster, reason: ChoiceReason::ServeAll })

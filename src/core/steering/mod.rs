@@ -40,6 +40,7 @@ pub mod codec;
 pub mod compile;
 pub mod distance;
 pub(crate) mod exact_prefixes;
+pub(crate) mod fail_open;
 pub mod failover_load;
 pub mod learn;
 pub mod map_sharing;

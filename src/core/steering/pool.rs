@@ -55,11 +55,6 @@ impl MemberMasks {
     }
 }
 
-/// Returns the `eligible` members that are `responding`, or all of them if none is.
-pub(crate) fn fail_open_members(eligible: u128, responding: u128) -> u128 {
-    if eligible & responding == 0 { eligible } else { eligible & responding }
-}
-
 /// Everything about a pool that answers depend on.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PoolHealth {

@@ -15,7 +15,7 @@ const SINGAPORE: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
 const FRANKFURT: [&str; 1] = ["192.0.2.21"];
 
 /// Clients prefer Singapore.
-fn start_with_stopped_monitor_stream() -> SimServer {
+fn start_server() -> SimServer {
     let mut files = config_files(CLUSTERS);
     files.insert(
         "zones/live.example.com.toml",
@@ -23,13 +23,20 @@ fn start_with_stopped_monitor_stream() -> SimServer {
     );
     let mut sim = SimServer::start(&files).unwrap();
     sim.bring_all_up();
+    sim
+}
+
+fn start_with_stopped_monitor_stream() -> SimServer {
+    let mut sim = start_server();
     fail(&mut sim, "all", "playlist", 3);
     sim
 }
 
-fn fail(sim: &mut SimServer, selector: &str, layer: &'static str, count: usize) {
-    let (targets, result) =
-        (sim.select_targets(selector, None), ProbeResult::Failed(FailureCause::new(layer, "failed")));
+/// `cause` is a layer or an HTTP status.
+fn fail(sim: &mut SimServer, selector: &str, cause: &'static str, count: usize) {
+    let targets = sim.select_targets(selector, None);
+    let layer = if cause.parse::<u16>().is_ok() { "status" } else { cause };
+    let result = ProbeResult::Failed(FailureCause::new(layer, cause));
     (0..count).for_each(|_| sim.record_result_for_all(&targets, &result));
 }
 
@@ -60,6 +67,29 @@ fn nodes_that_respond_are_preferred_within_and_between_clusters() {
             assert_eq!(answer(&sim), expected, "{dead} fails at {layer}");
             assert_eq!(answer(&sim.restart_after(Duration::from_secs(1))), expected);
         }
+    }
+}
+
+#[test]
+fn earlier_failure_is_preferred_only_if_its_response_is_shared() {
+    for (first, first_cause, second, second_cause, expected) in [
+        ("sin", "502", "fra", "playlist", &FRANKFURT[..]),
+        ("sin", "502", "fra", "404", &FRANKFURT[..]),
+        ("sin", "connect", "fra", "500", &FRANKFURT[..]),
+        ("fra", "503", "sin", "request", &SINGAPORE[..]),
+        ("fra", "playlist", "sin", "request", &SINGAPORE[..]),
+        ("sin", "500", "fra", "500", &SINGAPORE[..]),
+        ("sin", "404", "fra", "503", &SINGAPORE[..]),
+    ] {
+        let mut sim = start_server();
+        fail(&mut sim, first, first_cause, 3);
+        sim.advance(Duration::from_secs(40));
+        fail(&mut sim, second, second_cause, 3);
+        assert_eq!(answer(&sim), expected, "{first_cause}, then {second_cause}");
+        assert_eq!(answer(&sim.restart_after(Duration::from_secs(1))), expected, "{first_cause}, restarted");
+        fail(&mut sim, first, "connect", 1);
+        sim.advance(Duration::from_secs(1));
+        assert_eq!(answer(&sim), expected, "{first_cause}, and a lost probe");
     }
 }
 

@@ -126,7 +126,8 @@ impl Publisher {
     /// Call this when the last cluster of the group with this index has failed. Clusters that fail at once have a
     /// common cause, such as a gap in a monitor stream, and need no limit.
     ///
-    /// Nodes may notice such a gap a segment apart. Overloaded nodes time out, so those that respond get more time.
+    /// Nodes may notice such a gap a segment apart. Overloaded nodes time out or return server errors, so those with
+    /// another response get more time.
     pub(super) fn revert_limits_after_shared_failure(&mut self, group: usize, now: Instant) {
         let (plan, group) = (&self.plan, &self.plan.groups[group]);
         let kind = &plan.pool_kinds[usize::from(group.kind)];
@@ -135,7 +136,12 @@ impl Publisher {
                 (plan.inventory.cluster(*id), &self.pools[usize::from(id.0)].pools[usize::from(group.kind)]);
             let key = AdmissionKey::new(plan, kind.effective_check(cluster)?, kind);
             let admission = *self.admissions.get(&cluster.key)?.get(&key)?;
-            (pool.pool.status == PoolStatus::Down).then_some((*id, key, admission, pool.responding != 0))
+            (pool.pool.status == PoolStatus::Down).then_some((
+                *id,
+                key,
+                admission,
+                pool.failures.other_responses != 0,
+            ))
         });
         let mut failed: Vec<_> = pools.collect();
         if !failed.iter().all(|(_, _, admission, _)| admission.has_just_failed(now)) {

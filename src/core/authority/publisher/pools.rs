@@ -22,7 +22,8 @@ use crate::health::verdict::Verdict;
 use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::admission::SlotBounds;
 use crate::steering::choose::PoolAvailability;
-use crate::steering::pool::{MemberMasks, PoolHealth, fail_open_members};
+use crate::steering::fail_open::{LATEST_FAILURE_WINDOW, PoolFailures};
+use crate::steering::pool::{MemberMasks, PoolHealth};
 use crate::steering::slow_start::SlowStart;
 use crate::steering::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
 use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
@@ -199,12 +200,8 @@ fn build_pool(
     let verdicts =
         check.map_or_else(Vec::new, |check| health_table.pool_verdicts(&plan.checks, id, check, kind.family));
     let eligible = members.overrides.eligible_members();
-    let responding = eligible
-        & mask_where(&verdicts, |member| {
-            let has_just_recovered = member.recovered_at.is_some_and(|at| now < at + RECOVERY_WAIT_MAX);
-            member.is_responding && (member.without_hold_down == Verdict::Down || has_just_recovered)
-        });
-    let served = fail_open_members(eligible, responding);
+    let failures = classify_failures(input, id, kind, &verdicts, eligible);
+    let served = failures.served_members(eligible);
     let differs_from_plan = served != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
     let last_resort = differs_from_plan.then(|| {
         let table = assignment.node_assignment.build_slot_table(kind.answers, |_| served);
@@ -221,7 +218,7 @@ fn build_pool(
                 pool,
                 sets: configured_sets(),
                 fail_open_sets: last_resort,
-                responding,
+                failures,
                 slots,
                 drained_but_up: 0,
                 down: 0,
@@ -282,7 +279,7 @@ fn build_pool(
             health.ttl_cap_for_all_members(answer)
         }),
         fail_open_sets: last_resort,
-        responding,
+        failures,
         slots: PoolSnapshot::slots_per_node(cluster, kind.family, |member| health.slot_count(&state, member)),
         drained_but_up: health.check_results.up & health.overrides.drained,
         down: !(health.check_results.up | health.check_results.unknown | state.working),
@@ -295,6 +292,47 @@ fn build_pool(
         health: cluster.writer.is_some().then(|| Arc::new(health)),
     };
     (pool, next_step, strength)
+}
+
+/// Members that have just recovered still count as failed, because failing open continues for a while.
+fn classify_failures(
+    input: &PoolInputs<'_>,
+    id: ClusterId,
+    kind: &PoolKind,
+    verdicts: &[MemberVerdict],
+    eligible: u128,
+) -> PoolFailures {
+    let PoolInputs { plan, health_table, now, .. } = *input;
+    let down = mask_where(verdicts, |member| member.without_hold_down == Verdict::Down);
+    let recovered =
+        mask_where(verdicts, |member| member.recovered_at.is_some_and(|at| now < at + RECOVERY_WAIT_MAX));
+    let failed = eligible & (down | recovered);
+    let Some(check) = kind.effective_check(plan.inventory.cluster(id)).filter(|_| failed != 0) else {
+        return PoolFailures::default();
+    };
+    let mut records = Vec::new();
+    for leaf in leaf_checks(&plan.checks, check) {
+        for (record, (_, bit)) in
+            health_table.pool_records(id, leaf, kind.family).zip(zip_member_bits(verdicts))
+        {
+            if failed & bit != 0 && (record.status.verdict == Verdict::Down || recovered & bit != 0) {
+                records.push((record, bit));
+            }
+        }
+    }
+    let last_failed_at = records.iter().map(|(record, _)| record.status.since).max();
+    let responding = failed & mask_where(verdicts, |member| member.is_responding);
+    let mut failures = PoolFailures { failed, last_failed_at, ..PoolFailures::default() };
+    for (record, bit) in records {
+        let is_refused = responding & bit == 0 && record.cause().is_some_and(|cause| cause.is_refused);
+        if !is_refused && Some(record.status.since + LATEST_FAILURE_WINDOW) >= last_failed_at {
+            failures.latest |= bit;
+        }
+        if record.has_server_error {
+            failures.server_errors |= responding & bit;
+        }
+    }
+    PoolFailures { other_responses: responding & !failures.server_errors, ..failures }
 }
 
 /// Classifies whether the pool has at least `min_nodes` working nodes, for manual failback. `working` is the

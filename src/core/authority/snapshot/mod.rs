@@ -38,6 +38,7 @@ use crate::steering::choose::{
 };
 use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
+use crate::steering::fail_open::PoolFailures;
 use crate::steering::pool::PoolHealth;
 use crate::steering::rerank::RankAdjustments;
 use crate::steering::slots::SLOTS;
@@ -74,8 +75,7 @@ pub struct PoolSnapshot {
     /// The addresses that fail their check and are not kept in rotation anyway, as such a mask. The bits
     /// beyond the last address have no meaning.
     pub(crate) down: u128,
-    /// The addresses that failing open prefers, because they fail their check but still respond, as such a mask.
-    pub(crate) responding: u128,
+    pub(crate) failures: PoolFailures,
     /// The addresses that have not been up since they were added, and are not forced up, as such a mask.
     pub(crate) never_up: u128,
     /// The addresses in `never_up` that come from an inventory. They are never served, and raise no alerts.
@@ -275,7 +275,7 @@ impl Snapshot {
                     slots,
                     drained_but_up: overrides.drained,
                     down: 0,
-                    responding: 0,
+                    failures: PoolFailures::default(),
                     never_up: starting,
                     starting,
                     failback_pending: None,

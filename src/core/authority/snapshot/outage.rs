@@ -15,6 +15,7 @@ use crate::steering::choose::{
     ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus, choose_last_resort,
 };
 use crate::steering::client_classes::{AllowedClusters, RankedList};
+use crate::steering::fail_open::SharedResponses;
 use crate::steering::rules::RuleOrder;
 use crate::steering::service::AllDownAction;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -100,11 +101,15 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
     /// Chooses among the client's unusable clusters as `all_down` specifies.
     fn choose_last_resort(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
         let OutageContext { snapshot, route, nodes, .. } = *self;
-        let is_responding = |id| {
-            snapshot.pool(id, route).responding & (ServiceView { snapshot, route, nodes }).member_mask(id)
-                != 0
+        let failures = |id: ClusterId| {
+            snapshot
+                .pool(id, route)
+                .failures
+                .restrict_to((ServiceView { snapshot, route, nodes }).member_mask(id))
         };
-        choose_last_resort(self.list, all_down, |id| (self.pool)(route, id), is_responding)
+        let shared = SharedResponses::from_pools(self.list.iter().copied().map(failures));
+        let is_preferred = |id| shared.preferred_members(failures(id)) != 0;
+        choose_last_resort(self.list, all_down, |id| (self.pool)(route, id), is_preferred)
     }
 
     fn other_family_route(&self) -> Option<&ServiceRoute> {

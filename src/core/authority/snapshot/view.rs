@@ -17,7 +17,7 @@ use crate::steering::address_sets::AddressSet;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability};
 use crate::steering::client::AddressSource;
 use crate::steering::node_assignment::member_indices;
-use crate::steering::pool::{PoolHealth, fail_open_members};
+use crate::steering::pool::PoolHealth;
 use crate::steering::slots::slot_of;
 use crate::steering::ttl_cap::TtlCap;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -273,7 +273,7 @@ impl<'s> ServiceView<'s> {
         let selected = self.member_mask(choice.cluster);
         let usable = match choice.reason {
             ChoiceReason::ServeAll => {
-                fail_open_members(health.overrides.eligible_members() & selected, pool.responding)
+                pool.failures.served_members(health.overrides.eligible_members() & selected)
             }
             _ => health.eligible_members(&health.state_for_members(selected), slot_of(node_slot)),
         };

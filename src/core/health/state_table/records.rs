@@ -13,7 +13,8 @@ use crate::health::responsiveness::is_responding_to_most;
 use crate::health::scheduler::VerdictChange;
 use crate::health::shared_details::SharedDetails;
 use crate::health::target::TargetId;
-use crate::health::verdict::{DatedVerdict, FailureTimeline, Verdict};
+use crate::health::verdict::{DatedVerdict, FailureCause, FailureTimeline, Verdict};
+use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 
 /// A local failure that the fleet confirms later than this was a fault of this server's path until then.
 const MAX_CONFIRMATION_DELAY: Duration = Duration::from_secs(10);
@@ -44,6 +45,16 @@ impl PeerDetails {
 impl HealthTable {
     pub(crate) fn record(&self, id: TargetId) -> &HealthRecord {
         &self.entry(id).record
+    }
+
+    /// Returns a record for each member of the pool. `check` must not be a composite check.
+    pub(crate) fn pool_records(
+        &self,
+        cluster: ClusterId,
+        check: CheckId,
+        family: IpFamily,
+    ) -> impl Iterator<Item = &HealthRecord> {
+        self.pools.get(&(cluster, check, family)).into_iter().flatten().map(move |id| self.record(*id))
     }
 
     pub(crate) fn local_result(&self, id: TargetId) -> LocalResult {
@@ -87,6 +98,9 @@ impl HealthTable {
         }
         let results = peers.records.iter().chain([&record]).filter_map(|record| record.is_responding);
         record.is_responding = is_responding_to_most(results).or(entry.record.is_responding);
+        let mut causes = std::iter::once(&record).chain(&peers.records).filter_map(HealthRecord::cause);
+        let is_server_error = causes.find(|cause| cause.has_response).map(FailureCause::is_server_error);
+        record.has_server_error = is_server_error.unwrap_or(record.has_server_error);
         peers.records.iter().for_each(|peer| record.add_details(peer));
         if entry.handoff_expiry.is_none_or(|until| now < until) {
             record.certificate = record.certificate.or(entry.record.certificate);
@@ -123,6 +137,7 @@ impl HealthTableEntry {
             status: tracker.dated_verdict(),
             is_slow: tracker.is_slow(),
             is_responding: tracker.is_responding(),
+            has_server_error: self.record.has_server_error,
             flap_count,
             hold_down_until,
             certificate: self.certificate,

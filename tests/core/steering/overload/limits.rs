@@ -104,9 +104,9 @@ fn cluster_that_fails_again_gets_half_and_then_more() {
 #[test]
 fn clusters_get_no_limit_if_all_fail_at_once() {
     for (spacing_secs, layer, is_overload) in
-        [(1, "connect", false), (6, "playlist", false), (6, "request", true)]
+        [(1, "connect", false), (6, "playlist", false), (6, "request", true), (6, "status", true)]
     {
-        let result = ProbeResult::Failed(FailureCause::new(layer, "failed"));
+        let result = ProbeResult::Failed(FailureCause::new(layer, "503"));
         let mut sim = start_server(&init_files(&REFERENCE));
         for gap in 0..3 {
             for cluster in ["sin", "jkt", "bom"] {
