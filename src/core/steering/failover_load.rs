@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::choose::ChoiceReason;
+use crate::dns::wire::name::Name;
 
 /// A failover counts if it causes at least this share of the receiving cluster's load.
 pub(crate) const NOTICEABLE_SHARE: f64 = 0.05;
@@ -24,6 +25,8 @@ pub struct AnswerTotals {
 pub type CountedPool = (Arc<str>, Option<Arc<str>>);
 /// A busy playback service must not hide a failover of an ingest service, which has its own check and limit.
 pub type AnswersByPool = BTreeMap<CountedPool, AnswerTotals>;
+/// The answers since the server started, for the services that have their own counters.
+pub type AnswersByService = BTreeMap<Name, u64>;
 
 impl AnswerTotals {
     pub fn add(&mut self, reason: ChoiceReason, count: u64) {

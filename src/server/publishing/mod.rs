@@ -119,8 +119,9 @@ impl PublishingTask {
                 }
                 _ = tick.tick() => self.handle_tick(&mut deferred),
                 _ = answer_count.tick() => {
-                    let answers = self.context.stats.metrics.answers_by_pool(self.publisher.plan());
-                    self.publisher.handle_event(PublisherEvent::AnswersCounted(answers), Instant::now());
+                    let (by_pool, by_service) =
+                        self.context.stats.metrics.answers_by_pool_and_service(self.publisher.plan());
+                    self.publisher.handle_event(PublisherEvent::AnswersCounted(by_pool, by_service), Instant::now());
                 }
                 Some(request) = self.requests.recv() => self.handle_request(request, &mut deferred),
                 () = wait_for_shutdown(&mut self.context.shutdown) => break,

@@ -23,7 +23,7 @@ use steerdns_core::health::verdict::FailureTimeline;
 use steerdns_core::observability::alert::condition::unlocated::AnswerCounts;
 use steerdns_core::observability::series::store::SeriesStore;
 use steerdns_core::steering::choose::ChoiceReason;
-use steerdns_core::steering::failover_load::AnswersByPool;
+use steerdns_core::steering::failover_load::{AnswersByPool, AnswersByService};
 use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 use steerdns_io::dnstap;
 use steerdns_net::stream::ConnectionCounters;
@@ -98,9 +98,9 @@ impl ServerMetrics {
         counts
     }
 
-    pub(crate) fn answers_by_pool(&self, plan: &Plan) -> AnswersByPool {
+    pub(crate) fn answers_by_pool_and_service(&self, plan: &Plan) -> (AnswersByPool, AnswersByService) {
         let totals = QueryTotals::new(&lock_ignore_poison(&self.query_counters));
-        totals.answers_by_pool(plan)
+        (totals.answers_by_pool(plan), totals.answers_by_service(plan))
     }
 
     pub(crate) fn count_logged_query(&self) {

@@ -8,8 +8,8 @@ use super::counters::{COUNTED_TYPES, QueryCounters, QueryEvent, RCODE_NAMES};
 use crate::authority::plan::{Plan, PoolKind};
 use crate::base::metrics::{Exposition, MetricKind, sum_counters};
 use crate::steering::choose::ChoiceReason;
-use crate::steering::failover_load::AnswersByPool;
-use crate::topology::cluster::{AnswerCounterId, IpFamily};
+use crate::steering::failover_load::{AnswersByPool, AnswersByService};
+use crate::topology::cluster::{AnswerCounterId, CLUSTERS_MAX, IpFamily};
 
 /// The counters of all threads that serve one transport and address family. Never empty.
 #[derive(Clone, Debug)]
@@ -126,6 +126,22 @@ impl QueryTotals {
             }
         }
         answers
+    }
+
+    pub fn answers_by_service(&self, plan: &Plan) -> AnswersByService {
+        let mut counts = vec![0_u64; STEERED_COUNTERS];
+        // The first counters are those that services share.
+        for (id, _, count) in self.steered_counts().filter(|(id, ..)| usize::from(id.0) >= CLUSTERS_MAX) {
+            counts[usize::from(id.0)] += count;
+        }
+        let routes = plan.routes.iter().filter(|route| route.counter_offset > 0);
+        let totals = routes.map(|route| {
+            let row =
+                plan.counter_ids[route.counter_offset as usize..].iter().take(plan.inventory.clusters.len());
+            let total: u64 = row.map(|id| counts[usize::from(id.0)]).sum();
+            (plan.services[route.service.0 as usize].owner.clone(), total)
+        });
+        totals.collect()
     }
 
     pub fn answered_count(&self) -> u64 {

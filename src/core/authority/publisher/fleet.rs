@@ -259,8 +259,12 @@ impl Publisher {
             if dissenting >> region_index & 1 == 1 {
                 let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
                 let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
-                let spare_capacity =
-                    SpareCapacity { plan: &self.plan, pools: &self.pools, reranking: &self.reranking };
+                let spare_capacity = SpareCapacity {
+                    plan: &self.plan,
+                    pools: &self.pools,
+                    reranking: &self.reranking,
+                    answers: &self.service_answers,
+                };
                 let region = Some(region_index);
                 let input = PoolInputs {
                     plan,

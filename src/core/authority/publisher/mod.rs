@@ -31,7 +31,7 @@ use self::fleet::PublisherFleet;
 use self::memberships::PublisherMemberships;
 use self::pending_reload::PendingReload;
 use self::pools::{BuiltPools, PoolInputs, build_cluster_pools};
-use self::spare_capacity::{SpareCapacity, mostly_failing_clusters};
+use self::spare_capacity::{RecentServiceAnswers, SpareCapacity, mostly_failing_clusters};
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::plan::Plan;
 use crate::authority::plan::input::GitCommit;
@@ -53,7 +53,7 @@ use crate::health::scheduler::{HealthReport, IsolationLevel, ProbeList};
 use crate::health::state_table::HealthTable;
 use crate::health::target::{ProbeSpec, ProbeTarget, TargetId};
 use crate::health::target_status::StoredVerdict;
-use crate::steering::failover_load::{AnswersByPool, FailoverLoad};
+use crate::steering::failover_load::{AnswersByPool, AnswersByService, FailoverLoad};
 use crate::steering::rerank::RankAdjustments;
 use crate::topology::cluster::{ClusterId, OverrideKind};
 use crate::topology::membership::Memberships;
@@ -97,7 +97,7 @@ pub enum PublisherEvent {
     /// The ranked lists of this plan were reranked by path quality and load.
     Reranked(Arc<Plan>, Arc<RankAdjustments>),
     /// The current totals of this server's answers.
-    AnswersCounted(AnswersByPool),
+    AnswersCounted(AnswersByPool, AnswersByService),
     /// The DNSSEC keys for the zones of this plan changed.
     KeysChanged(Arc<Plan>, Arc<SigningState>),
     Tick,
@@ -135,6 +135,7 @@ pub struct Publisher {
     /// How many clients each recovered cluster gets.
     admissions: Admissions,
     failover_load: FailoverLoad,
+    service_answers: RecentServiceAnswers,
     /// The current order of the ranked lists that path quality or load has changed.
     reranking: Arc<RankAdjustments>,
     /// The ACME challenge TXT records.
@@ -225,6 +226,7 @@ impl Publisher {
             held_back: BTreeSet::new(),
             admissions: Admissions::new(),
             failover_load: FailoverLoad::default(),
+            service_answers: RecentServiceAnswers::default(),
             reranking: Arc::default(),
             acme_challenges: Arc::default(),
             dynamic,
@@ -284,8 +286,9 @@ impl Publisher {
                     (self.signing, self.needs_publish) = (signing, true);
                 }
             }
-            PublisherEvent::AnswersCounted(answers) => {
-                self.needs_publish |= self.failover_load.update(answers, now) && self.has_partly_open_pool();
+            PublisherEvent::AnswersCounted(by_pool, by_service) => {
+                self.service_answers.update(by_service);
+                self.needs_publish |= self.failover_load.update(by_pool, now) && self.has_partly_open_pool();
             }
             PublisherEvent::Tick => self.refresh_status(now),
         }
@@ -359,8 +362,12 @@ impl Publisher {
         targets.clone().for_each(|target| self.health.release_if_due(target, now));
         let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
         let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
-        let spare_capacity =
-            SpareCapacity { plan: &self.plan, pools: &self.pools, reranking: &self.reranking };
+        let spare_capacity = SpareCapacity {
+            plan: &self.plan,
+            pools: &self.pools,
+            reranking: &self.reranking,
+            answers: &self.service_answers,
+        };
         let input = PoolInputs {
             plan,
             health_table: health,

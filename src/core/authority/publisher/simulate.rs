@@ -140,7 +140,8 @@ impl Publisher {
     ) -> Snapshot {
         let (plan, mut pools) = (&self.plan, self.pools.clone());
         let rebuild = |pools: &[Arc<ClusterPools>], cluster: ClusterId, region: Option<u8>| {
-            let spare_capacity = SpareCapacity { plan, pools, reranking: &self.reranking };
+            let spare_capacity =
+                SpareCapacity { plan, pools, reranking: &self.reranking, answers: &self.service_answers };
             let input = PoolInputs {
                 plan,
                 health_table: health,

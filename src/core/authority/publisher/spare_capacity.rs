@@ -1,11 +1,14 @@
 //! Decides whether other clusters can take over the clients of a cluster whose nodes all fail most, but not
 //! all, requests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot};
+use crate::dns::wire::name::Name;
 use crate::steering::choose::PoolStatus;
+use crate::steering::failover_load::{AnswersByService, NOTICEABLE_SHARE};
 use crate::steering::rerank::RankAdjustments;
 use crate::topology::cluster::ClusterId;
 
@@ -14,6 +17,28 @@ const UTILIZATION_MAX: f64 = 0.9;
 /// The limit once the other clusters have taken over. It is higher, so that noisy load reports do not move
 /// clients back and forth.
 const UTILIZATION_MAX_AFTER_TAKEOVER: f64 = 1.0;
+/// The weight that an answer keeps from one count to the next. It halves in about 350 counts.
+const ANSWER_DECAY: f64 = 0.998;
+
+/// The total and the recent answers of each service.
+#[derive(Debug, Default)]
+pub(super) struct RecentServiceAnswers(BTreeMap<Name, (u64, f64)>);
+
+impl RecentServiceAnswers {
+    pub(super) fn update(&mut self, totals: AnswersByService) {
+        let previous = std::mem::take(&mut self.0);
+        for (service, total) in totals {
+            let (last_total, recent) = previous.get(&service).copied().unwrap_or_default();
+            self.0.insert(service, (total, recent * ANSWER_DECAY + total.saturating_sub(last_total) as f64));
+        }
+    }
+
+    /// Returns `None` unless all services of the group are counted.
+    fn group_demand(&self, plan: &Plan, group: &ServiceGroup) -> Option<f64> {
+        let services = group.services.iter().map(|id| &plan.services[id.0 as usize]);
+        services.map(|service| self.0.get(&service.owner).map(|(_, recent)| recent * service.demand)).sum()
+    }
+}
 
 /// The state and load of all clusters, for checking spare capacity.
 #[derive(Clone, Copy)]
@@ -21,11 +46,13 @@ pub(super) struct SpareCapacity<'p> {
     pub(super) plan: &'p Plan,
     pub(super) pools: &'p [Arc<ClusterPools>],
     pub(super) reranking: &'p RankAdjustments,
+    pub(super) answers: &'p RecentServiceAnswers,
 }
 
 impl SpareCapacity<'_> {
     /// Considers the services that use the cluster's pool with the index `kind`, and have another healthy cluster.
-    /// There must be one, and each must have capacity for its clients.
+    /// There must be one, and each must have capacity for its clients. Nodes do not report their load by service, so
+    /// all of it is attributed to each service that is not idle next to the busiest one.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
         let is_alternative = |other: &ClusterId| {
             *other != id
@@ -50,7 +77,10 @@ impl SpareCapacity<'_> {
                 && group.candidates.contains(&id)
                 && group.candidates.iter().any(is_alternative)
         });
-        groups.map(has_capacity).reduce(|all, one| all && one).unwrap_or(false)
+        let demand = |group: &ServiceGroup| self.answers.group_demand(self.plan, group);
+        let min_demand = NOTICEABLE_SHARE * groups.clone().filter_map(demand).fold(0.0, f64::max);
+        let busy = groups.filter(|&group| demand(group).is_none_or(|demand| demand >= min_demand));
+        busy.map(has_capacity).reduce(|all, one| all && one).unwrap_or(false)
     }
 
     fn pool(&self, id: ClusterId, kind: usize) -> Option<&PoolSnapshot> {

@@ -55,6 +55,8 @@ struct Nameserver {
     probes: VecDeque<(Instant, ProbeId, ProbeResult)>,
     /// Indexed by cluster ID.
     answers: Vec<AnswerTotals>,
+    /// Indexed by service ID.
+    service_answers: Vec<u64>,
 }
 
 impl NameserverFleet {
@@ -74,6 +76,7 @@ impl NameserverFleet {
             prober: NodeProber::new(nodes.len(), rng.fork()),
             probes: VecDeque::new(),
             answers: vec![AnswerTotals::default(); plan.inventory.clusters.len()],
+            service_answers: vec![0; plan.services.len()],
         });
         let mut node_by_host = [usize::MAX; 256];
         for (index, node) in nodes.iter().enumerate() {
@@ -142,6 +145,7 @@ impl NameserverFleet {
         let decision = info.decision.unwrap();
         server.answers[usize::from(decision.cluster.0)]
             .add(decision.reason, u64::from(decision.reason != ChoiceReason::Backup));
+        server.service_answers[decision.service.0 as usize] += 1;
         let count = usize::from(buf[7]);
         assert_eq!(len, query.len() + count * RECORD_LEN);
         let records = &buf[query.len() - OPT_LEN..];
@@ -155,8 +159,10 @@ impl NameserverFleet {
         for server in &mut self.servers {
             let clusters = server.snapshot.plan.inventory.clusters.iter();
             let pools = clusters.map(|cluster| (Arc::clone(&cluster.key), Some(Arc::<str>::from("play"))));
-            let answers = pools.zip(server.answers.iter().copied()).collect();
-            server.publisher.handle_event(PublisherEvent::AnswersCounted(answers), now);
+            let by_pool = pools.zip(server.answers.iter().copied()).collect();
+            let services = server.snapshot.plan.services.iter().map(|service| service.owner.clone());
+            let by_service = services.zip(server.service_answers.iter().copied()).collect();
+            server.publisher.handle_event(PublisherEvent::AnswersCounted(by_pool, by_service), now);
         }
     }
 
