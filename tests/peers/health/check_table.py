@@ -77,6 +77,8 @@ MAP_TAG = '#EXT-X-MAP:URI="init.mp4"\n'
 DEFINE_TAG = '#EXT-X-DEFINE:NAME="type",VALUE="ts"\n'
 REJECT, LOSE = when_broken("return 403"), when_broken("return 404")
 HANG = when_broken("limit_rate 1; rewrite ^ /segment break")
+# Six of the 16 possible first digits.
+SOMETIMES_HANG = 'set $fault ""; ' + when_broken("set $fault $request_id") + " if ($fault ~ ^[0-5]) { limit_rate 1; rewrite ^ /segment break; }"
 
 # These nodes never go down or get limited.
 HEALTHY = (
@@ -84,6 +86,7 @@ HEALTHY = (
     Node("distant", host=NODES[0]),
     Node("no-keep-alive", "keepalive_timeout 0;"),
     Node("locking-cache", CACHE, segment_secs=10),
+    Node("plain-cache", CACHE.replace("lock on", "lock off"), segment_secs=10),
     Node("redirect", f"location = {PATH} {{ return 302 /monitor/media.m3u8; }}"),
     Node("url-session", start_session("?id=$request_id") + require_session("$arg_id")),
     Node("cookie-session", start_session("", SET_COOKIE) + require_session("$cookie_id")),
@@ -105,6 +108,7 @@ BROKEN = (
     BrokenNode("variables-missing-segments", on_segments(LOSE), segment_suffix=".{$type}", playlist_tags=DEFINE_TAG),
     BrokenNode("missing-init", f"location ~ init {{ {LOSE} try_files /segment =404; }}", segment_suffix=".mp4", playlist_tags=MAP_TAG),
     BrokenNode("hung-segments", on_segments(HANG), segment_secs=6, down_within_secs=DETECT_SECS + 6),
+    BrokenNode("some-hung-segments", on_segments(SOMETIMES_HANG), segment_secs=6, down_within_secs=WATCH_SECS - 2),
     BrokenNode("url-session-rejected", start_session("?id=$request_id", REJECT), down_within_secs=DETECT_SECS + SESSION_SECS),
     BrokenNode("cookie-session-rejected", start_session("", SET_COOKIE + REJECT), down_within_secs=DETECT_SECS + SESSION_SECS),
 )

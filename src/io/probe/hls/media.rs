@@ -27,6 +27,8 @@ pub(crate) struct SegmentCursor {
     /// inherits that time, or else segments much shorter than the target duration would never be overdue.
     current: Option<(u64, Instant)>,
     is_delivered: bool,
+    /// The sequence number of the last delivered segment, and when it first arrived.
+    last_delivery: Option<(u64, Instant)>,
     /// Whether the node has delivered a segment since its last failed probe.
     pub(super) is_working: bool,
 }
@@ -58,8 +60,9 @@ pub(super) async fn check_segments(
             SegmentOutcome::Skipped(reason) => warning = Some(reason),
         }
     }
-    let selected = lock_ignore_poison(&probe.target_state.segment_cursor).select(text, media, Instant::now());
-    let Some((uri, first_requested)) = selected else { return Ok(warning) };
+    let started = Instant::now();
+    let selected = lock_ignore_poison(&probe.target_state.segment_cursor).select(text, media, started);
+    let Some((uri, sequence, first_requested)) = selected else { return Ok(warning) };
     let result = request_segment(probe, check, client, session, uri, (text, path)).await;
     let mut cursor = lock_ignore_poison(&probe.target_state.segment_cursor);
     cursor.is_working |= result.is_ok();
@@ -67,9 +70,16 @@ pub(super) async fn check_segments(
     if cursor.current.is_some_and(|(_, since)| since == first_requested) {
         cursor.is_delivered = result.is_ok();
     }
-    // A cache makes requests wait while it fetches a new segment, which players do not need yet.
-    let may_be_filling =
-        probe.deadline.remaining().is_zero() && first_requested.elapsed() < media.target_duration;
+    let delivery = cursor.last_delivery.filter(|(delivered, _)| *delivered == sequence);
+    if result.is_ok() && delivery.is_none() {
+        cursor.last_delivery = Some((sequence, Instant::now()));
+    }
+    // A cache makes requests wait while it fetches a new segment, which players do not need yet. It may release them
+    // one by one, so a delivery just before the timeout does not show that this request hung.
+    let was_available = delivery.is_some_and(|(_, at)| at < started + started.elapsed() / 2);
+    let may_be_filling = probe.deadline.remaining().is_zero()
+        && first_requested.elapsed() < media.target_duration
+        && !was_available;
     match result {
         Ok(SegmentOutcome::Delivered(..)) => Ok(warning),
         Ok(SegmentOutcome::Skipped(reason)) => Ok(Some(reason)),
@@ -81,13 +91,13 @@ pub(super) async fn check_segments(
 
 impl SegmentCursor {
     /// Moves to the oldest segment at the live edge that the node has yet to deliver, or else to the newest. Returns
-    /// its URI and when it was first requested.
+    /// its URI, its sequence number and when it was first requested.
     fn select<'t>(
         &mut self,
         text: &'t [u8],
         media: &MediaPlaylist,
         now: Instant,
-    ) -> Option<(&'t [u8], Instant)> {
+    ) -> Option<(&'t [u8], u64, Instant)> {
         let live_edge: Vec<(u64, &[u8])> = playable_segments(text)
             .filter(|(index, _)| index + LIVE_EDGE_SEGMENTS >= media.segments)
             .map(|(index, uri)| (media.sequence.saturating_add(index), uri))
@@ -100,7 +110,7 @@ impl SegmentCursor {
         let since = kept.map_or(now, |(_, since)| since);
         self.is_delivered &= kept.is_some();
         self.current = Some((sequence, since));
-        Some((uri, since))
+        Some((uri, sequence, since))
     }
 }
 
