@@ -32,6 +32,9 @@ pub(super) struct DemandEstimator {
     assumed_rates: Vec<f64>,
     /// For each list, how much of its rate is based on reports: 0.0 is fully assumed, 1.0 fully learned.
     confidence: Vec<f64>,
+    /// For each list, the largest fraction of its expected load that has been reported. It stays below 1.0 while the
+    /// rate is still falling from an assumption that was too high.
+    peak_observed: Vec<f64>,
     /// For each cluster, the timing of its reports.
     report_history: Vec<ReportHistory>,
 }
@@ -73,6 +76,7 @@ impl DemandEstimator {
         DemandEstimator {
             rates,
             assumed_rates: assumed,
+            peak_observed: learnt.clone(),
             confidence: learnt,
             report_history: vec![history; input.clusters().len()],
         }
@@ -89,10 +93,11 @@ impl DemandEstimator {
             let entry = saved.get(cluster).copied().flatten();
             entry.filter(|entry| entry.age <= config.demand_retention && entry.demand > 0.0)
         };
-        for ((list, rate), assumed) in input.lists().iter().zip(&mut self.rates).zip(&self.assumed_rates) {
+        for (index, (list, assumed)) in input.lists().iter().zip(&self.assumed_rates).enumerate() {
             if let Some(entry) = list.clusters().first().and_then(|home| usable(usize::from(home.0))) {
                 let scale = entry.demand / config.assumed_utilization;
-                *rate = assumed * scale.clamp(1.0 / MAX_RATE_DEVIATION, MAX_RATE_DEVIATION);
+                self.peak_observed[index] = 1.0;
+                self.rates[index] = assumed * scale.clamp(1.0 / MAX_RATE_DEVIATION, MAX_RATE_DEVIATION);
             }
         }
         for (cluster, history) in self.report_history.iter_mut().enumerate() {
@@ -112,6 +117,8 @@ impl DemandEstimator {
     ) -> DemandEstimator {
         let mut demand = DemandEstimator::new(input, config, now_ms);
         for (index, (rate, confidence)) in demand.rates.iter_mut().zip(&mut demand.confidence).enumerate() {
+            // The clients of a new list come from other lists, so ignoring them would make their cluster seem empty.
+            demand.peak_observed[index] = old_list(index).map_or(1.0, |(old, _)| self.peak_observed[old]);
             if let Some((old, scale)) = old_list(index) {
                 (*rate, *confidence) = (self.rates[old] * scale, self.confidence[old]);
             }
@@ -132,7 +139,7 @@ impl DemandEstimator {
     /// that is only assumed never moves clients away from a cluster that reports its load.
     pub(super) fn confirmed_fraction(&self, index: usize, list: &WeightedList<'_>) -> f64 {
         match list.clusters().first() {
-            Some(home) if self.is_load_known(usize::from(home.0)) => 1.0,
+            Some(home) if self.is_load_known(usize::from(home.0)) => self.peak_observed[index],
             _ => self.confidence[index],
         }
     }
@@ -213,12 +220,14 @@ impl DemandEstimator {
         let clusters = input.clusters().iter().zip(expected).zip(home_demand).zip(&mut self.report_history);
         let evidence: Vec<LoadEvidence> = clusters.map(evaluate).collect();
         let step_gain = gain_for(elapsed);
+        let mut peak_observed = self.peak_observed.clone();
         let mut changes = vec![(0.0, 0.0); rates.len()];
         for_each_client_fraction(input, placements, config.follow_time, now_ms, |list, cluster, fraction| {
             let (factor, confidence_delta) = match evidence[cluster] {
                 // If less load is observed than expected, confidence grows more slowly, so the demand counted
                 // at a cluster never exceeds its report.
                 LoadEvidence::NewReport { factor, observed, gain } => {
+                    peak_observed[list] += fraction * (observed - self.peak_observed[list]).max(0.0);
                     (gain * (factor - 1.0), gain * observed * (1.0 - self.confidence[list]))
                 }
                 LoadEvidence::Unchanged => (0.0, 0.0),
@@ -233,6 +242,7 @@ impl DemandEstimator {
             changes[list].0 += fraction * factor;
             changes[list].1 += fraction * confidence_delta;
         });
+        self.peak_observed = peak_observed;
         let lists = self.rates.iter_mut().zip(&mut self.confidence).zip(&self.assumed_rates);
         for (((rate, confidence), assumed), (factor, confidence_delta)) in lists.zip(changes) {
             *rate *= 1.0 + factor;
@@ -333,5 +343,21 @@ mod tests {
         assert!((first - 30.0 * (1.0 + 1.0 / 3.0)).abs() < 1e-9, "{first}");
         assert_eq!((rate_at(16, 1), rate_at(40, 25)), (first, first), "the same rates");
         assert!(rate_at(45, 0) > first);
+    }
+
+    #[test]
+    fn only_reported_demand_is_confirmed_after_a_start_but_later_drops_are_damped() {
+        let config = BalanceConfig::default();
+        let mut demand =
+            with_input(&[test_cluster(1.0, None); 2], |input| DemandEstimator::new(input, &config, 0));
+        let mut confirmed_at = |now_secs: u64, utilization: f64| {
+            let report = UtilizationReport { utilization, age: Duration::ZERO };
+            with_input(&[test_cluster(1.0, Some(report)), test_cluster(1.0, None)], |input| {
+                demand.update_from_reports(input, &[None], &config, now_secs * 1000, Duration::from_secs(1));
+                demand.rates[0] * demand.confirmed_fraction(0, &input.lists()[0])
+            })
+        };
+        assert!((1..300).all(|secs| (7.5..8.5).contains(&confirmed_at(secs, 0.16))));
+        assert!(confirmed_at(300, 0.0) > 7.5);
     }
 }
