@@ -76,9 +76,10 @@ SET_COOKIE = "add_header Set-Cookie id=$request_id;"
 MAP_TAG = '#EXT-X-MAP:URI="init.mp4"\n'
 DEFINE_TAG = '#EXT-X-DEFINE:NAME="type",VALUE="ts"\n'
 REJECT, LOSE = when_broken("return 403"), when_broken("return 404")
-HANG = when_broken("limit_rate 1; rewrite ^ /segment break")
-# Six of the 16 possible first digits.
-SOMETIMES_HANG = 'set $fault ""; ' + when_broken("set $fault $request_id") + " if ($fault ~ ^[0-5]) { limit_rate 1; rewrite ^ /segment break; }"
+TRICKLE = "limit_rate 1; rewrite ^ /segment break"
+HANG = when_broken(TRICKLE)
+# Four of every ten connections, but never two in a row.
+SOMETIMES_HANG = 'set $fault ""; ' + when_broken("set $fault $connection") + on_segments(f"if ($fault ~ [1469]$) {{ {TRICKLE}; }}")
 
 # These nodes never go down or get limited.
 HEALTHY = (
@@ -108,7 +109,7 @@ BROKEN = (
     BrokenNode("variables-missing-segments", on_segments(LOSE), segment_suffix=".{$type}", playlist_tags=DEFINE_TAG),
     BrokenNode("missing-init", f"location ~ init {{ {LOSE} try_files /segment =404; }}", segment_suffix=".mp4", playlist_tags=MAP_TAG),
     BrokenNode("hung-segments", on_segments(HANG), segment_secs=6, down_within_secs=DETECT_SECS + 6),
-    BrokenNode("some-hung-segments", on_segments(SOMETIMES_HANG), segment_secs=6, down_within_secs=WATCH_SECS - 2),
+    BrokenNode("some-hung-segments", SOMETIMES_HANG, segment_secs=6, down_within_secs=WATCH_SECS - 2),
     BrokenNode("url-session-rejected", start_session("?id=$request_id", REJECT), down_within_secs=DETECT_SECS + SESSION_SECS),
     BrokenNode("cookie-session-rejected", start_session("", SET_COOKIE + REJECT), down_within_secs=DETECT_SECS + SESSION_SECS),
 )
