@@ -233,9 +233,13 @@ fn only_the_loss_of_the_last_nameserver_address_is_held() {
     let server = fixture.start_warm_server();
     for (records, is_applied) in [
         ("other TXT \"there was no address before either\"\n", true),
+        ("* A 192.0.2.53\n", true),
+        ("", false),
         ("ns1 A 192.0.2.53\n", true),
         ("@ NS ns2\nns2 AAAA 2001:db8::53\n", true),
-        ("* A 192.0.2.53\n", true),
+        ("* A 192.0.2.80\n", false),
+        ("* CNAME play\n", false),
+        ("@ NS play\n", true),
         ("@ NS ns.example.net.\n", true),
         ("", false),
     ] {

@@ -55,6 +55,9 @@ pub struct RemovalBaseline {
     /// The zones that have a nameserver with an address.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     reachable_zones: BTreeSet<String>,
+    /// Those that need no wildcard or alias for that, which usually leads to something other than a nameserver.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    directly_reachable_zones: BTreeSet<String>,
 }
 
 /// The settings of a dynamic zone that decide which of its records are served.
@@ -138,7 +141,11 @@ impl RemovalBaseline {
             }
         }
         for served in &plan.served_zones {
-            if has_nameserver_address(plan, served) {
+            let has_address = has_nameserver_address(served);
+            if has_address {
+                baseline.directly_reachable_zones.insert(served.origin.to_string());
+            }
+            if has_address || served.nameservers.keys().any(|host| is_answered(plan, &host.to_string())) {
                 baseline.reachable_zones.insert(served.origin.to_string());
             }
             let Some(dynamic) = &served.dynamic else { continue };
@@ -264,9 +271,11 @@ impl RemovalBaseline {
                 .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
         }
         destructive.extend(self.describe_inventory_removals(next));
-        for zone in self.reachable_zones.difference(&next.reachable_zones) {
+        let mut unreachable = &self.reachable_zones - &next.reachable_zones;
+        unreachable.extend(&self.directly_reachable_zones - &next.directly_reachable_zones);
+        for zone in &unreachable {
             if Name::parse(zone, None).is_ok_and(|origin| plan.apexes.contains_key(&origin)) {
-                destructive.push(format!("no nameserver of {zone} has an address"));
+                destructive.push(format!("no nameserver of {zone} has an address record"));
             }
         }
         RemovalReport { services, destructive }
@@ -309,9 +318,13 @@ fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> 
 }
 
 /// A nameserver outside the zone is assumed to have an address.
-fn has_nameserver_address(plan: &Plan, zone: &ServedZone) -> bool {
+fn has_nameserver_address(zone: &ServedZone) -> bool {
     zone.nameservers.iter().any(|(host, addresses)| {
-        !addresses.is_empty() || !host.is_within(&zone.origin) || is_answered(plan, &host.to_string())
+        !addresses.is_empty()
+            || !host.is_within(&zone.origin)
+            || zone.steered.iter().any(|(owner, _, types)| {
+                owner == host && (types.contains(&rtype::A) || types.contains(&rtype::AAAA))
+            })
     })
 }
 
