@@ -340,6 +340,9 @@ mod tests {
             ("br,,SÃO PAULO", Some("gru")),
             ("US,US-OR,Portland", Some("pdx")),
             ("US,US-ME,Portland", None),
+            ("US,,Portland", None),
+            ("US,,Quincy", None),
+            ("US,,Seattle", Some("sea")),
             ("US,,Paris", None),
             ("DE,,Frankfurt (Oder)", None),
         ] {

@@ -33,15 +33,19 @@ static CITIES_BY_NAME: LazyLock<HashMap<String, Vec<&'static DataCenterCity>>> =
 });
 
 /// Finds the city with exactly this name in `country`. If `subdivision` has known coordinates, the city must be there
-/// too, so that Portland, Maine, is not taken for Portland, Oregon.
+/// too, so that Portland, Maine, is not taken for Portland, Oregon. Such a shared name requires the subdivision.
 pub fn find_city_in(
     name: &str,
     country: Country,
     subdivision: Option<Subdivision>,
 ) -> Option<&'static DataCenterCity> {
-    let named = CITIES_BY_NAME.get(&to_single_word(name))?;
+    let name = to_single_word(name);
+    let named = CITIES_BY_NAME.get(&name)?;
     // A subdivision can have several codes, so its point identifies it.
     let point = subdivision.and_then(subdivisions::find_point);
+    if point.is_none() && is_listed(tables::SHARED_NAMES, &name) {
+        return None;
+    }
     named.iter().copied().filter(|city| city.country() == country).find(|city| {
         point.is_none() || subdivisions_of(city).any(|own| subdivisions::find_point(own) == point)
     })

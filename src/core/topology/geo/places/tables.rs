@@ -46,6 +46,9 @@ pub(super) const OTHER_NAMES: &[(&str, &str)] = &[
     ("eze", "bue"), ("lax", "Southern California;South California;California South"), ("zrh", "Zuerich"),
 ];
 
+/// The names of known cities that another city with about 50,000 people or more has in the same country.
+pub(super) const SHARED_NAMES: &str = "charleston columbus fuzhou newark portland quincy";
+
 /// States and provinces, by ISO 3166-2 code or by name, with the airport codes of their cities.
 #[rustfmt::skip]
 pub(super) const STATES: &[(&str, &str)] = &[
