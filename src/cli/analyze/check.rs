@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::delegation::check_delegations;
@@ -18,6 +19,7 @@ use steerdns_core::observability::alert::condition::evaluate::stale_measurement_
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
+use steerdns_io::load::lint_conntrack::lint_conntrack_limit;
 use steerdns_io::load::lint_permissions::lint_secret_permissions;
 use steerdns_io::load::{ConfigLoader, LoadedConfig, check_before_first_fetch};
 use steerdns_net::tls_cert::CertResolver;
@@ -127,7 +129,10 @@ impl CheckArgs {
         diagnostics.extend(lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, unix_now()));
         let (findings, lines) =
             if self.delegation { check_delegations(&loaded.plan) } else { Default::default() };
-        (diagnostics, Some(format!("{}\n{lines}", format_summary(&loaded))), findings)
+        let stored_nodes = StoredNodes::read(&loaded.server.state);
+        let summary = format!("{}\n{lines}", format_summary(&loaded, &stored_nodes));
+        diagnostics.extend(lint_conntrack_limit(&stored_nodes.apply_to(&Arc::new(loaded.plan)).targets));
+        (diagnostics, Some(summary), findings)
     }
 }
 
@@ -172,7 +177,7 @@ fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     old.into_iter().map(|old| warning(old.summary.to_string()).with_hint(hint)).collect()
 }
 
-fn format_summary(loaded: &LoadedConfig) -> String {
+fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
     let plan = &loaded.plan;
     // Clusters that write to dynamic zones have only placeholder nodes here, and so do inventories.
     let static_clusters = plan.inventory.clusters.iter().filter(|cluster| cluster.writer.is_none());
@@ -198,7 +203,7 @@ fn format_summary(loaded: &LoadedConfig) -> String {
         ),
     };
     let mut lines = vec![counts.join(", "), edition];
-    lines.extend(StoredNodes::read(&loaded.server.state).describe(plan));
+    lines.extend(stored_nodes.describe(plan));
     for database in &loaded.geo_data.databases {
         let metadata = database.info();
         let built = format_rfc3339(Duration::from_secs(metadata.build_epoch));

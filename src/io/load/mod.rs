@@ -17,6 +17,7 @@ mod expectations;
 pub mod file_stamps;
 pub mod geo_data;
 pub mod lint_builtin_geoip;
+pub mod lint_conntrack;
 mod lint_location;
 mod lint_no_effect;
 pub mod lint_permissions;

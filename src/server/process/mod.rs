@@ -2,7 +2,6 @@
 //! the standard Prometheus `process_*` metrics.
 
 pub(crate) mod clock_check;
-pub(crate) mod conntrack;
 pub(crate) mod file_budget;
 pub(crate) mod kubernetes;
 pub(crate) mod memory;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-use crate::process::conntrack::watch_conntrack_limit;
 use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_dedicated_task;
 use steerdns_core::health::scheduler::ProbeList;
@@ -78,7 +77,6 @@ fn spawn_prober(
         let (lists, two_threads) = (targets.subscribe(), two_threads.clone());
         async move {
             tokio::select! {
-                () = watch_conntrack_limit(lists.clone()) => {}
                 () = run_on_enough_threads(prober, lists, &two_threads) => {}
                 () = release_memory_after_bursts(&two_threads) => {}
             }

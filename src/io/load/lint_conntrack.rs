@@ -1,40 +1,29 @@
-//! Warns if probes could fill the connection tracking table of a stateful firewall. Linux then drops queries.
+//! Reports probes that could fill the connection tracking table of a stateful firewall. Linux then drops queries.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: reads /proc")]
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-
+use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_core::health::check::CheckKind;
-use steerdns_core::health::scheduler::ProbeList;
+use steerdns_core::health::target::ProbeTarget;
 
 const SETTINGS_DIR: &str = "/proc/sys/net/netfilter";
-/// The firewall and the probes can change at any time, and the table takes a minute or two to fill.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long Linux keeps the entry of a closed TCP connection by default.
 const TCP_ENTRY_LIFETIME: Duration = Duration::from_secs(120);
 const DATAGRAM_ENTRY_LIFETIME: Duration = Duration::from_secs(30);
 
-/// Logs once for each limit that is too low. Never returns.
-pub(crate) async fn watch_conntrack_limit(lists: watch::Receiver<Arc<ProbeList>>) {
-    let mut reported = None;
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        let list = Arc::clone(&lists.borrow());
-        let checks = list.targets.iter().map(|entry| &entry.spec.check);
-        let entries: u64 = checks.map(|check| estimate_entries(&check.kind, check.interval)).sum();
-        if let Some(limit) = find_low_limit(Path::new(SETTINGS_DIR), entries)
-            && reported.replace(limit) != Some(limit)
-        {
-            tracing::warn!(
-                target: "steerdns::server::process",
-                "health checks need about {entries} connection tracking entries, and the kernel drops queries \
-                 once its limit of {limit} is reached; raise `net.netfilter.nf_conntrack_max`"
-            );
-        }
-    }
+/// The result is only a note, because the configuration may be for another machine.
+pub fn lint_conntrack_limit(targets: &[ProbeTarget]) -> Option<Diagnostic> {
+    let checks = targets.iter().map(|target| &target.spec.check);
+    let entries: u64 = checks.map(|check| estimate_entries(&check.kind, check.interval)).sum();
+    let limit = find_low_limit(Path::new(SETTINGS_DIR), entries)?;
+    let message = format!(
+        "health checks need about {entries} connection tracking entries, and this machine drops queries once \
+         its limit of {limit} is reached"
+    );
+    let note = Diagnostic { severity: Severity::Note, ..Diagnostic::global_error(message) };
+    Some(note.with_hint("raise `net.netfilter.nf_conntrack_max`"))
 }
 
 fn estimate_entries(kind: &CheckKind, interval: Duration) -> u64 {
