@@ -1,12 +1,10 @@
-//! Collects a [`DelegationSurvey`]. The queries of each step run concurrently, and the steps' timeouts add up to
-//! about ten seconds.
+//! Collects a [`DelegationSurvey`]. Each step queries its servers concurrently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use hickory_resolver::TokioResolver;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::{self, RData, Record, RecordType};
@@ -15,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::dns::exchange_over_tcp;
+use super::ordered_resolver::OrderedResolver;
 use super::resolve::build_resolver;
 use super::tcp::has_route;
 use steerdns_core::base::io_error::describe_error;
@@ -42,10 +41,8 @@ pub async fn survey_delegation(
 ) -> Result<DelegationSurvey, String> {
     let resolver =
         build_resolver(resolvers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
-    let Ok(parents) = timeout(STEP_TIMEOUT, find_parent_nameservers(&resolver, origin)).await else {
-        return Err("the resolver did not respond in time".into());
-    };
-    let parents = resolve_missing_addresses(&resolver, parents?).await;
+    let parents = find_parent_nameservers(&resolver, origin).await?;
+    let parents = resolve_missing_addresses(&resolver, parents).await;
     let parents =
         query_each(list_addresses(&parents), |ip| query_parent(SocketAddr::new(ip, port), origin.clone()))
             .await;
@@ -75,7 +72,7 @@ pub async fn survey_delegation(
 }
 
 /// The parent zone is the closest ancestor that has NS records.
-async fn find_parent_nameservers(resolver: &TokioResolver, origin: &Name) -> Result<NameserverSet, String> {
+async fn find_parent_nameservers(resolver: &OrderedResolver, origin: &Name) -> Result<NameserverSet, String> {
     for ancestor in std::iter::successors(origin.parent(), Name::parent) {
         let name = ancestor.to_string();
         let nameservers = match resolver.lookup(name.as_str(), RecordType::NS).await {
@@ -90,20 +87,18 @@ async fn find_parent_nameservers(resolver: &TokioResolver, origin: &Name) -> Res
     Err("the resolver returned no NS records".into())
 }
 
-async fn resolve_missing_addresses(resolver: &TokioResolver, mut hosts: NameserverSet) -> NameserverSet {
+async fn resolve_missing_addresses(resolver: &OrderedResolver, mut hosts: NameserverSet) -> NameserverSet {
     let missing = hosts.iter().filter(|(_, addresses)| addresses.is_empty());
     let missing: BTreeSet<Name> = missing.map(|(host, _)| host.clone()).collect();
     hosts.extend(query_each(missing, |host| resolve_host(resolver.clone(), host.to_string())).await);
     hosts
 }
 
-async fn resolve_host(resolver: TokioResolver, host: String) -> BTreeSet<IpAddr> {
-    let (v4, v6) = tokio::join!(
-        timeout(STEP_TIMEOUT, resolver.lookup(host.as_str(), RecordType::A)),
-        timeout(STEP_TIMEOUT, resolver.lookup(host.as_str(), RecordType::AAAA))
-    );
+async fn resolve_host(resolver: OrderedResolver, host: String) -> BTreeSet<IpAddr> {
+    let (v4, v6) =
+        tokio::join!(resolver.lookup(&host, RecordType::A), resolver.lookup(&host, RecordType::AAAA));
     let mut addresses = BTreeSet::new();
-    for lookup in [v4, v6].into_iter().flatten().flatten() {
+    for lookup in [v4, v6].into_iter().flatten() {
         addresses.extend(lookup.answers().iter().filter_map(|record| record.data.ip_addr()));
     }
     addresses

@@ -40,6 +40,7 @@ mod grpc;
 mod hls;
 mod http;
 mod icmp;
+mod ordered_resolver;
 pub mod parent_ds;
 mod perfdata;
 pub(crate) mod resolve;

@@ -18,14 +18,15 @@ use hickory_resolver::{Resolver, TokioResolver};
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
+use super::ordered_resolver::OrderedResolver;
 use super::target_state::TargetProbeState;
 use super::tcp;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::target::NamedHost;
 
 const LAYER: &str = "resolve";
-/// Timeout for one query, short enough that a retry fits in a probe.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(800);
+/// How long one resolver may take. hickory retransmits the query in the meantime.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for one query over TCP, including the connection. No probe waits for such a query.
 pub(crate) const TCP_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time to cache a negative answer, whatever the zone specifies, so that a recovered CDN is detected
@@ -43,7 +44,7 @@ const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
 pub(super) struct TargetResolver(Arc<Mutex<Option<CachedResolver>>>);
 
 struct CachedResolver {
-    resolver: TokioResolver,
+    resolver: OrderedResolver,
     configured_servers: Arc<[SocketAddr]>,
     /// The servers in resolv.conf when `resolver` was built. `None` if it does not use them.
     system_servers: Option<Vec<IpAddr>>,
@@ -66,7 +67,7 @@ pub(super) struct CachedLookup {
 impl TargetResolver {
     /// Empty `servers` selects the system's resolvers. The resolver is cached, and rebuilt when `servers`
     /// changes.
-    fn get_or_build(&self, servers: &Arc<[SocketAddr]>) -> Result<TokioResolver, ProbeError> {
+    fn get_or_build(&self, servers: &Arc<[SocketAddr]>) -> Result<OrderedResolver, ProbeError> {
         let mut cached = lock_ignore_poison(&self.0);
         if let Some(cached) = cached.as_ref().filter(|cached| cached.configured_servers == *servers) {
             return Ok(cached.resolver.clone());
@@ -137,14 +138,14 @@ impl TargetResolver {
 /// `cache`. Lookup errors are returned instead of stored, because a resolver also returns SERVFAIL when it
 /// gets no response itself.
 async fn refresh_lookup(
-    resolver: TokioResolver,
+    resolver: OrderedResolver,
     hostname: &NamedHost,
     cache: &Mutex<Option<CachedLookup>>,
 ) -> Result<(), NetError> {
     let name = hostname.name.to_string();
     // `lookup_ip` would hide the failure of one family behind the other's empty answer.
     let lookups =
-        tokio::join!(resolver.lookup(&*name, RecordType::A), resolver.lookup(&*name, RecordType::AAAA));
+        tokio::join!(resolver.lookup(&name, RecordType::A), resolver.lookup(&name, RecordType::AAAA));
     let (mut ips, mut rcode, mut failure) = (Vec::new(), ResponseCode::NoError, None);
     for lookup in <[_; 2]>::from(lookups) {
         match lookup {
@@ -186,18 +187,28 @@ fn read_system_servers() -> Option<Vec<IpAddr>> {
 }
 
 /// Builds a resolver that queries `addresses`, or the system's resolvers if the list is empty.
-pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<TokioResolver, NetError> {
-    let (config, options) = resolver_settings(addresses)?;
-    Resolver::builder_with_config(config, TokioRuntimeProvider::default()).with_options(options).build()
+pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<OrderedResolver, NetError> {
+    let (config, mut options) = resolver_settings(addresses)?;
+    options.timeout = QUERY_TIMEOUT;
+    // hickory does not count the first attempt.
+    options.attempts = 0;
+    build_each(config, &options).map(OrderedResolver::new)
 }
 
 /// Builds one TCP-only resolver for each of `addresses`, or for each system resolver if the list is empty, in
-/// the listed order. hickory's own pool would not try the next server after a timeout or REFUSED.
+/// the listed order.
 pub(crate) fn build_tcp_resolvers(addresses: &[SocketAddr]) -> Result<Vec<TokioResolver>, NetError> {
-    let (config, mut options) = resolver_settings(addresses)?;
+    let (mut config, mut options) = resolver_settings(addresses)?;
     options.timeout = TCP_QUERY_TIMEOUT;
-    let build = |mut server: NameServerConfig| {
+    options.attempts = 2;
+    for server in &mut config.name_servers {
         server.connections.retain(|connection| matches!(connection.protocol, ProtocolConfig::Tcp));
+    }
+    build_each(config, &options)
+}
+
+fn build_each(config: ResolverConfig, options: &ResolverOpts) -> Result<Vec<TokioResolver>, NetError> {
+    let build = |server: NameServerConfig| {
         let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
         Resolver::builder_with_config(config, TokioRuntimeProvider::default())
             .with_options(options.clone())
@@ -225,7 +236,6 @@ fn resolver_settings(addresses: &[SocketAddr]) -> Result<(ResolverConfig, Resolv
     };
     // Clients do not see this machine's /etc/hosts.
     options.use_hosts_file = ResolveHosts::Never;
-    (options.timeout, options.attempts) = (QUERY_TIMEOUT, 2);
     options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
     Ok((config, options))
 }

@@ -32,6 +32,7 @@ enum ResolverMode {
     NxDomain,
     /// Returns SERVFAIL for A, and an empty answer for AAAA.
     ServFailForA,
+    Refused,
 }
 
 /// An external target named [`TARGET_NAME`], with its mock resolver and the state that its probes share.
@@ -94,6 +95,7 @@ fn resolver_response(query: &[u8], mode: u8) -> Vec<Vec<u8>> {
         (1, _) => return Vec::new(),
         (2, _) | (4, true) => (2, &[]),
         (4, false) => (0, &[]),
+        (5, _) => (5, &[]),
         _ => (3, &[]),
     };
     let mut bytes = vec![query[0], query[1], 0x81, 0x80 | rcode, 0, 1, 0, 0, 0, 0, 0, 0];
@@ -151,6 +153,34 @@ async fn nxdomain_is_a_failure_but_a_name_never_resolved_is_not() {
     assert_eq!(gone, format!("resolve: lookup of `{TARGET_NAME}` failed (Non-Existent Domain)"));
     target.set_resolver_mode(ResolverMode::Answer);
     assert_eq!(target.probe_until_changed(&gone).await, "succeeded");
+}
+
+#[tokio::test]
+async fn later_resolver_counts_only_if_the_earlier_one_fails() {
+    use ResolverMode::{Answer, NxDomain, Refused, ServFail, Silent};
+
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    for (first_mode, second_mode, expected) in [
+        (Refused, Answer, "succeeded"),
+        (ServFail, Answer, "succeeded"),
+        (Silent, Answer, "succeeded"),
+        (Answer, NxDomain, "succeeded"),
+        (NxDomain, Answer, "resolve: "),
+        (Silent, NxDomain, "resolve: "),
+    ] {
+        // A resolver that has the answer is the slower one, because it responds only to retransmissions.
+        let start = |mode: ResolverMode| {
+            spawn_udp_server(move |index, query| match mode {
+                Answer if index < 2 => Vec::new(),
+                _ => resolver_response(query, mode as u8),
+            })
+        };
+        let resolvers = [start(first_mode).await.addr, start(second_mode).await.addr];
+        let mut target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+        Arc::make_mut(target.spec.named_host.as_mut().unwrap()).resolvers = resolvers.into();
+        let result = target.run_probe().await;
+        assert!(result.starts_with(expected), "{first_mode:?}, {second_mode:?}: {result}");
+    }
 }
 
 /// Otherwise, on a machine without IPv6, half of the probes of a failed CDN would go to unreachable addresses
