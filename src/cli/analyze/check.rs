@@ -37,7 +37,7 @@ pub(crate) struct CheckArgs {
     /// Check this working copy of the `[git]` repository instead of the active commit
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
-    /// Also query each zone's parent and nameservers to verify its NS, glue and DS records
+    /// Also query each zone's parent and nameservers to verify its NS, glue and DS records and its services
     #[arg(long)]
     delegation: bool,
     /// Treat warnings as failures; with `--strict=new`, also treat notes (the lowest severity) as failures
@@ -87,7 +87,7 @@ impl CheckArgs {
         } else if has_severity(StrictLevel::failing_severity(self.strict)) {
             ("Configuration failed strict validation", ExitCode::FAILURE)
         } else if !delegation.is_empty() {
-            ("Configuration is valid, but the delegation was not fully checked", ExitCode::SUCCESS)
+            ("Configuration is valid, but the delegation needs review", ExitCode::SUCCESS)
         } else if self.delegation {
             ("Configuration and delegation are valid", ExitCode::SUCCESS)
         } else {

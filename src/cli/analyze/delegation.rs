@@ -5,21 +5,25 @@ use std::net::IpAddr;
 use crate::cli::block_on;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_core::authority::plan::Plan;
-use steerdns_core::base::text::format_count;
+use steerdns_core::base::text::{format_count, join_truncated};
 use steerdns_core::dns::delegation::{
-    DelegationFinding, DelegationRecord, DelegationSurvey, NameserverResponses,
+    AnswerValue, DelegationFinding, DelegationRecord, DelegationSurvey, NameserverResponses, SurveyedAnswer,
 };
 use steerdns_core::dns::wire::name::Name;
+use steerdns_core::dns::zone::record::rtype;
 use steerdns_io::probe::delegation::survey_delegation;
 
 const DNS_PORT: u16 = 53;
+const MAX_LISTED_RECORDS: usize = 8;
 
 /// Returns the diagnostics, and a line for each queried address.
 pub(super) fn check_delegations(plan: &Plan) -> (Vec<Diagnostic>, String) {
     let (mut diagnostics, mut lines) = (Vec::new(), String::new());
-    for zone in plan.served_zones.iter().filter(|zone| zone.origin != Name::root()) {
+    for (zone, index) in plan.served_zones.iter().zip(0..).filter(|(zone, _)| zone.origin != Name::root()) {
         let origin = &zone.origin;
-        match block_on(survey_delegation(origin, &zone.nameservers, &plan.settings.resolvers, DNS_PORT)) {
+        let services = plan.expected_service_answers(index);
+        let resolvers = &plan.settings.resolvers;
+        match block_on(survey_delegation(origin, &zone.nameservers, &services, resolvers, DNS_PORT)) {
             Ok(Ok(survey)) => {
                 let findings = survey.evaluate(origin, &zone.nameservers);
                 diagnostics.extend(findings.iter().map(|finding| describe_finding(origin, finding, &survey)));
@@ -38,6 +42,19 @@ pub(super) fn check_delegations(plan: &Plan) -> (Vec<Diagnostic>, String) {
 
 fn describe_finding(origin: &Name, finding: &DelegationFinding, survey: &DelegationSurvey) -> Diagnostic {
     let (message, hint) = match finding {
+        DelegationFinding::Intercepted => (
+            format!(
+                "cannot check the delegation of `{origin}`, because a resolver intercepts queries to port 53"
+            ),
+            "repeat the check on another network",
+        ),
+        DelegationFinding::InternalParent => (
+            format!(
+                "the parent zone of `{origin}` may be an internal view, because its nameservers have only \
+                 private addresses"
+            ),
+            "if the zone is public, repeat the check outside this network",
+        ),
         DelegationFinding::ParentUnavailable => (
             format!("cannot get the delegation of `{origin}` from any nameserver of its parent zone"),
             "check that this machine may send queries to port 53 of other networks",
@@ -65,10 +82,53 @@ fn describe_finding(origin: &Name, finding: &DelegationFinding, survey: &Delegat
             ),
             "check the nameserver's `listen` addresses and zones, and open UDP and TCP port 53",
         ),
-        DelegationFinding::UntrustedKeys(address) => (
-            format!("no DS record of `{origin}` matches a key on nameserver {address}"),
-            "replace the parent zone's DS records with the output of `steerdns key ds`, or remove them if \
-             the zone is unsigned",
+        DelegationFinding::AliasedHost(host) => (
+            format!("nameserver `{host}` of `{origin}` is an alias, which some resolvers do not follow"),
+            "replace the CNAME record with A or AAAA records",
+        ),
+        DelegationFinding::PrivateAddress(address) => (
+            format!(
+                "nameserver {address} of `{origin}` has a private address, but the parent zone is public"
+            ),
+            "publish an address that resolvers on the Internet can reach",
+        ),
+        DelegationFinding::SharedAddress(address) => (
+            format!("several nameservers of `{origin}` share the address {address}, so they fail together"),
+            "run each nameserver on its own machine and network",
+        ),
+        DelegationFinding::SingleNameserver => {
+            (format!("`{origin}` has only one nameserver"), "add a second nameserver on another network")
+        }
+        DelegationFinding::ForeignZone(address, index) => (
+            format!(
+                "nameserver {address} answers for `{origin}` without any configured node: {}",
+                format_answer(&survey.answers[address][*index])
+            ),
+            "deploy this configuration at that address; if it belongs to the parent zone, delete the old \
+             zone there",
+        ),
+        DelegationFinding::DifferentAnswer(address, index) => (
+            format!(
+                "nameserver {address} does not answer as configured: {}",
+                format_answer(&survey.answers[address][*index])
+            ),
+            "check that the nameserver has loaded this version of the zone",
+        ),
+        DelegationFinding::UntrustedKeys { server, is_ds_in_use } => (
+            format!(
+                "no DS record of `{origin}` matches a key that signs the DNSKEY set on nameserver {server}"
+            ),
+            if *is_ds_in_use {
+                "other nameservers depend on these DS records; give this nameserver the same keys, or remove \
+                 all DS records and wait for their TTL"
+            } else {
+                "replace the parent zone's DS records with the output of `steerdns key ds`, or remove them \
+                 if the zone is unsigned"
+            },
+        ),
+        DelegationFinding::DifferentKeys(first, second) => (
+            format!("nameservers {first} and {second} have different DNSKEY records for `{origin}`"),
+            "give all nameservers the same keys, because a resolver uses the keys from one for all",
         ),
         DelegationFinding::Unchecked(address) => (
             format!(
@@ -81,6 +141,26 @@ fn describe_finding(origin: &Name, finding: &DelegationFinding, survey: &Delegat
     };
     let severity = if finding.is_error() { Severity::Error } else { Severity::Note };
     Diagnostic { severity, ..Diagnostic::global_error(message) }.with_hint(hint)
+}
+
+fn format_answer((query, result): &SurveyedAnswer) -> String {
+    let type_name = match query.rtype {
+        rtype::NS => "NS",
+        rtype::A => "A",
+        _ => "AAAA",
+    };
+    let format_value = |value: &AnswerValue| match value {
+        AnswerValue::Address(address) => address.to_string(),
+        AnswerValue::Target(name) => format!("`{name}`"),
+    };
+    let outcome = match result {
+        Ok(values) if values.is_empty() => "returned no records".to_owned(),
+        Ok(values) => {
+            format!("returned {}", join_truncated(values.iter().map(format_value), MAX_LISTED_RECORDS))
+        }
+        Err(failure) => format!("failed ({failure})"),
+    };
+    format!("the {type_name} query for `{}` {outcome}", query.name)
 }
 
 fn format_record(origin: &Name, record: &DelegationRecord) -> String {

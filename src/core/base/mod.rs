@@ -1,10 +1,11 @@
 //! General utilities that do not depend on DNS: parallel execution, certificate fields and expiry, editions,
-//! I/O error messages, locks, Markdown escaping, metrics, private directories, child processes, TLS clients,
-//! percent-encoding and the redaction of passwords in URLs.
+//! I/O error messages, IP addresses, locks, Markdown escaping, metrics, private directories, child processes,
+//! TLS clients, percent-encoding and the redaction of passwords in URLs.
 
 pub mod cert_expiry;
 pub mod edition;
 pub mod io_error;
+pub(crate) mod ip;
 pub mod lock;
 pub(crate) mod markdown;
 pub mod metrics;

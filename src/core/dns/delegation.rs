@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
-use crate::dns::dnssec::key::PublicKey;
+use crate::base::ip::is_public;
+use crate::dns::dnssec::key::is_ds_of_key;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::{Record, rtype};
 
 /// The targets of a zone's NS records, each with its known addresses.
 pub type NameserverSet = BTreeMap<Name, BTreeSet<IpAddr>>;
-/// The RDATA of DS or DNSKEY records.
-pub type KeyRdatas = Vec<Box<[u8]>>;
+/// The RDATA of DS, DNSKEY or RRSIG records.
+pub type KeyRdatas = BTreeSet<Box<[u8]>>;
+/// A query, and a server's records at its name.
+pub type SurveyedAnswer = (SurveyQuery, Result<BTreeSet<AnswerValue>, SurveyFailure>);
 
 /// What the network says about a zone.
 #[derive(Clone, Debug, Default)]
@@ -20,7 +24,11 @@ pub struct DelegationSurvey {
     pub parents: BTreeMap<IpAddr, Result<ParentReferral, SurveyFailure>>,
     /// The nameservers that the zone or its parent lists, with their addresses from any source.
     pub hosts: NameserverSet,
+    /// The `hosts` whose name is a CNAME.
+    pub aliased_hosts: BTreeSet<Name>,
     pub servers: BTreeMap<IpAddr, NameserverResponses>,
+    /// By address of the servers that are authoritative for the zone, which may include the parent's.
+    pub answers: BTreeMap<IpAddr, Vec<SurveyedAnswer>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -30,6 +38,8 @@ pub struct ParentReferral {
     /// Whether the parent's nameserver also serves the zone. It then answers from the zone, and needs no glue.
     pub serves_child: bool,
     pub ds: KeyRdatas,
+    /// See [`SurveyFailure::FromResolver`].
+    pub is_from_resolver: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -37,8 +47,39 @@ pub struct NameserverResponses {
     /// Whether the SOA query over UDP got an authoritative answer.
     pub udp: Result<(), SurveyFailure>,
     pub tcp: Result<(), SurveyFailure>,
-    /// The DNSKEY records, which are requested only if the parent has DS records.
-    pub keys: Result<KeyRdatas, SurveyFailure>,
+    /// Requested only if the parent has DS records.
+    pub keys: Result<ServedKeys, SurveyFailure>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ServedKeys {
+    pub dnskeys: KeyRdatas,
+    pub signatures: KeyRdatas,
+}
+
+/// A query whose answer follows from the configuration.
+#[derive(Clone, Debug)]
+pub struct SurveyQuery {
+    pub name: Name,
+    pub rtype: u16,
+    pub rule: AnswerRule,
+}
+
+#[derive(Clone, Debug)]
+pub enum AnswerRule {
+    Exactly(BTreeSet<AnswerValue>),
+    /// At least one of these addresses or CNAME targets, and no others.
+    Service {
+        addresses: Vec<RangeInclusive<IpAddr>>,
+        aliases: BTreeSet<Name>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AnswerValue {
+    Address(IpAddr),
+    /// The target of an NS or CNAME record.
+    Target(Name),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,12 +87,15 @@ pub enum SurveyFailure {
     NoRoute,
     NoResponse(String),
     BadResponse(String),
+    /// The response had the RA flag, but not the AA flag.
+    FromResolver,
 }
 
 impl fmt::Display for SurveyFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             SurveyFailure::NoRoute => "no route",
+            SurveyFailure::FromResolver => "answered by a resolver",
             SurveyFailure::NoResponse(reason) | SurveyFailure::BadResponse(reason) => reason.as_str(),
         })
     }
@@ -66,6 +110,10 @@ pub enum DelegationRecord {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DelegationFinding {
+    /// A resolver responds in place of the queried servers, so nothing else is known.
+    Intercepted,
+    /// The parent's nameservers have only private addresses.
+    InternalParent,
     /// None of the parent's nameservers gave a usable response.
     ParentUnavailable,
     /// One of the parent's nameservers failed, but another responded.
@@ -76,21 +124,54 @@ pub enum DelegationFinding {
     NoAddress(Name),
     /// A query failed, or its answer was not authoritative.
     LameServer(IpAddr),
-    /// No DS record matches a key that this address serves.
-    UntrustedKeys(IpAddr),
+    /// RFC 2181 §10.3.
+    AliasedHost(Name),
+    /// A nameserver's address is private, but the parent is public.
+    PrivateAddress(IpAddr),
+    /// Several nameservers have this address.
+    SharedAddress(IpAddr),
+    SingleNameserver,
+    /// No service has any of its nodes or CDNs at this address. The index is that of an example in
+    /// [`DelegationSurvey::answers`].
+    ForeignZone(IpAddr, usize),
+    /// Some answers differ or are missing, as they also do while a change is being deployed. The index is
+    /// that of the first.
+    DifferentAnswer(IpAddr, usize),
+    /// No DS record matches a key that signs the DNSKEY records at this address.
+    UntrustedKeys {
+        server: IpAddr,
+        is_ds_in_use: bool,
+    },
+    /// Both addresses have trusted DNSKEY records, but not the same ones.
+    DifferentKeys(IpAddr, IpAddr),
     /// This machine cannot reach the address family.
     Unchecked(IpAddr),
 }
 
 impl DelegationFinding {
+    /// The other findings also occur in setups that work.
     pub fn is_error(&self) -> bool {
-        !matches!(self, DelegationFinding::ParentServerFailed(_) | DelegationFinding::Unchecked(_))
+        matches!(
+            self,
+            Self::Intercepted
+                | Self::ParentUnavailable
+                | Self::MissingRecord(_)
+                | Self::ExtraRecord(_)
+                | Self::NoAddress(_)
+                | Self::LameServer(_)
+                | Self::AliasedHost(_)
+                | Self::ForeignZone(..)
+                | Self::UntrustedKeys { .. }
+        )
     }
 }
 
 impl DelegationSurvey {
     /// `configured` are the nameservers in the file of the zone `origin`.
     pub fn evaluate(&self, origin: &Name, configured: &NameserverSet) -> BTreeSet<DelegationFinding> {
+        if self.is_intercepted() {
+            return BTreeSet::from([DelegationFinding::Intercepted]);
+        }
         let mut findings = BTreeSet::new();
         for (address, response) in &self.parents {
             match response {
@@ -102,25 +183,75 @@ impl DelegationSurvey {
         if self.referrals().next().is_none() {
             findings = BTreeSet::from([DelegationFinding::ParentUnavailable]);
         }
-        let unresolved = self.hosts.iter().filter(|(_, addresses)| addresses.is_empty());
-        findings.extend(unresolved.map(|(host, _)| DelegationFinding::NoAddress(host.clone())));
         for (address, responses) in &self.servers {
             findings.extend(match (&responses.udp, &responses.tcp, &responses.keys) {
-                (Ok(()), Ok(()), Ok(keys)) => {
-                    let is_trusted = self.referrals().all(|referral| referral.accepts_keys(origin, keys));
-                    (!is_trusted).then_some(DelegationFinding::UntrustedKeys(*address))
-                }
+                (Ok(()), Ok(()), Ok(_)) => None,
                 (Err(failure), _, _) if self.is_family_unreachable(*address, failure) => {
                     Some(DelegationFinding::Unchecked(*address))
                 }
                 _ => Some(DelegationFinding::LameServer(*address)),
             });
         }
+        findings.extend(self.evaluate_hosts(configured));
+        findings.extend(self.evaluate_keys(origin));
+        findings
+            .extend(self.answers.iter().filter_map(|(server, answers)| evaluate_answers(*server, answers)));
         findings
     }
 
     pub fn referrals(&self) -> impl Iterator<Item = &ParentReferral> {
         self.parents.values().flatten()
+    }
+
+    /// A resolver at a nameserver's address is that nameserver's fault if the parent responds by itself.
+    fn is_intercepted(&self) -> bool {
+        let parent_failures = self.parents.values().filter_map(|response| response.as_ref().err());
+        let server_failures = self.servers.values().filter_map(|responses| responses.udp.as_ref().err());
+        parent_failures.chain(server_failures).any(|failure| *failure == SurveyFailure::FromResolver)
+            && self.referrals().all(|referral| referral.is_from_resolver)
+    }
+
+    fn evaluate_hosts(&self, configured: &NameserverSet) -> Vec<DelegationFinding> {
+        let mut findings =
+            Vec::from_iter(self.aliased_hosts.iter().cloned().map(DelegationFinding::AliasedHost));
+        let is_parent_public = self.parents.keys().any(|address| is_public(*address));
+        if !is_parent_public && !self.parents.is_empty() {
+            findings.push(DelegationFinding::InternalParent);
+        }
+        if configured.len() == 1 {
+            findings.push(DelegationFinding::SingleNameserver);
+        }
+        let mut seen = BTreeSet::new();
+        for (host, addresses) in &self.hosts {
+            if addresses.is_empty() {
+                findings.push(DelegationFinding::NoAddress(host.clone()));
+            }
+            for &address in addresses {
+                if is_parent_public && !is_public(address) {
+                    findings.push(DelegationFinding::PrivateAddress(address));
+                }
+                if configured.contains_key(host) && !seen.insert(address) {
+                    findings.push(DelegationFinding::SharedAddress(address));
+                }
+            }
+        }
+        findings
+    }
+
+    fn evaluate_keys(&self, origin: &Name) -> Vec<DelegationFinding> {
+        let authoritative = self.servers.iter().filter(|(_, responses)| responses.udp.is_ok());
+        let (trusted, untrusted): (Vec<_>, Vec<_>) = authoritative
+            .filter_map(|(server, responses)| Some((*server, responses.keys.as_ref().ok()?)))
+            .partition(|(_, keys)| self.referrals().all(|referral| referral.accepts_keys(origin, keys)));
+        let mut findings = Vec::new();
+        for (server, _) in untrusted {
+            findings.push(DelegationFinding::UntrustedKeys { server, is_ds_in_use: !trusted.is_empty() });
+        }
+        if let Some((first, first_keys)) = trusted.first() {
+            let others = trusted.iter().filter(|(_, keys)| keys.dnskeys != first_keys.dnskeys);
+            findings.extend(others.map(|(other, _)| DelegationFinding::DifferentKeys(*first, *other)));
+        }
+        findings
     }
 
     /// Blames this machine if nothing responded in the family of `address`, and either there is no route or the
@@ -158,11 +289,47 @@ impl ParentReferral {
         missing.chain(extra).collect()
     }
 
-    /// One match is enough, because a rollover leaves DS records for other keys.
-    fn accepts_keys(&self, origin: &Name, keys: &[Box<[u8]>]) -> bool {
-        let mut keys = keys.iter().filter_map(|rdata| PublicKey::from_rdata(rdata).ok());
-        self.ds.is_empty() || keys.any(|key| self.ds.iter().any(|ds| key.matches_ds(origin, ds)))
+    /// One match is enough, because a rollover leaves DS records for other keys. Signatures are not verified.
+    fn accepts_keys(&self, origin: &Name, keys: &ServedKeys) -> bool {
+        self.ds.is_empty()
+            || self.ds.iter().any(|ds| {
+                keys.dnskeys.iter().any(|dnskey| is_ds_of_key(origin, ds, dnskey))
+                    && keys.signatures.iter().any(|rrsig| is_signed_with(rrsig, ds))
+            })
     }
+}
+
+impl AnswerRule {
+    fn allows(&self, value: &AnswerValue) -> bool {
+        match (self, value) {
+            (AnswerRule::Exactly(values), _) => values.contains(value),
+            (AnswerRule::Service { addresses, .. }, AnswerValue::Address(address)) => {
+                addresses.iter().any(|range| range.contains(address))
+            }
+            (AnswerRule::Service { aliases, .. }, AnswerValue::Target(target)) => aliases.contains(target),
+        }
+    }
+
+    fn is_met_by(&self, answer: &BTreeSet<AnswerValue>) -> bool {
+        match self {
+            AnswerRule::Exactly(values) => values == answer,
+            AnswerRule::Service { .. } => !answer.is_empty() && answer.iter().all(|value| self.allows(value)),
+        }
+    }
+}
+
+/// Returns the NS records of the zone `origin`, and the addresses that its file has for the `nameservers`.
+pub fn expected_nameserver_answers(origin: &Name, nameservers: &NameserverSet) -> Vec<SurveyQuery> {
+    let rule = AnswerRule::Exactly(nameservers.keys().cloned().map(AnswerValue::Target).collect());
+    let mut expected = vec![SurveyQuery { name: origin.clone(), rtype: rtype::NS, rule }];
+    for (host, addresses) in nameservers.iter().filter(|(_, addresses)| !addresses.is_empty()) {
+        for (rtype, is_ipv4) in [(rtype::A, true), (rtype::AAAA, false)] {
+            let family = addresses.iter().copied().filter(|address| address.is_ipv4() == is_ipv4);
+            let rule = AnswerRule::Exactly(family.map(AnswerValue::Address).collect());
+            expected.push(SurveyQuery { name: host.clone(), rtype, rule });
+        }
+    }
+    expected
 }
 
 /// Returns the nameservers of the zone `origin`, with the addresses that its `records` contain.
@@ -181,14 +348,34 @@ pub(crate) fn collect_nameservers(origin: &Name, records: &[Record]) -> Nameserv
     nameservers
 }
 
+fn evaluate_answers(server: IpAddr, answers: &[SurveyedAnswer]) -> Option<DelegationFinding> {
+    let is_service = |(expected, _): &SurveyedAnswer| matches!(expected.rule, AnswerRule::Service { .. });
+    let is_foreign = |(expected, result): &SurveyedAnswer| {
+        result.as_ref().is_ok_and(|values| !values.iter().any(|value| expected.rule.allows(value)))
+    };
+    if let Some(index) = answers.iter().position(is_service)
+        && answers.iter().all(|answer| !is_service(answer) || is_foreign(answer))
+    {
+        return Some(DelegationFinding::ForeignZone(server, index));
+    }
+    let index = answers.iter().position(|(expected, result)| {
+        !result.as_ref().is_ok_and(|values| expected.rule.is_met_by(values))
+    })?;
+    Some(DelegationFinding::DifferentAnswer(server, index))
+}
+
+/// Compares the algorithm and the key tag (RFC 4034 §3.1, §5.1).
+fn is_signed_with(rrsig: &[u8], ds: &[u8]) -> bool {
+    rrsig.get(2) == ds.get(2) && rrsig.get(16..18) == ds.get(..2)
+}
+
 fn is_response<T>(result: &Result<T, SurveyFailure>) -> bool {
-    matches!(result, Ok(_) | Err(SurveyFailure::BadResponse(_)))
+    matches!(result, Ok(_) | Err(SurveyFailure::BadResponse(_) | SurveyFailure::FromResolver))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::dnssec::key::DsDigest;
 
     fn name(text: &str) -> Name {
         Name::parse(text, None).unwrap()
@@ -214,7 +401,7 @@ mod tests {
         change: impl FnOnce(&mut ParentReferral, &mut NameserverResponses, &mut DelegationSurvey),
     ) -> Vec<DelegationFinding> {
         let mut referral = ParentReferral { nameservers: configured(), ..ParentReferral::default() };
-        let mut server = NameserverResponses { udp: Ok(()), tcp: Ok(()), keys: Ok(Vec::new()) };
+        let mut server = NameserverResponses { udp: Ok(()), tcp: Ok(()), keys: Ok(ServedKeys::default()) };
         let mut survey = DelegationSurvey::default();
         change(&mut referral, &mut server, &mut survey);
         survey.parents.entry(ip("192.0.2.1")).or_insert(Ok(referral));
@@ -266,27 +453,12 @@ mod tests {
         ] {
             let (udp, tcp) = (Err(failure.clone()), Err(failure));
             let findings = evaluate(|_, _, survey| {
-                survey.servers.insert(ip(address), NameserverResponses { udp, tcp, keys: Ok(Vec::new()) });
+                survey
+                    .servers
+                    .insert(ip(address), NameserverResponses { udp, tcp, keys: Ok(ServedKeys::default()) });
                 survey.parents.extend(silent_parent.map(|parent| (ip(parent), Err(timeout()))));
             });
             assert_eq!(Vec::from_iter(findings.iter().map(DelegationFinding::is_error)), [is_error]);
         }
-    }
-
-    #[test]
-    fn one_ds_record_must_match_a_served_key() {
-        let key = |byte: u8| PublicKey::from_rdata(&[vec![1, 1, 3, 15], vec![byte; 32]].concat()).unwrap();
-        let with_keys = |delegated: &[u8], served: &[u8]| {
-            evaluate(|referral, server, _| {
-                let ds = |byte: &u8| key(*byte).ds_rdata(&name("x.test."), DsDigest::Sha256);
-                referral.ds = delegated.iter().map(ds).collect();
-                server.keys = Ok(served.iter().map(|byte| key(*byte).to_rdata()).collect());
-            })
-        };
-        assert!(with_keys(&[], &[1]).is_empty());
-        assert!(with_keys(&[1, 2], &[2, 3]).is_empty());
-        let untrusted = [DelegationFinding::UntrustedKeys(ip("192.0.2.53"))];
-        assert_eq!(with_keys(&[1], &[2]), untrusted);
-        assert_eq!(with_keys(&[1], &[]), untrusted);
     }
 }

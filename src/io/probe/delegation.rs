@@ -18,7 +18,8 @@ use super::resolve::build_resolver;
 use super::tcp::has_route;
 use steerdns_core::base::io_error::describe_error;
 use steerdns_core::dns::delegation::{
-    DelegationSurvey, KeyRdatas, NameserverResponses, NameserverSet, ParentReferral, SurveyFailure,
+    AnswerValue, DelegationSurvey, KeyRdatas, NameserverResponses, NameserverSet, ParentReferral, ServedKeys,
+    SurveyFailure, SurveyQuery, SurveyedAnswer, expected_nameserver_answers,
 };
 use steerdns_core::dns::wire::client::{OutgoingQuery, ResponseParseError};
 use steerdns_core::dns::wire::name::Name;
@@ -36,13 +37,14 @@ const MAX_DATAGRAM_BYTES: usize = 4096;
 pub async fn survey_delegation(
     origin: &Name,
     configured: &NameserverSet,
+    services: &[SurveyQuery],
     resolvers: &[SocketAddr],
     port: u16,
 ) -> Result<DelegationSurvey, String> {
     let resolver =
         build_resolver(resolvers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
-    let parents = find_parent_nameservers(&resolver, origin).await?;
-    let parents = resolve_missing_addresses(&resolver, parents).await;
+    let mut parents = find_parent_nameservers(&resolver, origin).await?;
+    resolve_missing_addresses(&resolver, &mut parents).await;
     let parents =
         query_each(list_addresses(&parents), |ip| query_parent(SocketAddr::new(ip, port), origin.clone()))
             .await;
@@ -51,14 +53,14 @@ pub async fn survey_delegation(
     for (host, glue) in survey.referrals().flat_map(|referral| &referral.nameservers) {
         hosts.entry(host.clone()).or_default().extend(glue);
     }
-    survey.hosts = resolve_missing_addresses(&resolver, hosts).await;
+    survey.aliased_hosts = resolve_missing_addresses(&resolver, &mut hosts).await;
+    survey.hosts = hosts;
     let has_ds = survey.referrals().any(|referral| !referral.ds.is_empty());
     survey.servers = query_each(list_addresses(&survey.hosts), |ip| {
         let (server, origin) = (SocketAddr::new(ip, port), origin.clone());
         async move {
-            let keys = async {
-                if has_ds { query_keys(server, &origin, RecordType::DNSKEY).await } else { Ok(Vec::new()) }
-            };
+            let keys =
+                async { if has_ds { query_keys(server, &origin).await } else { Ok(ServedKeys::default()) } };
             let (udp, tcp, keys) = tokio::join!(
                 query_soa(server, &origin, DnsCheckTransport::Udp),
                 query_soa(server, &origin, DnsCheckTransport::Tcp),
@@ -68,7 +70,18 @@ pub async fn survey_delegation(
         }
     })
     .await;
+    let expected = [services.to_vec(), expected_nameserver_answers(origin, configured)].concat();
+    let servers = list_authoritative_servers(&survey);
+    survey.answers =
+        query_each(servers, |ip| query_answers(SocketAddr::new(ip, port), expected.clone())).await;
     Ok(survey)
+}
+
+fn list_authoritative_servers(survey: &DelegationSurvey) -> BTreeSet<IpAddr> {
+    let own = survey.servers.iter().filter(|(_, responses)| responses.udp.is_ok());
+    let parents =
+        survey.parents.iter().filter(|(_, result)| result.as_ref().is_ok_and(|parent| parent.serves_child));
+    own.map(|(ip, _)| *ip).chain(parents.map(|(ip, _)| *ip)).collect()
 }
 
 /// The parent zone is the closest ancestor that has NS records.
@@ -87,21 +100,25 @@ async fn find_parent_nameservers(resolver: &OrderedResolver, origin: &Name) -> R
     Err("the resolver returned no NS records".into())
 }
 
-async fn resolve_missing_addresses(resolver: &OrderedResolver, mut hosts: NameserverSet) -> NameserverSet {
+/// Returns the hosts that turn out to be aliases.
+async fn resolve_missing_addresses(resolver: &OrderedResolver, hosts: &mut NameserverSet) -> BTreeSet<Name> {
     let missing = hosts.iter().filter(|(_, addresses)| addresses.is_empty());
     let missing: BTreeSet<Name> = missing.map(|(host, _)| host.clone()).collect();
-    hosts.extend(query_each(missing, |host| resolve_host(resolver.clone(), host.to_string())).await);
-    hosts
+    let mut aliased = BTreeSet::new();
+    for (host, records) in query_each(missing, |host| resolve_host(resolver.clone(), host.to_string())).await
+    {
+        if records.iter().any(|record| matches!(record.data, RData::CNAME(_))) {
+            aliased.insert(host.clone());
+        }
+        hosts.insert(host, records.iter().filter_map(|record| record.data.ip_addr()).collect());
+    }
+    aliased
 }
 
-async fn resolve_host(resolver: OrderedResolver, host: String) -> BTreeSet<IpAddr> {
+async fn resolve_host(resolver: OrderedResolver, host: String) -> Vec<Record> {
     let (v4, v6) =
         tokio::join!(resolver.lookup(&host, RecordType::A), resolver.lookup(&host, RecordType::AAAA));
-    let mut addresses = BTreeSet::new();
-    for lookup in [v4, v6].into_iter().flatten() {
-        addresses.extend(lookup.answers().iter().filter_map(|record| record.data.ip_addr()));
-    }
-    addresses
+    [v4, v6].into_iter().flatten().flat_map(|lookup| lookup.answers().to_vec()).collect()
 }
 
 fn list_addresses(hosts: &NameserverSet) -> BTreeSet<IpAddr> {
@@ -125,16 +142,22 @@ where
 async fn query_parent(server: SocketAddr, origin: Name) -> Result<ParentReferral, SurveyFailure> {
     let (response, ds) = tokio::join!(
         send_query(server, &origin, RecordType::NS, DnsCheckTransport::Udp),
-        query_keys(server, &origin, RecordType::DS)
+        send_query(server, &origin, RecordType::DS, DnsCheckTransport::Udp)
     );
     let response = response?;
     let is_authoritative = response.metadata.authoritative;
     let section = if is_authoritative { &response.answers } else { &response.authorities };
     let nameservers = read_nameservers(&origin, section, &response.additionals);
     if nameservers.is_empty() && !is_authoritative {
-        return Err(SurveyFailure::BadResponse("not authoritative".into()));
+        return Err(reject_response(&response, "not authoritative"));
     }
-    Ok(ParentReferral { serves_child: is_authoritative && !nameservers.is_empty(), nameservers, ds: ds? })
+    let ds = ds?;
+    Ok(ParentReferral {
+        serves_child: is_authoritative && !nameservers.is_empty(),
+        nameservers,
+        ds: read_unparsed(&ds, &origin, RecordType::DS),
+        is_from_resolver: is_from_resolver(&ds),
+    })
 }
 
 async fn query_soa(
@@ -146,24 +169,32 @@ async fn query_soa(
     let has_soa = select_rdata(&response.answers, origin).any(|data| matches!(data, RData::SOA(_)));
     match response.metadata.authoritative && has_soa {
         true => Ok(()),
-        false => Err(SurveyFailure::BadResponse("not authoritative".into())),
+        false => Err(reject_response(&response, "not authoritative")),
     }
 }
 
-/// `rtype` is DS or DNSKEY, which hickory leaves unparsed.
-async fn query_keys(
-    server: SocketAddr,
-    origin: &Name,
-    rtype: RecordType,
-) -> Result<KeyRdatas, SurveyFailure> {
-    let response = send_query(server, origin, rtype, DnsCheckTransport::Udp).await?;
-    let rdatas = select_rdata(&response.answers, origin).filter_map(|data| match data {
-        RData::Unknown { code, rdata } if *code == rtype => {
-            Some(Box::<[u8]>::from(rdata.anything.as_slice()))
+async fn query_keys(server: SocketAddr, origin: &Name) -> Result<ServedKeys, SurveyFailure> {
+    let response = send_query(server, origin, RecordType::DNSKEY, DnsCheckTransport::Udp).await?;
+    Ok(ServedKeys {
+        dnskeys: read_unparsed(&response, origin, RecordType::DNSKEY),
+        signatures: read_unparsed(&response, origin, RecordType::RRSIG),
+    })
+}
+
+/// Sends one query at a time, and stops at the first that gets no response.
+async fn query_answers(server: SocketAddr, queries: Vec<SurveyQuery>) -> Vec<SurveyedAnswer> {
+    let mut answers = Vec::new();
+    for query in queries {
+        let response =
+            send_query(server, &query.name, RecordType::from(query.rtype), DnsCheckTransport::Udp).await;
+        let is_silent = matches!(response, Err(SurveyFailure::NoResponse(_)));
+        let values = response.and_then(|response| read_answer(&response, &query.name));
+        answers.push((query, values));
+        if is_silent {
+            break;
         }
-        _ => None,
-    });
-    Ok(rdatas.collect())
+    }
+    answers
 }
 
 /// Bypasses hickory's resolver, which requests recursion and turns a referral into an error.
@@ -177,6 +208,7 @@ async fn send_query(
         return Err(SurveyFailure::NoRoute);
     }
     let query = OutgoingQuery::new(name, u16::from(rtype), None);
+    let query = if rtype == RecordType::DNSKEY { query.with_dnssec_ok() } else { query };
     let bytes = match timeout(STEP_TIMEOUT, exchange(server, query, transport)).await {
         Ok(result) => result.map_err(|error| SurveyFailure::NoResponse(describe_error(&error)))?,
         Err(_) => return Err(SurveyFailure::NoResponse("timed out".into())),
@@ -185,7 +217,7 @@ async fn send_query(
         Message::from_vec(&bytes).map_err(|_| SurveyFailure::BadResponse("malformed response".into()))?;
     match response.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(response),
-        rcode => Err(SurveyFailure::BadResponse(rcode.to_string().to_lowercase())),
+        rcode => Err(reject_response(&response, &rcode.to_string().to_lowercase())),
     }
 }
 
@@ -219,6 +251,40 @@ async fn exchange(
     }
     let mut stream = TcpStream::connect(server).await?;
     exchange_over_tcp(&mut stream, &request).await
+}
+
+fn is_from_resolver(response: &Message) -> bool {
+    response.metadata.recursion_available && !response.metadata.authoritative
+}
+
+fn reject_response(response: &Message, reason: &str) -> SurveyFailure {
+    match is_from_resolver(response) {
+        true => SurveyFailure::FromResolver,
+        false => SurveyFailure::BadResponse(reason.to_owned()),
+    }
+}
+
+fn read_answer(response: &Message, name: &Name) -> Result<BTreeSet<AnswerValue>, SurveyFailure> {
+    if !response.metadata.authoritative {
+        return Err(reject_response(response, "not authoritative"));
+    }
+    let values = select_rdata(&response.answers, name).filter_map(|data| match data {
+        RData::NS(target) => convert_name(&target.0).map(AnswerValue::Target),
+        RData::CNAME(target) => convert_name(&target.0).map(AnswerValue::Target),
+        _ => data.ip_addr().map(AnswerValue::Address),
+    });
+    Ok(values.collect())
+}
+
+/// `rtype` is a DNSSEC type, which hickory leaves unparsed.
+fn read_unparsed(response: &Message, owner: &Name, rtype: RecordType) -> KeyRdatas {
+    let rdatas = select_rdata(&response.answers, owner).filter_map(|data| match data {
+        RData::Unknown { code, rdata } if *code == rtype => {
+            Some(Box::<[u8]>::from(rdata.anything.as_slice()))
+        }
+        _ => None,
+    });
+    rdatas.collect()
 }
 
 fn read_nameservers(zone: &Name, records: &[Record], glue: &[Record]) -> NameserverSet {

@@ -1,6 +1,8 @@
 //! Tests of the DNS protocol with other nameservers and resolvers.
 
 mod cookies;
+#[cfg(target_os = "linux")]
+mod delegation;
 mod differential;
 mod differential_load;
 mod dnssec;

@@ -26,8 +26,11 @@ fn start_at(fixture: &ServerFixture, address: SocketAddr) -> ServerProcess {
 async fn check_child(parent: SocketAddr, nameserver: IpAddr) -> Vec<DelegationFinding> {
     let origin = Name::parse(CHILD, None).unwrap();
     let configured = NameserverSet::from([(origin.prepend_label(b"ns").unwrap(), [nameserver].into())]);
-    let survey = survey_delegation(&origin, &configured, &[parent], parent.port()).await.unwrap();
-    Vec::from_iter(survey.evaluate(&origin, &configured))
+    let survey = survey_delegation(&origin, &configured, &[], &[parent], parent.port()).await.unwrap();
+    let mut findings = survey.evaluate(&origin, &configured);
+    assert!(findings.remove(&DelegationFinding::InternalParent));
+    assert!(findings.remove(&DelegationFinding::SingleNameserver));
+    Vec::from_iter(findings)
 }
 
 /// Only Linux has more than one IPv4 loopback address by default.
@@ -53,7 +56,7 @@ async fn errors_in_the_parent_zone_are_found() {
     let findings = check(&correct.replace("127.0.0.2", &parent_address.ip().to_string())).await;
     assert!(matches!(findings[..], [MissingRecord(_), ExtraRecord(_), LameServer(_)]), "{findings:?}");
     let findings = check(&format!("{correct}child.sub DS 1 13 2 {}\n", "ab".repeat(32))).await;
-    assert_eq!(findings, [UntrustedKeys(child_address.ip())]);
+    assert_eq!(findings, [UntrustedKeys { server: child_address.ip(), is_ds_in_use: false }]);
 }
 
 #[tokio::test]

@@ -108,33 +108,46 @@ impl PublicKey {
         self.flags == KSK
     }
 
-    /// Computes the key tag (RFC 4034 appendix B).
     pub fn key_tag(&self) -> u16 {
-        let sum: u32 = self.to_rdata().iter().enumerate().fold(0, |sum, (index, byte)| {
-            sum + if index % 2 == 0 { u32::from(*byte) << 8 } else { u32::from(*byte) }
-        });
-        (sum + (sum >> 16)) as u16
+        compute_key_tag(&self.to_rdata())
     }
 
     /// Returns the RDATA of a DS record for this key in the zone `origin`.
     pub(crate) fn ds_rdata(&self, origin: &Name, digest: DsDigest) -> Box<[u8]> {
-        let input = [origin.as_wire(), &self.to_rdata()].concat();
-        let hash = match digest {
-            DsDigest::Sha1 => Sha1::digest(input).to_vec(),
-            DsDigest::Sha256 => Sha256::digest(input).to_vec(),
-            DsDigest::Sha384 => Sha384::digest(input).to_vec(),
-        };
-        let header = [&self.key_tag().to_be_bytes()[..], &[self.algorithm.number(), digest as u8]].concat();
-        [header, hash].concat().into()
+        compute_ds(origin, &self.to_rdata(), digest)
     }
 
-    /// Returns whether the DS RDATA `ds` refers to this key in the zone `origin`. Always `false` for digest
-    /// types other than SHA-1, SHA-256 and SHA-384.
     pub(crate) fn matches_ds(&self, origin: &Name, ds: &[u8]) -> bool {
-        let digests = [DsDigest::Sha1, DsDigest::Sha256, DsDigest::Sha384];
-        let digest = digests.into_iter().find(|digest| ds.get(3) == Some(&(*digest as u8)));
-        digest.is_some_and(|digest| *self.ds_rdata(origin, digest) == *ds)
+        is_ds_of_key(origin, ds, &self.to_rdata())
     }
+}
+
+/// Compares the RDATA of a DS record and of a DNSKEY record of any algorithm. Always `false` for digest types
+/// other than SHA-1, SHA-256 and SHA-384.
+pub(crate) fn is_ds_of_key(origin: &Name, ds: &[u8], dnskey: &[u8]) -> bool {
+    let digests = [DsDigest::Sha1, DsDigest::Sha256, DsDigest::Sha384];
+    let digest = digests.into_iter().find(|digest| ds.get(3) == Some(&(*digest as u8)));
+    digest.is_some_and(|digest| *compute_ds(origin, dnskey, digest) == *ds)
+}
+
+fn compute_ds(origin: &Name, dnskey: &[u8], digest: DsDigest) -> Box<[u8]> {
+    let input = [origin.as_wire(), dnskey].concat();
+    let hash = match digest {
+        DsDigest::Sha1 => Sha1::digest(input).to_vec(),
+        DsDigest::Sha256 => Sha256::digest(input).to_vec(),
+        DsDigest::Sha384 => Sha384::digest(input).to_vec(),
+    };
+    let algorithm = dnskey.get(3).copied().unwrap_or_default();
+    let header = [compute_key_tag(dnskey).to_be_bytes(), [algorithm, digest as u8]].concat();
+    [header, hash].concat().into()
+}
+
+/// RFC 4034 appendix B.
+fn compute_key_tag(dnskey: &[u8]) -> u16 {
+    let sum: u32 = dnskey.iter().enumerate().fold(0, |sum, (index, byte)| {
+        sum + if index % 2 == 0 { u32::from(*byte) << 8 } else { u32::from(*byte) }
+    });
+    (sum + (sum >> 16)) as u16
 }
 
 /// The digest type of a DS record.

@@ -13,7 +13,8 @@ const CLASS_IN: u16 = 1;
 /// The EDNS option that ends a drill's queries, so that the server does not count them as client traffic. Its
 /// code, 65001, is reserved for local use (RFC 6891 §9).
 pub const DRILL_OPTION: &[u8] = b"\xfd\xe9\0\x05drill";
-/// The offset of RDLENGTH in an OPT record.
+/// The offsets of fields in an OPT record.
+const OPT_FLAGS_OFFSET: usize = 7;
 const OPT_RDLENGTH_OFFSET: usize = 9;
 
 /// A query with an OPT record. RD is clear, since it is sent to an authoritative server.
@@ -65,6 +66,13 @@ impl OutgoingQuery {
         let length = edns::write_opt(&mut opt, UDP_PAYLOAD_SIZE, 0, false, subnet.map(|subnet| (subnet, 0)));
         bytes.extend(&opt[..length]);
         OutgoingQuery { name: name.clone(), rtype, bytes }
+    }
+
+    /// Sets the DO flag, which requests signatures (RFC 3225).
+    pub fn with_dnssec_ok(mut self) -> OutgoingQuery {
+        let offset = HEADER_LEN + self.name.as_wire().len() + 4 + OPT_FLAGS_OFFSET;
+        self.bytes[offset] |= 0x80;
+        self
     }
 
     pub fn with_drill_option(mut self) -> OutgoingQuery {
