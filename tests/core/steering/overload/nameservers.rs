@@ -147,7 +147,8 @@ impl NameserverFleet {
             .add(decision.reason, u64::from(decision.reason != ChoiceReason::Backup));
         server.service_answers[decision.service.0 as usize] += 1;
         let count = usize::from(buf[7]);
-        assert_eq!(len, query.len() + count * RECORD_LEN);
+        // A response that fails open ends in an Extended DNS Error.
+        assert!(len == query.len() + count * RECORD_LEN || decision.reason == ChoiceReason::ServeAll);
         let records = &buf[query.len() - OPT_LEN..];
         for record in 0..count {
             answer.push(self.node_by_host[usize::from(records[(record + 1) * RECORD_LEN - 1])]);
