@@ -13,6 +13,7 @@
 //! | [`notifications`] | which member notifies a receiver, and with which incident key |
 //! | [`members`], [`member_run`], [`member_state`] | each peer's verified values, whether it is alive, and which of its runs counts |
 //! | [`commands`], [`command_store`] | signed operator commands; the newest for each subject is in effect |
+//! | [`retention`] | how long ended commands, silent members and loads are kept |
 //! | [`key_election`] | which member generates a zone's first DNSSEC keys |
 //! | [`clock_report`] | lets a restarted member catch up with its earlier logical clock |
 //! | [`gossip_entry`], [`signing`] | the interfaces to the gossip engine and to cryptography |
@@ -32,4 +33,5 @@ mod member_run;
 pub mod member_state;
 pub mod members;
 pub mod notifications;
+pub mod retention;
 pub mod signing;

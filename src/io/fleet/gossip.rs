@@ -86,6 +86,7 @@ pub struct GossipSinks {
 #[derive(Debug)]
 enum EngineRequest {
     Publish { key: String, value: String, priority: GossipPriority },
+    Delete(String),
     SyncWith(Arc<str>),
     Restart { signer: FleetSigner, first_stamp: u64, clock: u64 },
 }
@@ -118,6 +119,11 @@ impl GossipHandle {
     pub fn publish(&self, key: impl Into<String>, value: String, priority: GossipPriority) {
         // This fails only during shutdown.
         let _ = self.requests.send(EngineRequest::Publish { key: key.into(), value, priority });
+    }
+
+    /// Deletes a value from the engines of all servers. Their [`GossipSinks`] receive nothing.
+    pub fn delete(&self, key: String) {
+        let _ = self.requests.send(EngineRequest::Delete(key));
     }
 
     /// Starts a gossip round with server `name` immediately.
@@ -281,6 +287,12 @@ async fn handle_requests(
                         GossipPriority::Immediate => frames.push_entry(&key, &value),
                     }
                     entries.push((key, value));
+                }
+                EngineRequest::Delete(key) => {
+                    entries.retain(|(pending, _)| *pending != key);
+                    if local.values.remove(&key).is_some() {
+                        engine.chitchat().lock().await.self_node_state().delete(&key);
+                    }
                 }
                 EngineRequest::SyncWith(name) => {
                     shared.register_peer(&name);
@@ -498,6 +510,36 @@ mod tests {
             tokio::time::timeout(Duration::from_secs(5), heartbeat)
                 .await
                 .expect("the heartbeat should arrive");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_peer_receives_all_values_except_the_deleted_ones() {
+        for delay in [GOSSIP_INTERVAL, 2 * TOMBSTONE_RETENTION] {
+            let (to_early, early_inbox) = mpsc::channel(100);
+            let (to_late, late_inbox) = mpsc::channel(100);
+            let (gossip, mut received) = mpsc::unbounded_channel();
+            let sinks = GossipSinks { direct: gossip.clone(), gossip };
+            let start = |name: &'static str, to, inbox| {
+                GossipHandle::start(name.into(), 1, test_transport(name, to, inbox), sinks.clone())
+            };
+            let early = start("early", to_late, early_inbox);
+            // These need several messages.
+            for number in 0..8100_u32 {
+                let value = stable_digest([&number.to_be_bytes()[..]]).to_string();
+                early.publish(number.to_string(), value, GossipPriority::Normal);
+            }
+            tokio::time::sleep(GOSSIP_INTERVAL).await;
+            (8000..8100).for_each(|number| early.delete(number.to_string()));
+            tokio::time::sleep(GOSSIP_INTERVAL).await;
+            tokio::time::advance(delay).await;
+            tokio::time::sleep(GOSSIP_INTERVAL).await;
+            let late = start("late", to_early, late_inbox);
+            late.sync_with(&"early".into());
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            let entries = std::iter::from_fn(|| received.try_recv().ok());
+            let keys: BTreeSet<u32> = entries.map(|entry| entry.key.parse().unwrap()).collect();
+            assert!(keys.into_iter().eq(0..8000));
         }
     }
 }

@@ -96,9 +96,12 @@ impl LogHandle {
     }
 }
 
-/// Regardless of `level`, the query log is filtered at INFO and hickory-server at WARN.
+/// Regardless of `level`, the query log is filtered at INFO and hickory-server at WARN. `chitchat::state` warns
+/// about every peer that connects after a value was deleted.
 fn build_filter(level: LogLevel) -> Targets {
-    let fixed_targets =
-        Targets::new().with_target(QUERY_LOG_TARGET, Level::INFO).with_target("hickory_server", Level::WARN);
+    let fixed_targets = Targets::new()
+        .with_target(QUERY_LOG_TARGET, Level::INFO)
+        .with_target("hickory_server", Level::WARN)
+        .with_target("chitchat::state", Level::ERROR);
     fixed_targets.with_default(level.as_str().parse::<LevelFilter>().unwrap_or(LevelFilter::INFO))
 }

@@ -17,7 +17,7 @@ use steerdns_core::fleet::local::inbound::{CommandEffect, ReceivedCommand};
 use steerdns_core::fleet::signing::Base64Bytes;
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::requests::RollbackRequest;
-use steerdns_io::state::{self, FLEET_COMMANDS_FILE};
+use steerdns_io::state;
 
 impl Fleet {
     pub(super) async fn restore_commands(&self) {
@@ -71,11 +71,7 @@ impl Fleet {
             return;
         }
         let outcome = self.apply_command(envelope).await;
-        let commands = self.update(|member, time| {
-            member.confirm_command(&signed, time);
-            member.commands_to_store(time)
-        });
-        self.persist_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands));
+        self.update(|member, time| member.confirm_command(&signed, time));
         let actor = AuditActor::on_peer(&envelope.who, &envelope.author);
         let mut request = json!(envelope.command);
         request["why"] = envelope.why.clone().into();

@@ -49,6 +49,7 @@ use steerdns_core::fleet::local::{
     FleetAction, LocalMember, MemberSettings, RENEWED_CERT_PREFIX, StampedValue,
 };
 use steerdns_core::fleet::members::{CERTIFICATE_KEY, sign_and_split_value};
+use steerdns_core::fleet::retention::RetentionPeriods;
 use steerdns_core::fleet::signing::Base64Bytes;
 use steerdns_io::clock::read_clocks;
 use steerdns_io::fleet::credentials::{FleetCredentials, FleetSigner};
@@ -191,6 +192,7 @@ async fn run_event_loop(
         region: settings.region.as_deref().unwrap_or_default().into(),
         fetch_interval,
         has_shared_ca: settings.ca_key_file.is_some(),
+        retention: RetentionPeriods::default(),
     };
     let member = LocalMember::new(member_settings, saved_state, stored_sync, read_clocks());
     let (run_id, sinks) = (member.clock(), GossipSinks { direct: urgent_tx, gossip: gossip_tx });
@@ -358,6 +360,7 @@ impl Fleet {
                     self.gossip.publish(key, value, priority);
                 }
             }
+            FleetAction::Delete(key) => self.gossip.delete(key),
             FleetAction::RestartGossip { first_stamp, clock, lag } => {
                 self.gossip.restart_ahead(self.signer.clone(), first_stamp, clock);
                 tracing::warn!(
@@ -372,6 +375,11 @@ impl Fleet {
             FleetAction::Persist(stored) => {
                 self.persist_file(state::FLEET_STATE_FILE, move |state| {
                     state::write_fleet_state(state, &stored)
+                });
+            }
+            FleetAction::PersistCommands(commands) => {
+                self.persist_file(state::FLEET_COMMANDS_FILE, move |state| {
+                    state::write_fleet_commands(state, &commands)
                 });
             }
             FleetAction::Dial(name, address) => self.mesh.start_dialer(&address.to_string(), Some(name)),

@@ -87,7 +87,8 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("aes", &["io/probe"]),
     ("aes_kw", &["io/probe"]),
     ("axum", &["io/admin"]),
-    ("chitchat", &["io/fleet", "server/fleet"]),
+    // `io/logs` only names its log target.
+    ("chitchat", &["io/fleet", "io/logs", "server/fleet"]),
     ("dson", &["core/dns/dynamic"]),
     ("getrandom", &["core/dns/dnssec", "io/probe", "io/state", "server"]),
     ("hickory_resolver", &["io/inventory", "io/probe"]),

@@ -67,6 +67,7 @@ impl LocalMember {
             let issuer = CommandIssuer { who: &runtime.operator, reason: &runtime.reason, signer, verifier };
             self.reissue_if_lost(runtime, issuer, time);
         }
+        self.prune_stored_commands(time);
         let commands: Vec<SignedCommand> = self.commands.commands().cloned().collect();
         commands.iter().for_each(|signed| self.publish_command(signed, time));
         let envelopes = commands.into_iter().map(|signed| signed.envelope);
@@ -84,6 +85,10 @@ impl LocalMember {
             let Some(signed) = SignedCommand::parse_and_verify(&text, verifier, time.unix_time) else {
                 continue;
             };
+            if self.commands.is_obsolete(&signed.envelope, self.retention_clock(time)) {
+                self.discard_copies(&signed, time);
+                continue;
+            }
             let (wins, conflict) = match self.commands.merge_command(signed.clone()) {
                 MergeOutcome::Ignored => continue,
                 MergeOutcome::Applied => (true, None),
@@ -99,11 +104,12 @@ impl LocalMember {
         }
     }
 
-    /// Republishes a received command, which peers take to mean that it is in effect here. The caller must then
-    /// persist [`LocalMember::commands_to_store`].
+    /// Stores and republishes a received command, which peers take to mean that it is in effect here.
     pub fn confirm_command(&mut self, signed: &SignedCommand, time: CurrentTime) {
         self.running_imports = self.running_imports.saturating_sub(1);
         self.publish_command(signed, time);
+        let commands = self.commands_to_store(time);
+        self.actions.push(FleetAction::PersistCommands(commands));
     }
 
     /// Translates a command to this server's clocks. The error is a message for the audit log.

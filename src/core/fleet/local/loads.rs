@@ -2,7 +2,7 @@
 //! between servers.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{FleetAction, LocalMember};
 use crate::base::time::CurrentTime;
@@ -21,8 +21,9 @@ const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 impl LocalMember {
     /// `used` is the fraction of the node's capacity in use.
     pub fn publish_load(&mut self, cluster: &str, node: &str, used: f64, time: CurrentTime) {
+        self.published_loads.insert((cluster.into(), node.into()), (used, time.instant));
         let value = format!("{used} {}", time.unix_ms());
-        self.publish(&format!("{LOAD_PREFIX}{cluster}/{node}"), &value, GossipPriority::Normal, time);
+        self.publish(&load_key(cluster, node), &value, GossipPriority::Normal, time);
     }
 
     /// Publishes the loads that health checks read, unless the region is so small that each member probes every
@@ -33,13 +34,24 @@ impl LocalMember {
         }
         for load in loads {
             let key = (Arc::clone(&load.cluster), Arc::clone(&load.node));
-            let (used, published_at) =
-                self.published_loads.entry(key).or_insert((f64::INFINITY, time.instant));
-            let age = time.instant.saturating_duration_since(*published_at);
-            if (load.used - *used).abs() > LOAD_CHANGE_THRESHOLD || age >= LOAD_PUBLISH_INTERVAL {
-                (*used, *published_at) = (load.used, time.instant);
+            let is_due = self.published_loads.get(&key).is_none_or(|(used, published_at)| {
+                (load.used - used).abs() > LOAD_CHANGE_THRESHOLD
+                    || time.instant >= *published_at + LOAD_PUBLISH_INTERVAL
+            });
+            if is_due {
                 self.publish_load(&load.cluster, &load.node, load.used, time);
             }
+        }
+    }
+
+    pub(super) fn prune_loads(&mut self, now: Instant) {
+        let retention = self.settings.retention.load;
+        let expired =
+            self.published_loads.extract_if(|_, (_, published_at)| now >= *published_at + retention);
+        self.actions
+            .extend(expired.map(|((cluster, node), _)| FleetAction::Delete(load_key(&cluster, &node))));
+        for peer in self.peers.iter_mut() {
+            peer.retain_values(LOAD_PREFIX, |_, value| now < value.received_at + retention);
         }
     }
 
@@ -63,4 +75,8 @@ impl LocalMember {
             reported_at,
         })
     }
+}
+
+fn load_key(cluster: &str, node: &str) -> String {
+    format!("{LOAD_PREFIX}{cluster}/{node}")
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{COMMAND_PREFIX, LocalMember};
+use super::{COMMAND_PREFIX, FleetAction, LocalMember};
 use crate::base::text::format_list;
 use crate::base::time::{CurrentTime, duration_to_millis};
 use crate::dns::wire::name::Name;
@@ -147,7 +147,9 @@ impl LocalMember {
 
     /// Prunes the commands that ended long ago, and returns the others in wire form.
     pub fn commands_to_store(&mut self, time: CurrentTime) -> Vec<Arc<str>> {
-        self.commands.prune_ended(time.unix_time);
+        for subject in self.commands.prune_ended(self.retention_clock(time)) {
+            self.actions.push(FleetAction::Delete(format!("{COMMAND_PREFIX}{subject}")));
+        }
         self.commands.commands().map(|signed| Arc::clone(&signed.wire_json)).collect()
     }
 

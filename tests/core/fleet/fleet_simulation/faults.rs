@@ -60,7 +60,9 @@ impl Simulation {
                 format!("isolated: {is_isolated}")
             }
             79..83 => {
-                self.hosts[index].clock_offset_secs = [0, 0, 30, -30, 3600, -3600][self.rng.next_below(6)];
+                // An isolated member whose clock is off by a whole retention period is like one that was absent that long.
+                let far = if self.has_short_retention() { 70 } else { 3600 };
+                self.hosts[index].clock_offset_secs = [0, 0, 30, -30, far, -far][self.rng.next_below(6)];
                 format!("clock offset {} s", self.hosts[index].clock_offset_secs)
             }
             83..87 => {
@@ -73,12 +75,12 @@ impl Simulation {
                 self.take_offline(index, duration);
                 let host = &mut self.hosts[index];
                 let number = self.rng.next_below(host.backups.len() + 1);
-                let restored: Disk = host.backups.get(number).cloned().unwrap_or_default();
-                self.observed.note_state_change(index, &host.name, &host.disk, &restored);
-                self.site_observed.note_state_loss(index);
-                self.health_observed.note_state_loss(index);
-                host.disk = restored;
-                format!("restored backup {number} of {}, offline for {duration} s", host.backups.len())
+                let restored = host.backups.get(number).cloned().unwrap_or_default();
+                self.replace_disk(index, restored);
+                format!(
+                    "restored backup {number} of {}, offline for {duration} s",
+                    self.hosts[index].backups.len()
+                )
             }
             90..94 => {
                 self.hosts[index].is_disk_full ^= true;
@@ -166,7 +168,12 @@ impl Simulation {
     }
 
     /// Returns the number of the change. Without a `kind`, it clears the override.
-    fn request_override(&mut self, index: usize, target: &str, kind: Option<OverrideKind>) -> usize {
+    pub(super) fn request_override(
+        &mut self,
+        index: usize,
+        target: &str,
+        kind: Option<OverrideKind>,
+    ) -> usize {
         let (number, target) = (self.observed.next_override(), NodeSelector::parse(target).unwrap());
         let change = match kind {
             Some(kind) => OverrideChange::Set(RuntimeOverride {
@@ -233,6 +240,14 @@ impl Simulation {
         let host = &mut self.hosts[index];
         (host.suspended, host.starts_at) = (None, self.second + duration);
         host.requests.clear();
+    }
+
+    pub(super) fn replace_disk(&mut self, index: usize, disk: Disk) {
+        let host = &mut self.hosts[index];
+        self.observed.note_state_change(index, &host.name, &host.disk, &disk);
+        self.site_observed.note_state_loss(index);
+        self.health_observed.note_state_loss(index);
+        host.disk = disk;
     }
 
     fn set_partition(&mut self, one: usize, other: usize, is_partitioned: bool) -> bool {

@@ -74,6 +74,20 @@ impl GossipEngine {
         entry
     }
 
+    /// An empty value is a tombstone, which is relayed, but not delivered.
+    pub(super) fn delete(&mut self, key: String) {
+        self.publish(key, String::new());
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<GossipEntry>> {
+        self.runs.values().flatten().map(|(_, entry)| entry).filter(|entry| !entry.value.is_empty())
+    }
+
+    /// chitchat drops an ended run after 15 minutes.
+    pub(super) fn retain_runs(&mut self, live_generations: &[u64]) {
+        self.runs.retain(|(_, generation), _| live_generations.contains(generation));
+    }
+
     pub(super) fn restart_ahead(&mut self, signer: &FakeCredentials, first_stamp: u64, clock: u64) {
         let own = self.runs[&(Arc::clone(&self.name), self.generation)].iter();
         let mut values = own.map(|(_, entry)| (entry.key.clone(), entry.value.clone())).collect();
@@ -97,7 +111,11 @@ impl GossipEngine {
         for ((_, _, id, version), entry) in &missing {
             store(self.runs.entry((*id).clone()).or_default(), *version, entry);
         }
-        missing.into_iter().map(|(_, entry)| Arc::clone(entry)).collect()
+        missing
+            .into_iter()
+            .map(|(_, entry)| Arc::clone(entry))
+            .filter(|entry| !entry.value.is_empty())
+            .collect()
     }
 }
 

@@ -271,7 +271,7 @@ impl Simulation {
     }
 
     /// Returns whether `status --fleet` on the host `index` shows `peer` as up and in sync.
-    fn reports_agreement(&self, index: usize, peer: usize) -> bool {
+    pub(super) fn reports_agreement(&self, index: usize, peer: usize) -> bool {
         let process = self.hosts[index].process.as_ref().unwrap();
         let member = &process.membership.as_ref().unwrap().member;
         let status = member.status_json(&process.record_digests(), self.clock(index).instant);

@@ -30,6 +30,15 @@ impl Observer {
         self.receive_raw(key, sign_value(&FakeCredentials::new(&"ns2".into()), key, stamp, value));
     }
 
+    fn advance_days(&mut self, days: u64) {
+        self.time.instant += Duration::from_secs(days * 86_400);
+        self.member.send_heartbeat(1, &Default::default(), self.time);
+    }
+
+    fn is_peer_listed(&self) -> bool {
+        self.member.peers().iter().next().is_some()
+    }
+
     fn receive_raw(&mut self, key: &str, value: String) {
         let entry = GossipEntry { owner: "ns2".into(), generation: 1, key: key.into(), value };
         self.member.receive_gossiped(&entry, &FakeCredentials::new(&"ns1".into()), self.time);
@@ -63,4 +72,28 @@ fn unidentified_address_is_own_only_if_peers_must_list_the_whole_fleet() {
         (3..5).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
         assert_eq!(ns1.member.unreached_peers(ns1.time.instant).join(" "), unreached);
     }
+}
+
+#[test]
+fn silent_peer_is_unlisted_and_can_return_until_it_is_deleted() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    ns1.advance_days(8);
+    assert!(ns1.is_peer_listed(), "the observer's uptime does not count");
+    ns1.advance_days(30);
+    assert!(!ns1.is_peer_listed());
+    (2..4).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
+    assert!(ns1.is_peer_listed());
+    (0..2).for_each(|_| ns1.advance_days(7));
+    assert!(ns1.member.peers().get("ns2").is_none());
+}
+
+#[test]
+fn removed_name_returns_only_with_a_live_run() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    ns1.member.remove_peer(&"ns2".into());
+    ns1.receive_raw(CERTIFICATE_KEY, FakeCredentials::new(&"ns2".into()).certificate().to_base64());
+    ns1.receive(HEARTBEAT_KEY, 2, "1000000");
+    assert!(!ns1.is_peer_listed());
+    ns1.receive(HEARTBEAT_KEY, 3, "1000000");
+    assert!(ns1.is_peer_listed());
 }
