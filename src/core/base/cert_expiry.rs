@@ -25,7 +25,7 @@ pub fn total_lifetime(der: &[u8]) -> Option<Duration> {
 }
 
 /// Returns the validity period of a DER certificate as Unix times, or `None` if it cannot be parsed.
-pub(super) fn validity_period(der: &[u8]) -> Option<RangeInclusive<Duration>> {
+pub fn validity_period(der: &[u8]) -> Option<RangeInclusive<Duration>> {
     let [not_before, not_after] = CertificateFields::parse(der)?.validity_dates()?.map(parse_time);
     Some(not_before.ok()?..=not_after.ok()?)
 }

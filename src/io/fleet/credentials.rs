@@ -27,6 +27,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use serde::{Deserialize, Serialize};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
+use crate::clock::unix_now;
 use steerdns_core::base::cert_expiry;
 use steerdns_core::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 
@@ -150,10 +151,10 @@ impl FleetCredentials {
         let mut params =
             CertificateParams::new(names).map_err(|_| format!("invalid nameserver name `{name}`"))?;
         params.distinguished_name.push(DnType::CommonName, name);
-        let [(year, month, day), (last_year, last_month, last_day)] =
-            [0, CERT_VALIDITY.as_secs() / SECS_PER_DAY].map(validity_date);
-        params.not_before = date_time_ymd(year, month, day);
-        params.not_after = date_time_ymd(last_year, last_month, last_day);
+        // A start date from a wrong clock would make every peer reject the certificate.
+        params.not_before = date_time_ymd(2020, 1, 1);
+        let (year, month, day) = expiry_date();
+        params.not_after = date_time_ymd(year, month, day);
         let certificate = params.signed_by(key, &issuer).map_err(|error| error.to_string())?;
         Ok(Base64Bytes(certificate.der().to_vec()))
     }
@@ -163,7 +164,7 @@ impl FleetCredentials {
     pub fn renew_certificate(&self, certificate: &Base64Bytes) -> Option<Base64Bytes> {
         self.authority_key.as_ref()?;
         let remaining = cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())?;
-        if remaining > RENEWAL_WINDOW {
+        if remaining > RENEWAL_WINDOW && is_within_validity(certificate) {
             return None;
         }
         // Expired certificates are renewed too, since using one requires possession of its key.
@@ -173,19 +174,27 @@ impl FleetCredentials {
         self.issue_certificate(&member.name, &member.key).ok()
     }
 
-    /// Replaces this server's certificate with `renewed` if that is for the same name and key and expires
-    /// later. Returns whether it was replaced.
+    /// Replaces this server's certificate with `renewed` if that is valid, is for the same name and key, and
+    /// is an improvement. Returns whether it was replaced.
     pub fn adopt_renewed_certificate(&mut self, renewed: &Base64Bytes) -> bool {
         let remaining = |certificate: &Base64Bytes| {
             cert_expiry::remaining_validity(&certificate.0, std::time::SystemTime::now())
         };
         let own_identity = self.verify_member_at(&self.certificate, None);
         let is_own = own_identity.is_some() && self.verify_member_at(renewed, None) == own_identity;
-        let expires_later = is_own && remaining(renewed) > remaining(&self.certificate);
-        if expires_later {
+        // If the clock is wrong now, only a server with the CA key can recover from an earlier expiry.
+        let is_better = remaining(renewed) > remaining(&self.certificate)
+            || self.authority_key.is_some() && !is_within_validity(&self.certificate);
+        let is_adopted = is_own && is_better && is_within_validity(renewed);
+        if is_adopted {
             self.certificate = renewed.clone();
         }
-        expires_later
+        is_adopted
+    }
+
+    /// Returns whether the certificate is invalid and cannot be renewed, because renewals need a connection.
+    pub fn is_locked_out(&self) -> bool {
+        self.authority_key.is_none() && !is_within_validity(&self.certificate)
     }
 
     pub fn remaining_validity(&self) -> Duration {
@@ -360,12 +369,14 @@ fn ca_params() -> Result<CertificateParams, CredentialsError> {
     Ok(params)
 }
 
-/// Returns the UTC year, month and day `days` from now, minus one day to allow for peers whose clocks are
-/// behind.
-fn validity_date(days: u64) -> (i32, u8, u8) {
-    let hours = i64::try_from(days).unwrap_or(i64::MAX).saturating_sub(1).saturating_mul(24);
+fn is_within_validity(certificate: &Base64Bytes) -> bool {
+    cert_expiry::validity_period(&certificate.0).is_some_and(|period| period.contains(&unix_now()))
+}
+
+/// Returns the UTC year, month and day on which a new certificate expires.
+fn expiry_date() -> (i32, u8, u8) {
     let now = Timestamp::now();
-    let time = now.saturating_add(jiff::SignedDuration::from_hours(hours)).unwrap_or(now);
+    let time = now.saturating_add(CERT_VALIDITY - Duration::from_secs(SECS_PER_DAY)).unwrap_or(now);
     let date = time.to_zoned(jiff::tz::TimeZone::UTC).date();
     (i32::from(date.year()), date.month().unsigned_abs(), date.day().unsigned_abs())
 }
@@ -445,5 +456,34 @@ mod tests {
                 && !second.adopt_renewed_certificate(&first.issue_credentials("ns2").unwrap().certificate)
         );
         assert!(second.build_tls_config().is_ok());
+    }
+
+    fn with_validity(ca: &FleetCredentials, member: &FleetCredentials, year: i32) -> FleetCredentials {
+        let key = KeyPair::try_from(&*ca.authority_key.as_ref().unwrap().0).unwrap();
+        let mut params = CertificateParams::new([format!("{}{SERVER_NAME_SUFFIX}", member.name)]).unwrap();
+        params.not_before = date_time_ymd(year, 1, 1);
+        params.not_after = date_time_ymd(year + 1, 1, 1);
+        let identity = ca.verify_member(&member.certificate).unwrap();
+        let certificate = params.signed_by(&identity.key, &Issuer::new(ca_params().unwrap(), key)).unwrap();
+        FleetCredentials { certificate: Base64Bytes(certificate.der().to_vec()), ..member.clone() }
+    }
+
+    #[test]
+    fn certificate_from_another_year_locks_out_only_a_member_without_the_ca_key() {
+        let ca = FleetCredentials::create_fleet("ns1").unwrap();
+        let mut member = ca.issue_credentials("ns2").unwrap();
+        let in_2021 = UnixTime::since_unix_epoch(Duration::from_secs(1_620_000_000));
+        assert!(member.verify_member_at(&ca.certificate, Some(in_2021)).is_some());
+        for year in [2021, 2400] {
+            let mut issuer = with_validity(&ca, &ca, year);
+            assert!(member.verify_member(&issuer.certificate).is_none() && !issuer.is_locked_out());
+            let renewed = issuer.renew_certificate(&issuer.certificate).unwrap();
+            assert!(issuer.adopt_renewed_certificate(&renewed));
+            assert!(member.verify_member(&issuer.certificate).is_some());
+
+            let invalid = with_validity(&ca, &member, year);
+            assert!(invalid.is_locked_out() && !member.is_locked_out());
+            assert!(!member.adopt_renewed_certificate(&invalid.certificate));
+        }
     }
 }

@@ -59,7 +59,7 @@ use steerdns_io::state;
 
 /// How often to check this server's verdicts for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often to check whether certificates need renewal.
+/// How often to check whether the peers' certificates need renewal.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often to retry when credentials are missing or the port is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -409,9 +409,14 @@ impl Fleet {
         self.update(|member, time| member.send_heartbeat(self.gossip.generation(), &upgraded, time));
         self.publish_summary(cache).await;
         self.publish_dnssec_keys(cache).await;
+        // A correction of the clock can invalidate this server's certificate at any time.
+        let credentials = self.credentials();
+        if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {
+            self.install_certificate(&renewed);
+        }
         if cache.renewal_checked_at.is_none_or(|time| time.elapsed() >= RENEWAL_CHECK_INTERVAL) {
             cache.renewal_checked_at = Some(Instant::now());
-            self.renew_certificates();
+            self.renew_peer_certificates();
         }
     }
 
@@ -453,12 +458,9 @@ impl Fleet {
         self.publish_certificate();
     }
 
-    /// Renews this server's certificate and those of its peers, if they are due and it has the CA key.
-    fn renew_certificates(&self) {
+    /// Does nothing without the CA key.
+    fn renew_peer_certificates(&self) {
         let credentials = self.credentials();
-        if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {
-            self.install_certificate(&renewed);
-        }
         let certificates: Vec<(Arc<str>, Base64Bytes)> = self
             .member()
             .peers()

@@ -16,7 +16,7 @@ use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
 use steerdns_core::observability::alert::text::message::format_date;
-use steerdns_io::fleet::credentials::RENEWAL_WINDOW;
+use steerdns_io::fleet::credentials::{FleetCredentials, RENEWAL_WINDOW};
 
 /// How long a certificate's renewal may be overdue before it is reported.
 const RENEWAL_GRACE_PERIOD: Duration = Duration::from_secs(60 * 86_400);
@@ -72,19 +72,16 @@ impl Fleet {
     pub(super) fn alert_conditions(&self, unix_time: Duration) -> Vec<AlertCondition> {
         let digests = self.record_digests();
         let mut conditions = self.update(|member, time| member.alert_conditions(&digests, time));
-        let remaining = self.credentials().remaining_validity();
-        if remaining + RENEWAL_GRACE_PERIOD < RENEWAL_WINDOW {
-            let days = format_count((remaining.as_secs() / 86_400) as usize, "day");
-            let summary = format!(
-                "the fleet certificate of nameserver {} expires in {days} and has not been renewed; \
-                 check that the nameserver with the fleet's CA key is reachable",
-                self.signer.name
-            );
+        let credentials = self.credentials();
+        let overdue =
+            (RENEWAL_WINDOW - RENEWAL_GRACE_PERIOD).saturating_sub(credentials.remaining_validity());
+        if credentials.is_locked_out() || !overdue.is_zero() {
+            let summary = describe_certificate_problem(&credentials);
             let labels = vec![(AlertLabel::Nameserver, self.name())];
             conditions.push(AlertCondition::new(
                 AlertKey { kind: AlertKind::FleetCertificate, labels },
                 sanitize_line(&summary),
-                unix_time.saturating_sub(RENEWAL_WINDOW - RENEWAL_GRACE_PERIOD - remaining),
+                unix_time.saturating_sub(overdue),
             ));
         }
         conditions
@@ -93,4 +90,21 @@ impl Fleet {
     fn record_digests(&self) -> RecordDigests {
         RecordDigests { peers: self.peer_digests(), local: self.records_digest() }
     }
+}
+
+fn describe_certificate_problem(credentials: &FleetCredentials) -> String {
+    let name = &credentials.name;
+    let remaining = credentials.remaining_validity();
+    if credentials.is_locked_out() {
+        let problem = if remaining.is_zero() { "has expired" } else { "is not valid yet" };
+        return format!(
+            "the fleet certificate of nameserver {name} {problem}; if the clock is correct, rejoin with \
+             `steerdns fleet add {name}` on the CA's nameserver and `steerdns fleet join --replace` here, then restart"
+        );
+    }
+    format!(
+        "the fleet certificate of nameserver {name} expires in {} and has not been renewed; \
+         check that the nameserver with the fleet's CA key is reachable",
+        format_count((remaining.as_secs() / 86_400) as usize, "day")
+    )
 }
