@@ -10,7 +10,7 @@
 //! never block.
 #![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -261,8 +261,9 @@ impl FleetMesh {
     /// `advertised_for` names the server that gossip reported at this address, and is `None` for a configured
     /// address. The task ends once that server has moved to another address, as a replaced pod does.
     pub fn start_dialer(self: &Arc<FleetMesh>, address: &str, advertised_for: Option<Arc<str>>) {
-        if lock_ignore_poison(&self.dialed).insert(address.to_owned(), None).is_some() {
-            return;
+        match lock_ignore_poison(&self.dialed).entry(address.to_owned()) {
+            Entry::Occupied(_) => return,
+            Entry::Vacant(entry) => _ = entry.insert(None),
         }
         let (mesh, address) = (Arc::downgrade(self), address.to_owned());
         tokio::spawn(async move {

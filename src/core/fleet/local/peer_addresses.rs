@@ -24,7 +24,7 @@ pub type PeerAddress = (Arc<str>, Option<Arc<str>>);
 impl LocalMember {
     /// Takes the results of this server's own connection attempts.
     pub fn set_peer_addresses(&mut self, addresses: Vec<PeerAddress>, time: CurrentTime) {
-        if addresses != self.peer_addresses {
+        if addresses != self.peer_addresses || addresses.is_empty() {
             let dialed: BTreeMap<_, _> =
                 addresses.iter().filter_map(|(address, name)| Some((address, name.as_ref()?))).collect();
             self.publish_if_changed(DIALED_KEY, &to_json(&dialed), GossipPriority::Normal, time);
@@ -56,11 +56,14 @@ impl LocalMember {
         let addresses = self.identify_addresses();
         let dialed: BTreeSet<Arc<str>> =
             self.peers.iter().flat_map(|(_, peer)| dialed_by(peer).into_values()).collect();
-        let has_link_address =
-            |peer: &FleetMember| peer.unconfirmed_state().links.contains_key(&*self.settings.name);
-        let is_outbound_only =
-            self.peers.iter().next().is_some() && !self.peers.iter().any(|(_, peer)| has_link_address(peer));
-        let own_name = is_outbound_only.then_some(&self.settings.name);
+        // Earlier releases do not report the hostname at which they have found this server.
+        let can_locate = |peer: &FleetMember| {
+            peer.unconfirmed_state().links.contains_key(&*self.settings.name)
+                && peer.raw_value(DIALED_KEY).is_some()
+        };
+        let is_unlocated =
+            self.peers.iter().next().is_some() && !self.peers.iter().any(|(_, peer)| can_locate(peer));
+        let own_name = is_unlocated.then_some(&self.settings.name);
         let members = self.peers.iter().map(|(name, _)| name).chain(own_name);
         let unlocated_count =
             members.filter(|name| !has_member(&addresses, name) && !dialed.contains(*name)).count();

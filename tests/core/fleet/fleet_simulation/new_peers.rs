@@ -97,3 +97,17 @@ fn removed_name_returns_only_with_a_live_run() {
     ns1.receive(HEARTBEAT_KEY, 3, "1000000");
     assert!(ns1.is_peer_listed());
 }
+
+#[test]
+fn hostname_may_be_own_until_a_peer_reports_what_it_has_dialed() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    ns1.member
+        .set_peer_addresses(vec![("host1".into(), None), ("host2".into(), Some("ns2".into()))], ns1.time);
+    ns1.receive("links", 2, r#"{"ns1": "192.0.2.1:7946"}"#);
+    let is_missed = |ns1: &Observer| ns1.member.describe_propagation(&[], ns1.time.instant).contains("host1");
+    assert!(!is_missed(&ns1));
+    ns1.receive("dialed", 3, "{}");
+    assert!(is_missed(&ns1));
+    ns1.receive("dialed", 4, r#"{"host1": "ns1"}"#);
+    assert!(!is_missed(&ns1));
+}
