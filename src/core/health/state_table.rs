@@ -47,8 +47,10 @@ struct HealthTableEntry {
     self_report: SelfReport,
     /// The fleet's verdict, which responses use. If `None`, they use this nameserver's own.
     fleet_verdict: Option<FleetVerdict>,
-    /// When the fleet last voted the target from up to down, or a down status was restored.
+    /// When the fleet last voted the target from up to down.
     failed_at: Option<Instant>,
+    /// When a down status was restored from the previous run.
+    failure_restored_at: Option<Instant>,
     /// Whether no nameserver can probe the target.
     is_unprobeable: bool,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
@@ -164,6 +166,7 @@ impl HealthTable {
                         self_report,
                         fleet_verdict: None,
                         failed_at: None,
+                        failure_restored_at: None,
                         is_unprobeable: false,
                         followed_status: None,
                         handoff_expiry: None,
@@ -472,12 +475,22 @@ impl HealthTable {
 
     /// Returns until when one vote is enough to keep the target down. A member that joins or leaves just after a
     /// failure could otherwise give outdated votes the majority.
-    pub(crate) fn recovery_veto_deadline(&self, target: TargetId, now: Instant) -> Option<Instant> {
+    ///
+    /// A restored failure may be long over, so it yields once two members reach the target: this one, or the
+    /// `passing_peers`.
+    pub(crate) fn recovery_veto_deadline(
+        &self,
+        target: TargetId,
+        passing_peers: usize,
+        now: Instant,
+    ) -> Option<Instant> {
         let entry = self.entry(target);
         // A process that has never reached the target may have been outvoted since before its start.
         let tracker = &entry.status.tracker;
-        let seen_at = tracker.went_down_at().filter(|_| tracker.failure_timeline().last_success.is_some());
-        let failed_at = entry.failed_at.max(seen_at)?;
+        let has_reached = tracker.failure_timeline().last_success.is_some();
+        let seen_at = tracker.went_down_at().filter(|_| has_reached);
+        let restored_at = entry.failure_restored_at.filter(|_| passing_peers + usize::from(has_reached) < 2);
+        let failed_at = entry.failed_at.max(seen_at).max(restored_at)?;
         Some(failed_at + OUTDATED_VOTE_PERIOD)
             .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
     }
@@ -675,7 +688,7 @@ impl HealthTable {
             if let Some(status) = old.and_then(|old| old.to_target_verdict(now))
                 && entry.status.tracker.verdict() == Verdict::Unknown
             {
-                entry.failed_at = (!status.tracker.is_passing()).then_some(now);
+                entry.failure_restored_at = (!status.tracker.is_passing()).then_some(now);
                 entry.status = status;
                 entry.use_local_status();
             }

@@ -186,6 +186,25 @@ fn restarted_server_that_cannot_reach_a_node_is_outvoted_at_once() {
     assert_eq!(query_play(&sim).0, ["192.0.2.11", "192.0.2.12"]);
 }
 
+#[test]
+fn restored_failure_yields_once_two_members_reach_the_node() {
+    let mut before = start_server();
+    before.bring_all_up();
+    let target = before.select_targets("sin/sin-1", None)[0].clone();
+    before.bring_down(&target);
+    let votes = peer_votes(&before, |_| VoteStatus::Up);
+    for is_confirmed_by_peer in [true, false] {
+        let mut sim = before.restart_after(Duration::from_secs(20));
+        receive_votes(&mut sim, &[("ns2", Arc::clone(&votes))]);
+        assert_eq!(query_play(&sim).0, ["192.0.2.12"], "one vote may be outdated");
+        match is_confirmed_by_peer {
+            true => receive_votes(&mut sim, &["ns2", "ns3"].map(|name| (name, Arc::clone(&votes)))),
+            false => sim.record_success(&target),
+        }
+        assert_eq!(query_play(&sim).0, ["192.0.2.11", "192.0.2.12"]);
+    }
+}
+
 /// Returns whether an alert reports that the server cannot probe.
 fn has_cannot_probe_alert(sim: &SimServer) -> bool {
     let conditions = health_conditions(&sim.snapshot, sim.now, Duration::from_secs(1_800_000_000)).unwrap();

@@ -183,8 +183,10 @@ impl Publisher {
                 .chain([(self.fleet.voter_regions.local, observation)]);
             let is_decided_locally = ballots.is_empty() || self.health.is_drilled(id);
             let mut result = if is_decided_locally { None } else { tally_votes(observations) };
+            let passing =
+                votes().filter(|(_, vote)| matches!(vote.status, VoteStatus::Up | VoteStatus::HeldDown));
             if result.is_some_and(|result| result.is_split)
-                && let Some(deadline) = self.health.recovery_veto_deadline(id, now)
+                && let Some(deadline) = self.health.recovery_veto_deadline(id, passing.count(), now)
             {
                 result = Some(QuorumResult::DOWN);
                 next = next.into_iter().chain([deadline]).min();

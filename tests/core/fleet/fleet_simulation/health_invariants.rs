@@ -66,6 +66,39 @@ impl Simulation {
         Ok(())
     }
 
+    /// A node recovers while a member that has it as down is stopped. That member must follow its peers as soon as it
+    /// has their votes.
+    pub(super) fn run_recovery_during_downtime(&mut self) -> InvariantResult {
+        let index = self.rng.next_below(self.hosts.len());
+        let node = self.rng.next_below(NODES.len());
+        self.log(format!("{} fails, and recovers while ns{index} is stopped", NODES[node].0));
+        self.site_observed.calm_since = None;
+        self.is_node_up[node] = false;
+        (0..DETECTION_SECS + 2).try_for_each(|_| self.step())?;
+        self.take_offline(index, 2 * REJOIN_SECS);
+        self.is_node_up[node] = true;
+        // Its own probes would otherwise end the failure before the votes arrive.
+        self.hosts[index].unreachable_node = Some(node);
+        for _ in 0..3 * REJOIN_SECS {
+            self.step()?;
+            let Some(process) = &self.hosts[index].process else { continue };
+            let voters = process.snapshot.quorum.peers.iter().filter(|peer| !peer.cluster_votes.is_empty());
+            let processes = self.hosts.iter().flat_map(|host| &host.process);
+            // A node that has flapped may still be held down.
+            let is_held = processes
+                .map(|process| find_target(&process.snapshot, node))
+                .any(|state| state.vote.status == VoteStatus::HeldDown);
+            if voters.count() + 1 == self.hosts.len()
+                && !is_held
+                && !is_up(find_target(&process.snapshot, node))
+            {
+                return Invariant::RecoveredNodeReturns
+                    .violated(format!("ns{index} overrules all peers on {}", NODES[node].0));
+            }
+        }
+        Ok(())
+    }
+
     fn observe_faults(&mut self) {
         for (index, host) in self.hosts.iter().enumerate() {
             let is_voting = (host.process.as_ref()).is_some_and(|process| {
