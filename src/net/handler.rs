@@ -103,6 +103,7 @@ impl HandlerContext {
 
     pub(crate) async fn wait_for_stop(&self) {
         let mut ticker = interval(STOP_POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !self.is_stopping() {
             ticker.tick().await;
         }

@@ -65,6 +65,7 @@ impl TopArgs {
         let screen = AlternateScreen::enter().map_err(no_terminal)?;
         let use_color = is_color_enabled();
         let mut tick = tokio::time::interval(POLL_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut error_line = None;
         loop {
             let mut frame_lines = render_frame(&samples[0], &samples[samples.len() - 1], use_color);

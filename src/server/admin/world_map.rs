@@ -114,6 +114,7 @@ impl WorldMapBuilder {
     /// Frees the cached locations whenever no map has been requested for `LOCATION_CACHE_TTL`. Never returns.
     pub(crate) async fn evict_idle_cache(self: Arc<WorldMapBuilder>) {
         let mut tick = tokio::time::interval(LOCATION_CACHE_TTL / 10);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
             let mut cache = match self.cache.try_lock() {

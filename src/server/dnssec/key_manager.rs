@@ -346,6 +346,7 @@ fn report_overdue_keys<'p>(
 pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerContext, fleet: FleetHandle) {
     let ServerContext { snapshot_cell, stats, requests, .. } = context;
     let mut tick = tokio::time::interval(KEY_CHECK_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut last_queried, mut keyless_since) = (HashMap::new(), HashMap::new());
     loop {
         tick.tick().await;

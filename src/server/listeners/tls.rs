@@ -226,7 +226,9 @@ fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
 
 /// Periodically reloads the certificate files until `stop` is set. A repeated error is logged only once.
 async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
-    let (mut tick, mut last_error) = (interval(STOP_POLL_INTERVAL), String::new());
+    let mut tick = interval(STOP_POLL_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut last_error = String::new();
     loop {
         // Queries queue up while the server stops, so this thread must not delay that.
         for _ in 0..CERT_REFRESH_ROUNDS {

@@ -26,7 +26,9 @@ pub(crate) fn restore_key_permissions(state_dir: &Path) {
 /// Warns whenever this pod, which is not in a fleet, starts to use a feature that needs shared state. Runs
 /// until the task is dropped.
 pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) {
-    let (mut tick, mut reported) = (tokio::time::interval(CHECK_INTERVAL), Vec::new());
+    let mut tick = tokio::time::interval(CHECK_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut reported = Vec::new();
     loop {
         tick.tick().await;
         let problems = find_unshared_state(&snapshot_cell.load());

@@ -33,6 +33,7 @@ pub(crate) async fn monitor_secondaries(
     is_in_fleet: bool,
 ) {
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut last_poll, mut poll_task) = (Instant::now(), None::<JoinHandle<()>>);
     let sources: Arc<[IpAddr]> = sources.into();
     loop {
