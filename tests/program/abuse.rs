@@ -5,6 +5,7 @@
 //! `transports`.
 
 use crate::support::fixture;
+use crate::support::quick_or_full;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::thread;
@@ -187,8 +188,12 @@ fn messages_with_many_options_or_records_do_not_leak_memory() {
     };
     // A leak shows in every round: 250 KiB if ten bytes of each message are retained. Memory that is touched
     // for the first time grows only once.
-    let growth_kib = [measure_round(), measure_round(), measure_round(), measure_round(), measure_round()];
-    assert!(growth_kib[1..].iter().min() < Some(&128), "{growth_kib:?} KiB");
+    let is_stable = |growth_kib: &[usize]| growth_kib.iter().skip(1).any(|kib| *kib < 128);
+    let mut growth_kib: Vec<usize> = (0..quick_or_full(2, 5)).map(|_| measure_round()).collect();
+    while growth_kib.len() < 5 && !is_stable(&growth_kib) {
+        growth_kib.push(measure_round());
+    }
+    assert!(is_stable(&growth_kib), "{growth_kib:?} KiB");
     assert_responsive(&process);
 }
 
@@ -386,7 +391,7 @@ fn unread_zone_transfers_use_bounded_memory() {
     question.qtype = 252;
     let packet = frame_message(&question.to_bytes());
     let before = resident_memory_kib(&process);
-    let stalled: Vec<TcpStream> = (0..40)
+    let stalled: Vec<TcpStream> = (0..quick_or_full(8, 40))
         .map(|i| {
             let mut stream = connect_from([127, 5, 0, i + 1], process.addresses[0]);
             stream.write_all(&packet).unwrap();

@@ -72,11 +72,22 @@ pub fn parse_zone(origin: &str, text: &str) -> ZoneInput {
     }
 }
 
-/// Returns a property test configuration with `default_cases` cases, or 20 times as many if `STEERDNS_LONG`
-/// is set.
-pub fn proptest_config(default_cases: u32) -> ProptestConfig {
+/// Returns whether `STEERDNS_FULL` is 1, as in CI. `STEERDNS_LONG` implies it.
+pub fn is_full_run() -> bool {
+    std::env::var("STEERDNS_FULL").as_deref() == Ok("1") || std::env::var_os("STEERDNS_LONG").is_some()
+}
+
+/// Selects the size of a test, such as its number of seeds, by [`is_full_run`].
+pub fn quick_or_full<T>(quick: T, full: T) -> T {
+    if is_full_run() { full } else { quick }
+}
+
+/// Returns a property test configuration with `full_cases` cases in a full run, a quarter of them otherwise,
+/// and 20 times as many if `STEERDNS_LONG` is set.
+pub fn proptest_config(full_cases: u32) -> ProptestConfig {
     let long = std::env::var_os("STEERDNS_LONG").is_some();
-    ProptestConfig::with_cases(if long { 20 * default_cases } else { default_cases })
+    let cases = quick_or_full(full_cases.div_ceil(4), full_cases);
+    ProptestConfig::with_cases(if long { 20 * cases } else { cases })
 }
 
 /// Returns the full name of the running test, for rerunning it with `--exact`. The test harness names each

@@ -200,7 +200,7 @@ fn override_of_all_nodes_is_reported_with_its_viewer_impact() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(crate::support::proptest_config(64))]
 
     // For any failures and overrides, the headline agrees with the problem list, the node states and the DNS
     // answers.

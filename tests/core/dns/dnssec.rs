@@ -21,6 +21,7 @@ use steerdns_core::dns::zone::record::{Record, rtype};
 use steerdns_core::dns::zone::version::is_newer_serial;
 
 use crate::support::dns_client::TestQuery;
+use crate::support::quick_or_full;
 use crate::support::signed_zone::{
     ORIGIN, QUERY_NAMES, QUERY_TYPES, ZONE_TEXT, config_files, is_authoritative_for,
 };
@@ -164,7 +165,7 @@ fn signatures_stay_valid_for_days_throughout_two_months() {
     let configs = ["sign = true", "sign = true\nkeys = \"two\"\nalgorithm = \"ed25519\"\nproof = \"nsec3\""];
     for dnssec in configs {
         let ((snapshot, keys), mut worker) = (signed_snapshot(dnssec), signing_worker());
-        for day in (0..60).step_by(5) {
+        for day in (0..60).step_by(quick_or_full(25, 5)) {
             let now = START_SECS + day * DAY_SECS;
             for name in QUERY_NAMES {
                 for rtype in QUERY_TYPES.into_iter().filter(|rtype| is_authoritative_for(name, rtype)) {

@@ -104,7 +104,7 @@ fn addresses_around(prefix: &Prefix) -> impl Iterator<Item = IpAddr> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(crate::support::proptest_config(12))]
 
     #[test]
     fn other_policies_change_neither_rankings_nor_scopes(

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::support::dns_client::{TestQuery, TestResponse, test_now};
+use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use serde_json::Value;
@@ -404,7 +405,7 @@ fn random_files(rng: &mut SeededRng) -> MemoryFiles {
 #[test]
 fn explain_shows_the_addresses_of_the_dns_response() {
     let mut spread_count = 0;
-    for seed in 0..40 {
+    for seed in 0..quick_or_full(15, 40) {
         let rng = &mut SeededRng::new(seed);
         let mut sim = SimServer::start(&random_files(rng)).unwrap();
         sim.bring_all_up();

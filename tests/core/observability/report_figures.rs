@@ -26,6 +26,7 @@ use steerdns_core::topology::cluster::AnswerCounterId;
 
 use crate::observability::history::{RecordedServer, START_MS};
 use crate::support::dns_client::{TestQuery, test_now};
+use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
@@ -414,7 +415,7 @@ fn assert_close(reported: &[f64], observed: &[f64], context: impl Fn() -> String
 }
 
 #[test]
-fn report_figures_equal_those_computed_from_the_answers_in_200_random_scenarios() {
+fn report_figures_equal_those_computed_from_the_answers_in_random_scenarios() {
     let variants = [
         ("", ""),
         ("", "all_down = \"servfail\""),
@@ -435,7 +436,7 @@ fn report_figures_equal_those_computed_from_the_answers_in_200_random_scenarios(
         SampledDeployment::new(orders, cluster_keys, service_keys)
     });
     let mut outcomes: BTreeMap<String, usize> = BTreeMap::new();
-    for seed in 0..200 {
+    for seed in 0..quick_or_full(50, 200) {
         let mut rng = SeededRng::new(seed);
         let query_rates = rng.next_bool(60).then(|| [(); CLUSTERS].map(|()| 1 + rng.next_u64_below(30)));
         let mut server = ObservedServer::start(&deployments[seed as usize % variants.len()], query_rates);

@@ -81,7 +81,7 @@ fn start_server(service: &str, conditions: &[ClusterCondition]) -> SimServer {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(crate::support::proptest_config(96))]
 
     #[test]
     fn backup_name_gives_the_next_healthy_cluster_or_else_the_service_answer(

@@ -15,6 +15,7 @@ use steerdns_core::topology::cluster::{Cluster, ClusterId, Inventory};
 use steerdns_core::topology::geo::location::{Country, GeoLocation, GeoPoint};
 use steerdns_core::topology::geo::location_table::{LocationRange, LocationTable};
 
+use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 
 /// Key, latitude and longitude of each cluster. The first is the nearest to all clients in these tests.
@@ -359,7 +360,8 @@ fn daily_evening_detour_moves_only_its_carrier_once_each_direction_per_day() {
     const VISITS: usize = 12;
     let (locations, inventory, mut rng) = (build_location_table(), build_inventory(), SeededRng::new(2));
     let (mut recent, mut chosen, mut moves) = (VecDeque::new(), NEAREST.to_vec(), Vec::new());
-    for quarter in 1..=7 * 96 {
+    let days: u32 = quick_or_full(2, 7);
+    for quarter in 1..=days * 96 {
         let now = NOW_UNIX_SECS + quarter * QUARTER_HOUR_SECS;
         for (city, carrier) in (0..CITIES.len()).flat_map(|city| (0..4).map(move |carrier| (city, carrier))) {
             for (cluster, (key, ..)) in (0..VISITS).flat_map(|_| CLUSTERS.into_iter().enumerate()) {
@@ -412,8 +414,8 @@ fn daily_evening_detour_moves_only_its_carrier_once_each_direction_per_day() {
         chosen = next;
     }
     println!("moves (city, carrier, new cluster, hour): {moves:?}");
-    // The last return may fall after the end of the week.
-    assert!((13..=14).contains(&moves.len()), "{moves:?}");
+    // The last return may fall after the last day.
+    assert!((2 * days - 1..=2 * days).contains(&(moves.len() as u32)), "{moves:?}");
     for (number, (city, carrier, to, hour)) in moves.into_iter().enumerate() {
         let (cluster, since) =
             if number % 2 == 0 { ("bkk", hour - 19.0) } else { ("sin", (hour + 1.0) % 24.0) };

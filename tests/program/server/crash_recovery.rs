@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use super::commits::query_commit;
 use super::git_sync::{ZONE_FILE, commit_marker, git_fixture, query_marker};
 use crate::support::fixture::{SINGAPORE, fetch_status, fetch_verdicts, resolve_play, wait_for_verdict};
+use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::server_process::ServerProcess;
 
@@ -84,7 +85,7 @@ fn spawn_command(server: &ServerProcess, args: &[&str]) -> Child {
 
 #[test]
 fn configuration_verdicts_and_overrides_survive_a_kill_at_any_moment() {
-    let runs = if env::var_os("STEERDNS_LONG").is_some() { 1000 } else { 30 };
+    let runs = if env::var_os("STEERDNS_LONG").is_some() { 1000 } else { quick_or_full(8, 30) };
     let seed = env::var("STEERDNS_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut rng = SeededRng::new(seed);
     let (mut fixture, repository) = git_fixture();

@@ -107,7 +107,7 @@ fn describe_behavior(loaded: LoadedConfig) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(4))]
+    #![proptest_config(crate::support::proptest_config(4))]
     #[test]
     fn a_reload_answers_like_a_fresh_start_after_any_change(changes in prop::collection::vec(arb_change(), 12)) {
         let fixture = ServerFixture::new();

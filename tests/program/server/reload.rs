@@ -8,6 +8,7 @@ use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{
     GERMANY, MockBackend, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_verdicts, resolve_play, wait_for_verdict,
 };
+use crate::support::quick_or_full;
 use crate::support::server_process::{ServerProcess, wait_until, wait_until_with_details};
 
 /// Returns a command's stdout followed by its stderr.
@@ -151,10 +152,10 @@ const MAX_MEMORY_GROWTH: f64 = 1.5;
 const EVENTS_MB: f64 = 3.0;
 
 #[test]
-fn hundreds_of_good_and_bad_reloads_lose_no_query_and_never_mix_configurations() {
+fn many_good_and_bad_reloads_lose_no_query_and_never_mix_configurations() {
     const CLUSTERS: &str = "zones/clusters.toml";
     let is_long = std::env::var_os("STEERDNS_LONG").is_some();
-    let reloads = if is_long { RELOADS_LONG } else { RELOADS };
+    let reloads = if is_long { RELOADS_LONG } else { quick_or_full(RELOADS / 5, RELOADS) };
     let fixture = ServerFixture::new();
     write_config_variant(&fixture, 'a');
     let server = fixture.start_warm_server();

@@ -106,6 +106,7 @@ fn s6_malformed_subnets_are_formerr() {
 /// Arbitrary options of 0 to 40 bytes get either FORMERR or an answer (abuse: option lengths).
 #[test]
 fn options_of_every_length_are_answered() {
+    let mut server = PacketServer::new();
     for len in 0..=40usize {
         for seed in 0..50usize {
             let option: Vec<u8> = (0..len).map(|index| (index * 37 + seed * 101 + len) as u8).collect();
@@ -114,7 +115,8 @@ fn options_of_every_length_are_answered() {
                 option[..2].copy_from_slice(&[0, 1 + (seed % 4 / 2) as u8]);
                 option[3] = 0;
             }
-            assert!([0, 1].contains(&query_with_subnet(PLAY, "A", &option).message.rcode));
+            let query = encode_edns_query(PLAY, "A", &encode_opt(1232, 0, 0, &[(8, &option[..])]));
+            assert!([0, 1].contains(&server.send_packet(&query).unwrap().message.rcode));
         }
     }
 }

@@ -19,6 +19,7 @@ use steerdns_server::stats::ServerStats;
 use super::config::{ConfigVersion, SITE};
 use super::process::{Disk, Process};
 use crate::support::dns_client::TestQuery;
+use crate::support::quick_or_full;
 use crate::support::sim_server::MemoryFiles;
 
 const CITIES: [&str; 6] = ["sin", "fra", "iad", "gru", "syd", "nrt"];
@@ -291,8 +292,9 @@ fn every_member_of_a_fleet_behaves_like_a_single_server() {
         (&[("syd", Refuses)], 8, ""),
         (&[], 18, ", 1, true)"),
     ];
-    let mut fleets = [1, 3, 5].map(TestFleet::start);
-    assert!((0..5).all(|index| !fleets[2].delegated_nodes(index).is_empty()));
+    let sizes = quick_or_full(vec![1, 5], vec![1, 5, 3]);
+    let mut fleets: Vec<TestFleet> = sizes.iter().copied().map(TestFleet::start).collect();
+    assert!((0..5).all(|index| !fleets[1].delegated_nodes(index).is_empty()));
     for (phase, (faults, seconds, expected_text)) in phases.into_iter().enumerate() {
         for fleet in &mut fleets {
             fleet.faults = faults.iter().copied().collect();
@@ -309,7 +311,7 @@ fn every_member_of_a_fleet_behaves_like_a_single_server() {
             "{expected_text} in {:#?}",
             facts()
         );
-        for (fleet, size) in fleets[1..].iter_mut().zip([3, 5]) {
+        for (fleet, &size) in fleets.iter_mut().zip(&sizes).skip(1) {
             for index in 0..size {
                 let view = fleet.take_view(index);
                 let only_in = |one: &MemberView, other: &MemberView| -> MemberView {

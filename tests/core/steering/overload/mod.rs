@@ -15,6 +15,7 @@ use std::sync::Arc;
 use self::deployment::{ClusterSize, files_with_private_viewers_and_lab, init_files};
 use self::node::NodeModel;
 use self::simulation::{Outcome, OverloadSimulation};
+use crate::support::quick_or_full;
 
 const SINGAPORE: usize = 0;
 const JAKARTA: usize = 1;
@@ -26,8 +27,8 @@ const REFERENCE: [ClusterSize; 3] = [
 ];
 const OUTAGE_SECS: f64 = 240.0;
 
-fn seed_count(usual: u64) -> u64 {
-    if std::env::var("STEERDNS_LONG").as_deref() == Ok("1") { 10 * usual } else { usual }
+fn seed_count(full: u64) -> u64 {
+    if std::env::var("STEERDNS_LONG").as_deref() == Ok("1") { 10 * full } else { quick_or_full(1, full) }
 }
 
 /// Runs `scenario` on the reference clusters with several seeds, and asserts that no node is overloaded.
@@ -53,7 +54,7 @@ fn private_viewers_overload_a_neighbor_no_more_often_than_public_ones() {
             sim.model = NodeModel::Cliff;
             lose_singapore(&mut sim);
             sim.outcome = Outcome::default();
-            sim.run_for(900.0);
+            sim.run_for(quick_or_full(300.0, 900.0));
             sim.outcome.overloads
         });
     assert!(private <= public + 1, "{private} overloads instead of {public}");
