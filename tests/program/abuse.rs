@@ -17,7 +17,7 @@ use crate::support::message::{ParsedMessage, parse_edns_options};
 use crate::support::report_skipped;
 use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until};
-use crate::support::stall_detector::StallDetector;
+use crate::support::stall_detector::Deadline;
 use socket2::{Domain, Socket, Type};
 use steerdns_core::dns::wire::name;
 
@@ -44,7 +44,7 @@ fn fixture_with_rrl(rrl_config: &str) -> ServerFixture {
 fn udp_client_from(source: [u8; 4], server: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind((Ipv4Addr::from(source), 0)).unwrap();
     socket.connect(server).unwrap();
-    socket.set_read_timeout(Some(RESPONSE_DEADLINE)).unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     socket
 }
 
@@ -55,20 +55,16 @@ fn soa_query() -> Vec<u8> {
 /// Asserts that a legitimate client gets timely responses over UDP and TCP.
 fn assert_responsive(process: &ServerProcess) {
     let server = process.addresses[0];
-    let (detector, started) = (StallDetector::start(), Instant::now());
+    let deadline = Deadline::start(RESPONSE_DEADLINE);
     let socket = udp_client_from([127, 9, 9, 9], server);
-    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let answer = udp_exchange(&socket, &soa_query()).unwrap();
     assert_eq!(ParsedMessage::parse(&answer).unwrap().answer.len(), 1);
     let mut stream = connect_from([127, 9, 9, 8], server);
-    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     assert_eq!(
         ParsedMessage::parse(&exchange_tcp(&mut stream, &soa_query()).unwrap()).unwrap().answer.len(),
         1
     );
-    // Extend the deadline by the time that the machine was starved of CPU.
-    let (elapsed, stalled) = (started.elapsed(), detector.stall_time(started, Instant::now()));
-    assert!(elapsed < RESPONSE_DEADLINE + stalled, "{elapsed:?}, including {stalled:?} of machine stalls");
+    deadline.assert_met("answering a legitimate client");
 }
 
 /// Opens a TCP connection from `source` to `server`.
@@ -77,7 +73,7 @@ fn connect_from(source: [u8; 4], server: SocketAddr) -> TcpStream {
     socket.bind(&SocketAddr::from((source, 0)).into()).unwrap();
     socket.connect(&server.into()).unwrap();
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(RESPONSE_DEADLINE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream
 }
 
@@ -310,7 +306,10 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
     if max_files < HELD_CONNECTIONS as u64 + 1000 {
         return report_skipped(&format!("the open file limit is only {max_files}"));
     }
-    let process = ServerFixture::new().start_server();
+    // No connection times out, so a server that waited for a free slot would never respond.
+    let fixture = ServerFixture::new();
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[tcp]\nidle = \"1h\"\n"));
+    let process = fixture.start_server();
     let server = process.addresses[0];
     let before = resident_memory_kib(&process);
     let query = frame_message(&soa_query());
@@ -400,7 +399,6 @@ fn unread_zone_transfers_use_bounded_memory() {
         .collect();
     assert_responsive(&process);
     let mut reader = connect_from([127, 6, 0, 1], process.addresses[0]);
-    reader.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     reader.write_all(&packet).unwrap();
     let (mut received_bytes, mut len) = (0, [0; 2]);
     while received_bytes < records.len() {

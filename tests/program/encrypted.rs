@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::version::{TLS12, TLS13};
@@ -23,6 +23,7 @@ use crate::support::server_process::{
     ServerProcess, connect_udp, udp_exchange, wait_until, wait_until_equal,
 };
 use crate::support::signed_zone::UNREACHABLE_PARENT;
+use crate::support::stall_detector::Deadline;
 
 /// Starts a server with encrypted listeners; `extra_config` is appended to its `[https]` table. Returns the
 /// fixture, the server, and clients for the listeners.
@@ -335,12 +336,12 @@ fn stalled_handshakes_and_endless_requests_do_not_block_other_clients() {
     let (_fixture, server, clients) =
         start_encrypted_server("per_client = 100\nconnections = 200\nidle = \"2s\"\n");
     let held: Vec<TcpStream> = (0..400).filter_map(|_| TcpStream::connect(clients.https).ok()).collect();
-    let started = Instant::now();
+    let deadline = Deadline::start(Duration::from_secs(5));
     let query = TestQuery::new("live.example.com.", "SOA").to_bytes();
     assert_eq!(udp_exchange(&connect_udp(server.addresses[0]), &query).unwrap()[3] & 15, 0);
     assert_eq!(clients.query_over_tls(&query)[3] & 15, 0);
     assert!(clients.get("/healthz").0.starts_with("http/1.1 200 "));
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+    deadline.assert_met("serving other clients");
     assert!(server.metric_sum_with_label("steerdns_tls_closed_total", "evicted") > 0.0);
     drop(held);
 
@@ -360,11 +361,11 @@ fn stalled_handshakes_and_endless_requests_do_not_block_other_clients() {
         ("a chunked body that is too long", post(&chunk, 0), &["413"]),
         ("a short body", post("Content-Length: 1000", 10), &["408", "400"]),
     ] {
-        let started = Instant::now();
+        let deadline = Deadline::start(Duration::from_secs(15));
         let mut stream = clients.connect(clients.https, "http/1.1");
         let (head, _) = http_exchange(&mut stream, request.as_bytes());
         assert!(codes.contains(&head.get(9..12).unwrap_or_default()), "{label}: {head}");
-        assert!(started.elapsed() < Duration::from_secs(15), "{label}: {:?}", started.elapsed());
+        deadline.assert_met(label);
     }
     // Queries over QUIC must have ID 0 and no keepalive option (RFC 9250 §4.2.1, §5.5.2).
     assert_eq!(clients.query_over_quic(&query), None);

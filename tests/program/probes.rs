@@ -3,7 +3,8 @@
 use crate::support::nginx;
 use crate::support::ports::{free_port, shut_down_listener};
 use crate::support::probing::TIMEOUT_SLACK;
-use crate::support::stall_detector::StallDetector;
+use crate::support::server_process::TEST_TIMEOUT;
+use crate::support::stall_detector::Deadline;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -547,21 +548,19 @@ impl ProberHarness {
     async fn assert_down_within_bound(&mut self, ids: &[u32]) {
         let bound =
             DetectionBound::worst_case(&health_check(CheckKind::Tcp, 1)).total() + Duration::from_secs(1);
-        let (detector, started) = (StallDetector::start(), Instant::now());
-        let elapsed = self.wait_for_verdict(ids, Verdict::Down).await;
-        let stalled = detector.stall_time(started, Instant::now());
-        assert!(elapsed <= bound + stalled, "took {elapsed:?}, including {stalled:?} of machine stalls");
+        let deadline = Deadline::start(bound);
+        self.wait_for_verdict(ids, Verdict::Down).await;
+        deadline.assert_met("detecting the failure");
     }
 
-    /// Waits until all targets in `ids` have `verdict`, and returns the elapsed time.
-    async fn wait_for_verdict(&mut self, ids: &[u32], verdict: Verdict) -> Duration {
+    /// Waits until all targets in `ids` have `verdict`.
+    async fn wait_for_verdict(&mut self, ids: &[u32], verdict: Verdict) {
         let started = Instant::now();
         while ids.iter().any(|id| self.table.dated_verdict(TargetId(*id)).verdict != verdict) {
-            let remaining = Duration::from_secs(30).saturating_sub(started.elapsed());
+            let remaining = TEST_TIMEOUT.saturating_sub(started.elapsed());
             let next = tokio::time::timeout(remaining, self.receive_message());
             next.await.unwrap_or_else(|_| panic!("targets {ids:?} did not become {}", verdict.as_str()));
         }
-        started.elapsed()
     }
 }
 

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::is_full_run;
+
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
 /// Shorter delays are normal.
 const STALL_THRESHOLD: Duration = Duration::from_millis(20);
@@ -55,5 +57,29 @@ impl StallDetector {
 impl Drop for StallDetector {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A limit on real time, which grows by the machine's stalls. Only a [full run](is_full_run) enforces it,
+/// because a plain `cargo test` must pass on a machine of any speed.
+pub(crate) struct Deadline {
+    detector: StallDetector,
+    started: Instant,
+    limit: Duration,
+}
+
+impl Deadline {
+    pub(crate) fn start(limit: Duration) -> Deadline {
+        Deadline { detector: StallDetector::start(), started: Instant::now(), limit }
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_met(self, action: &str) {
+        let elapsed = self.started.elapsed();
+        let stalled = self.detector.stall_time(self.started, Instant::now());
+        assert!(
+            !is_full_run() || elapsed < self.limit + stalled,
+            "{action} took {elapsed:?}, including {stalled:?} of machine stalls"
+        );
     }
 }

@@ -10,6 +10,7 @@ use steerdns_core::health::check::{CheckKind, ExpectedJsonValue, HttpCheck, Http
 use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
 use steerdns_core::health::probe_details::ProbeDetail;
 
+use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{
     BufferedRequest, TestProber, default_http_check, ok_response, probe_once, start_web_server,
     status_response,
@@ -239,7 +240,7 @@ async fn counter_reports_load_from_the_second_probe_on() {
         if let [_, ProbeDetail::Load { used }] = details[..] {
             break used;
         }
-        assert!(started.elapsed() < Duration::from_secs(10), "no load was reported");
+        assert!(started.elapsed() < TEST_TIMEOUT, "no load was reported");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert!((0.1..=2.0).contains(&used), "{used}");

@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::support::checks::{CheckCase, wait_for_cases, write_cases};
 use crate::support::fixture::ServerFixture;
+use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{
     BufferedRequest, TestProber, generate_certificate, ok_response, probe_once, root_pem, start_web_server,
     status_response, tls_acceptor, tls_settings,
@@ -58,7 +59,7 @@ async fn stalled_playlist_fails_after_max_age_and_recovers_with_the_next_segment
         if result != "succeeded" {
             break result;
         }
-        assert!(started.elapsed() < Duration::from_secs(10), "the stalled playlist never failed");
+        assert!(started.elapsed() < TEST_TIMEOUT, "the stalled playlist never failed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert!(started.elapsed() >= Duration::from_millis(300));

@@ -15,6 +15,7 @@ use steerdns_core::health::http_resource::{HttpResource, WhipCheck};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
+use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{BufferedRequest, TestProber, probe_once, start_web_server, status_response};
 
 const ICE_PASSWORD: &str = "the-password-of-the-server";
@@ -75,7 +76,7 @@ impl MockWhipServer {
 
     /// Waits for the next HTTP request.
     async fn next_request(&mut self) -> BufferedRequest {
-        let next = tokio::time::timeout(Duration::from_secs(10), self.requests.recv());
+        let next = tokio::time::timeout(TEST_TIMEOUT, self.requests.recv());
         next.await.expect("timed out waiting for a request").unwrap()
     }
 

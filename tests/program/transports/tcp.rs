@@ -11,6 +11,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, build_query, wait_until};
 use crate::support::current_test_name;
 use crate::support::retry_interrupted;
+use crate::support::stall_detector::Deadline;
 use steerdns_core::authority::answer::counters::QueryEvent;
 use steerdns_net::stream::ConnectionLimits;
 
@@ -256,12 +257,15 @@ fn a_new_connection_evicts_the_longest_idle_one_of_the_same_client() {
 
 #[test]
 fn idle_connections_do_not_lock_out_new_clients() {
-    let server =
-        StubServer::start_tcp(ConnectionLimits { max_connections: 20, ..ConnectionLimits::default() });
+    let server = StubServer::start_tcp(ConnectionLimits {
+        max_connections: 20,
+        idle_timeout: Duration::from_secs(3600),
+        ..ConnectionLimits::default()
+    });
     let mut open_connections: Vec<_> = (0..300).map(|_| connect(server.address)).collect();
-    let started = Instant::now();
+    let deadline = Deadline::start(Duration::from_secs(5));
     assert_eq!(round_trip(&mut connect(server.address), 1).unwrap(), 1);
-    assert!(started.elapsed() < Duration::from_secs(5), "served after {:?}", started.elapsed());
+    deadline.assert_met("serving a new client");
     assert!(is_closed_by_server(&mut open_connections[0]));
     wait_until("the connection count is within the limit", || {
         let text = server.connection_metrics();
@@ -354,15 +358,12 @@ fn one_client_cannot_starve_another() {
             || while retry_interrupted(|| (&reader).read(&mut [0; 65_536])).is_ok_and(|len| len > 0) {},
         );
         let mut other = connect(server.address);
-        let slowest = (0..100)
-            .map(|n| {
-                let started = Instant::now();
-                assert_eq!(round_trip(&mut other, n).unwrap(), n);
-                started.elapsed()
-            })
-            .max();
+        for n in 0..100 {
+            let deadline = Deadline::start(Duration::from_secs(5));
+            assert_eq!(round_trip(&mut other, n).unwrap(), n);
+            deadline.assert_met("serving the other client");
+        }
         done.store(true, Ordering::Relaxed);
-        assert!(slowest < Some(Duration::from_secs(5)), "{slowest:?}");
     });
 }
 
@@ -388,9 +389,9 @@ fn shutdown_drains_pending_queries() {
         "a query received before shutdown is answered"
     );
     assert!(is_closed_by_server(&mut active));
-    let started = Instant::now();
+    let deadline = Deadline::start(Duration::from_secs(5));
     server.shut_down();
-    assert!(started.elapsed() < Duration::from_secs(5));
+    deadline.assert_met("stopping");
     assert!(TcpStream::connect(server.address).is_err(), "the listener is closed");
 }
 

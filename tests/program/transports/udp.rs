@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, UdpEngine, build_query, wait_until};
 use crate::support::retry_interrupted;
 use crate::support::skip_without_ipv6;
+use crate::support::stall_detector::Deadline;
 use steerdns_core::authority::answer::counters::QueryEvent;
 use steerdns_net::stream::ConnectionLimits;
 
@@ -228,9 +229,9 @@ fn an_idle_server_stops_promptly() {
     for &engine in UdpEngine::ALL {
         let mut server = StubServer::start_udp(engine);
         assert_eq!(message_id(&round_trip(&connect(server.address), &build_query(1, "a"))), 1);
-        let started = Instant::now();
+        let deadline = Deadline::start(Duration::from_secs(5));
         server.shut_down();
         // Stopping takes 250 ms, plus up to 2 s for connections to drain, and more on a busy machine.
-        assert!(started.elapsed() < Duration::from_secs(5), "{engine:?} took {:?}", started.elapsed());
+        deadline.assert_met(&format!("stopping {engine:?}"));
     }
 }
