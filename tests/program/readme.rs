@@ -1,12 +1,15 @@
-//! Replays the dig sessions in the READMEs against the demo that their first command starts.
+//! Replays the dig sessions in the READMEs against the demo that their first command starts, and serves
+//! their configuration example.
 
 use crate::support::report_missing;
 use std::io::{BufRead, BufReader, Write};
-use std::net::UdpSocket;
+use std::net::{IpAddr, UdpSocket};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::dns_client::{TestQuery, TestResponse};
+use crate::support::mock_webhook::MockWebhook;
+use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
 
 /// Upper limit for any wait; generous to allow for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -149,6 +152,44 @@ fn readme_sessions_match_the_demo() {
 #[test]
 fn chinese_readme_sessions_match_the_demo() {
     replay_sessions(include_str!("../../README.zh-CN.md"));
+}
+
+#[test]
+fn configuration_example_serves_the_nearest_cluster_and_a_backup() {
+    for readme in [include_str!("../../README.md"), include_str!("../../README.zh-CN.md")] {
+        let dir = tempfile::tempdir().unwrap();
+        let init = readme.lines().find(|line| line.starts_with("steerdns init ")).unwrap();
+        let output = Command::new(env!("CARGO_BIN_EXE_steerdns"))
+            .args(init.split_whitespace().skip(1))
+            .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
+            .current_dir(dir.path())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let write_files = |example: &str| {
+            for file in example.split("# zones/").skip(1) {
+                let (name, text) = file.split_once('\n').unwrap();
+                std::fs::write(dir.path().join("zones").join(name), text).unwrap();
+            }
+        };
+        let example = readme.split("```").find_map(|block| block.strip_prefix("toml\n")).unwrap();
+        write_files(example);
+        let config = dir.path().join("steerdns.toml");
+        let output = run_steerdns(&["check", "--strict"], &config);
+        assert!(output.status.success(), "{output:?}");
+
+        // The example's addresses do not exist, so the probes go to a mock.
+        let node = MockWebhook::start(&[]);
+        let probe = format!("\"], probe = [\"{}\"] }}", node.address);
+        write_files(&example.replace("[\"", "{ addresses = [\"").replace("\"]", &probe));
+        let server = ServerProcess::start(&config);
+        for (name, expected) in [("play", [192, 0, 2, 11]), ("play-backup", [198, 51, 100, 11])] {
+            // A client in Kuala Lumpur.
+            let query =
+                TestQuery::new(&format!("{name}.live.example.com."), "A").with_subnet("175.139.142.0/24");
+            wait_until(name, || server.query(&query).addresses().contains(&IpAddr::from(expected)));
+        }
+    }
 }
 
 fn replay_sessions(readme: &str) {
