@@ -25,13 +25,13 @@ const COMMON_OPTIONS: [&str; 2] = ["config", "help"];
 const SHARED_ROWS: [(&str, &str); 3] = [
     (
         "`--user`",
-        "| `--who`, `--user USER` | User to record in the audit log [default: the logged-in user] |",
+        "| `--user`, `--who USER` | User to record in the audit log [default: the logged-in user] |",
     ),
-    ("`--reason`", "| `--why`, `--reason REASON` | Reason to record in the audit log |"),
+    ("`--reason`", "| `--reason`, `--why REASON` | Reason to record in the audit log |"),
     ("`--format json`", "| `--format FORMAT` | Output format (`text`, `json`) [default: `text`] |"),
 ];
 
-/// Returns the names of an argument as its help shows them, such as `` `--why`, `--reason REASON` ``.
+/// Returns the names of an argument as its help shows them, such as `` `--reason`, `--why REASON` ``.
 fn format_names(arg: &Arg) -> String {
     let value = match arg.get_value_names() {
         Some([name, ..]) if arg.get_action().takes_values() => name.to_string(),
@@ -116,6 +116,10 @@ fn cli_reference_page_is_up_to_date() {
     for command in commands {
         let name = command.get_name().to_owned();
         write_section(&mut page, &mut tables, command, &name);
+    }
+    for (name, _) in SHARED_ROWS {
+        let is_used = page.lines().any(|line| line.starts_with("Common options:") && line.contains(name));
+        assert!(is_used, "no command has the shared row of {name}");
     }
     assert_page_is_current("docs/cli.md", &page);
 }
