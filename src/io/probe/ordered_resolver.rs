@@ -27,8 +27,14 @@ impl OrderedResolver {
         OrderedResolver(resolvers.into_iter().map(wrap).collect())
     }
 
-    /// A silent resolver is still queried, but delays the result only if no other finds the name.
+    /// Goes through the list a second time if all resolvers fail, like the C library's default `attempts`.
     pub(super) async fn lookup(&self, name: &str, rtype: RecordType) -> Result<Lookup, NetError> {
+        let result = self.lookup_once(name, rtype).await;
+        if answer_rcode(&result).is_some() { result } else { self.lookup_once(name, rtype).await }
+    }
+
+    /// A silent resolver is still queried, but delays the result only if no other finds the name.
+    async fn lookup_once(&self, name: &str, rtype: RecordType) -> Result<Lookup, NetError> {
         let mut silent_queries = Vec::new();
         let mut result = Err(NetError::Timeout);
         for upstream in &self.0 {

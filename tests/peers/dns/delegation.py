@@ -13,6 +13,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
@@ -73,6 +74,7 @@ def list_setups() -> list[tuple]:
         ("a parent that is a secondary", {"parent": serve(current)}),
         ("nameservers outside the zone", {"nameservers": OUTSIDE, "hosts": hosts}),
         ("a slow resolver", {"resolver_delay_s": 0.9}),
+        ("a resolver that fails once", {"resolver_failures": 1}),
         ("the DS record of the key-signing key", {"ds": ksk}),
         ("further DS records", {"ds": ksk + zsk + rsa}),
         ("RSA keys", {"ds": rsa, "first": serve(current + RSA_RECORDS), "second": serve(current + RSA_RECORDS)}),
@@ -140,6 +142,21 @@ def serve(records: str, flags: int = AA, delay_s: float = 0) -> Server:
     return respond
 
 
+def fail_first(count: int, server: Server) -> Server:
+    """Returns a server that responds with SERVFAIL to the first `count` queries for each name and type."""
+    seen: Counter[str] = Counter()
+
+    def respond(query: Message) -> Message:
+        seen[str(query.question)] += 1
+        if seen[str(query.question)] > count:
+            return server(query)
+        response = dns.message.make_response(query)
+        response.set_rcode(dns.rcode.SERVFAIL)
+        return response
+
+    return respond
+
+
 def delegate(records: str) -> Server:
     """Returns a parent zone's server with these NS, glue and DS records."""
 
@@ -171,13 +188,14 @@ def run_steerdns(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 def check(
     nameservers: str = NAMESERVERS, ds: str = "", hosts: str = "", first: Server = relay, second: Server = relay,
-    parent: Server | None = None, parent_address: str = PARENT, resolver_delay_s: float = 0,
+    parent: Server | None = None, parent_address: str = PARENT, resolver_delay_s: float = 0, resolver_failures: int = 0,
 ) -> tuple[int, list[str]]:
     """Publishes a setup, and returns the check's exit status and the lines that `--delegation` adds."""
     Path(f"zones/{ZONE}zone").write_text(format_zone(nameservers))
     run_steerdns("reload").check_returncode()
     servers.update({FIRST: first, SECOND: second, PRIVATE: relay, parent_address: parent or delegate(nameservers + ds)})
-    servers[RESOLVER] = serve(f"example.com. NS ns.example.com.\nns.example.com. A {parent_address}\n{hosts}", RA, resolver_delay_s)
+    resolver = serve(f"example.com. NS ns.example.com.\nns.example.com. A {parent_address}\n{hosts}", RA, resolver_delay_s)
+    servers[RESOLVER] = fail_first(resolver_failures, resolver)
     offline = run_steerdns("check", "--format", "short").stdout
     result = run_steerdns("check", "--format", "short", "--delegation")
     return result.returncode, [line for line in result.stdout.splitlines() if line not in offline]
