@@ -131,8 +131,8 @@ pub enum DelegationFinding {
     /// Several nameservers have this address.
     SharedAddress(IpAddr),
     SingleNameserver,
-    /// No service has any of its nodes or CDNs at this address. The index is that of an example in
-    /// [`DelegationSurvey::answers`].
+    /// No service has any of its nodes or CDNs at this address, and either another server has some, or a
+    /// server has other nameservers. The index is that of an example in [`DelegationSurvey::answers`].
     ForeignZone(IpAddr, usize),
     /// Some answers differ or are missing, as they also do while a change is being deployed. The index is
     /// that of the first.
@@ -194,8 +194,7 @@ impl DelegationSurvey {
         }
         findings.extend(self.evaluate_hosts(configured));
         findings.extend(self.evaluate_keys(origin));
-        findings
-            .extend(self.answers.iter().filter_map(|(server, answers)| evaluate_answers(*server, answers)));
+        findings.extend(self.evaluate_answers());
         findings
     }
 
@@ -236,6 +235,21 @@ impl DelegationSurvey {
             }
         }
         findings
+    }
+
+    fn evaluate_answers(&self) -> impl Iterator<Item = DelegationFinding> {
+        // A working zone looks like this before the deployment of a configuration that replaces every node.
+        let may_be_undeployed = self.answers.values().all(|answers| {
+            find_foreign_service(answers).is_some()
+                && answers.iter().all(|answer| is_service(answer) || is_as_configured(answer))
+        });
+        self.answers.iter().filter_map(move |(server, answers)| {
+            if !may_be_undeployed && let Some(index) = find_foreign_service(answers) {
+                return Some(DelegationFinding::ForeignZone(*server, index));
+            }
+            let index = answers.iter().position(|answer| !is_as_configured(answer))?;
+            Some(DelegationFinding::DifferentAnswer(*server, index))
+        })
     }
 
     fn evaluate_keys(&self, origin: &Name) -> Vec<DelegationFinding> {
@@ -348,20 +362,20 @@ pub(crate) fn collect_nameservers(origin: &Name, records: &[Record]) -> Nameserv
     nameservers
 }
 
-fn evaluate_answers(server: IpAddr, answers: &[SurveyedAnswer]) -> Option<DelegationFinding> {
-    let is_service = |(expected, _): &SurveyedAnswer| matches!(expected.rule, AnswerRule::Service { .. });
-    let is_foreign = |(expected, result): &SurveyedAnswer| {
-        result.as_ref().is_ok_and(|values| !values.iter().any(|value| expected.rule.allows(value)))
-    };
-    if let Some(index) = answers.iter().position(is_service)
-        && answers.iter().all(|answer| !is_service(answer) || is_foreign(answer))
-    {
-        return Some(DelegationFinding::ForeignZone(server, index));
-    }
-    let index = answers.iter().position(|(expected, result)| {
-        !result.as_ref().is_ok_and(|values| expected.rule.is_met_by(values))
-    })?;
-    Some(DelegationFinding::DifferentAnswer(server, index))
+/// Returns the index of the first service, if no service has any of its nodes or CDNs.
+fn find_foreign_service(answers: &[SurveyedAnswer]) -> Option<usize> {
+    let is_foreign = answers.iter().filter(|answer| is_service(answer)).all(|(query, result)| {
+        result.as_ref().is_ok_and(|values| !values.iter().any(|value| query.rule.allows(value)))
+    });
+    answers.iter().position(is_service).filter(|_| is_foreign)
+}
+
+fn is_service((query, _): &SurveyedAnswer) -> bool {
+    matches!(query.rule, AnswerRule::Service { .. })
+}
+
+fn is_as_configured((query, result): &SurveyedAnswer) -> bool {
+    result.as_ref().is_ok_and(|values| query.rule.is_met_by(values))
 }
 
 /// Compares the algorithm and the key tag (RFC 4034 §3.1, §5.1).

@@ -81,11 +81,14 @@ def list_setups() -> list[tuple]:
     ]
     foreign = f"answers for `{ZONE}` without any configured node"
     differs = f"note: {SECOND} does not answer as configured"
+    empty = serve("@ NS dns.example.net.\n")
     cache = serve(current, RA)
     wrong = [
         ("an old address", {"second": serve(old)}, f"error: {SECOND} {foreign}"),
-        ("an empty zone", {"second": serve("@ NS dns.example.net.\n")}, f"error: {SECOND} {foreign}"),
+        ("an empty zone", {"second": empty}, f"error: {SECOND} {foreign}"),
         ("an old zone on the parent's server", {"parent": serve(old)}, f"error: {PARENT} {foreign}"),
+        ("only empty zones", {"first": empty, "second": empty}, f"error: {FIRST} {foreign}", f"error: {SECOND} {foreign}"),
+        ("nodes that are not deployed yet", {"first": serve(old), "second": serve(old)}, differs.replace(SECOND, FIRST), differs),
         ("a removed node", {"second": serve(current + "play A 192.0.2.12\n")}, differs),
         ("a missing service", {"second": serve(current.replace("play", "other"))}, differs),
         ("a node outside the inventory", {"second": serve(current.replace(".191", ".192"))}, differs),
