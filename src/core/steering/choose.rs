@@ -136,11 +136,45 @@ impl ChoiceReason {
     }
 }
 
-/// Searches `list` (best first) from `start_rank`, wrapping around at the end.
-///
-/// Takes the first cluster in the best of these categories: up and accepting `slot`; up and accepting other
-/// slots; up but accepting none; below `min_nodes`; never probed; drained. Returns `None` if all are down:
-/// see [`choose_last_resort`].
+/// How suitable a usable cluster is for a client, best first. The tiers from `Closed` on are a *last resort*.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ChoiceTier {
+    /// Accepts the client's slot.
+    Open,
+    /// Accepts only other slots.
+    PartlyOpen,
+    /// Is up, but accepts no slot.
+    Closed,
+    BelowMinNodes,
+    NeverProbed,
+    Drained,
+}
+
+impl ChoiceTier {
+    fn from_pool(pool: PoolAvailability, slot: u8) -> Option<ChoiceTier> {
+        match pool.status {
+            PoolStatus::Up if pool.accepts_slot(slot) => Some(ChoiceTier::Open),
+            PoolStatus::Up if pool.open_slots != 0 => Some(ChoiceTier::PartlyOpen),
+            PoolStatus::Up => Some(ChoiceTier::Closed),
+            PoolStatus::BelowMinNodes => Some(ChoiceTier::BelowMinNodes),
+            PoolStatus::Unknown => Some(ChoiceTier::NeverProbed),
+            PoolStatus::Drained => Some(ChoiceTier::Drained),
+            PoolStatus::Down | PoolStatus::Withdrawn => None,
+        }
+    }
+
+    fn reason(self) -> ChoiceReason {
+        match self {
+            ChoiceTier::Open => ChoiceReason::Next,
+            ChoiceTier::PartlyOpen | ChoiceTier::Closed => ChoiceReason::Closed,
+            ChoiceTier::BelowMinNodes | ChoiceTier::Drained => ChoiceReason::Short,
+            ChoiceTier::NeverProbed => ChoiceReason::Unknown,
+        }
+    }
+}
+
+/// Searches `list` (best first) from `start_rank`, wrapping around at the end, for the first cluster in the best
+/// [`ChoiceTier`]. Returns `None` if all are down: see [`apply_all_down`].
 #[inline]
 pub fn choose_cluster(
     list: &[ClusterId],
@@ -170,37 +204,22 @@ fn choose_alternative(
     slot: u8,
     availability: impl Fn(ClusterId) -> PoolAvailability,
 ) -> Option<ClusterChoice> {
-    let (mut closed, mut fully_closed, mut below_min, mut unknown, mut drained) =
-        (None, None, None, None, None);
+    let mut best: Option<(ChoiceTier, ClusterId)> = None;
     let (top, rest) = list.split_at_checked(usize::from(start_rank)).unwrap_or((list, &[]));
     for &cluster in rest.iter().chain(top) {
-        let availability = availability(cluster);
-        match availability.status {
-            PoolStatus::Up if availability.accepts_slot(slot) => {
-                return Some(ClusterChoice { cluster, reason: ChoiceReason::Next });
-            }
-            PoolStatus::Up if availability.open_slots == 0 => {
-                fully_closed = fully_closed.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Closed }));
-            }
-            PoolStatus::Up => {
-                closed = closed.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Closed }))
-            }
-            PoolStatus::BelowMinNodes => {
-                below_min = below_min.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Short }))
-            }
-            PoolStatus::Unknown => {
-                unknown = unknown.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Unknown }))
-            }
-            PoolStatus::Drained => {
-                drained = drained.or(Some(ClusterChoice { cluster, reason: ChoiceReason::Short }))
-            }
-            PoolStatus::Down | PoolStatus::Withdrawn => {}
+        let Some(tier) = ChoiceTier::from_pool(availability(cluster), slot) else { continue };
+        if tier == ChoiceTier::Open {
+            return Some(ClusterChoice { cluster, reason: tier.reason() });
+        }
+        if best.is_none_or(|(best_tier, _)| tier < best_tier) {
+            best = Some((tier, cluster));
         }
     }
-    if closed.is_some_and(|choice| availability(choice.cluster).is_limited) {
+    let (tier, cluster) = best?;
+    if tier == ChoiceTier::PartlyOpen && availability(cluster).is_limited {
         return divide_excess(list, slot, availability);
     }
-    closed.or(fully_closed).or(below_min).or(unknown).or(drained)
+    Some(ClusterChoice { cluster, reason: tier.reason() })
 }
 
 /// Chooses the cluster for a slot that none accepts, in proportion to the slots that each does accept. If one
@@ -256,7 +275,7 @@ pub(crate) fn choose_backup(
 /// `ServeAll` takes the first cluster that overrides do not exclude, as if its nodes were up, or the first that
 /// [`is_preferred`](super::fail_open). `Fallback` does the same if the fallback cluster is down.
 #[cold]
-pub(crate) fn choose_last_resort(
+pub(crate) fn apply_all_down(
     list: &[ClusterId],
     all_down: AllDownAction,
     availability: impl Fn(ClusterId) -> PoolAvailability,
@@ -331,15 +350,26 @@ mod tests {
     }
 
     #[test]
-    fn closed_up_cluster_is_preferred_to_unknown_cluster() {
-        assert_eq!(choose_from([UNKNOWN, CLOSED, CLOSED], 5), Some((0, ChoiceReason::Closed)));
-    }
-
-    #[test]
-    fn partly_open_cluster_is_preferred_to_fully_closed_cluster() {
-        let half = PoolAvailability { open_slots: 0xffff_ffff, status: PoolStatus::Up, is_limited: false };
-        assert_eq!(choose_from([CLOSED, half, CLOSED], 40), Some((0, ChoiceReason::Closed)));
-        assert_eq!(choose_from([CLOSED, UNKNOWN, CLOSED], 40), Some((4, ChoiceReason::Closed)));
+    fn each_tier_is_preferred_to_all_later_ones_and_rank_breaks_ties() {
+        let tiers = [
+            (UP, ChoiceReason::Next),
+            (PoolAvailability { open_slots: 1, ..UP }, ChoiceReason::Closed),
+            (CLOSED, ChoiceReason::Closed),
+            (PoolAvailability { status: PoolStatus::BelowMinNodes, ..DOWN }, ChoiceReason::Short),
+            (UNKNOWN, ChoiceReason::Unknown),
+            (PoolAvailability { status: PoolStatus::Drained, ..DOWN }, ChoiceReason::Short),
+        ];
+        for (index, &(better, reason)) in tiers.iter().enumerate() {
+            for worse in tiers[index + 1..].iter().map(|(pool, _)| *pool).chain([DOWN, WITHDRAWN]) {
+                for last in [better, worse] {
+                    assert_eq!(
+                        choose_from([worse, better, last], 5),
+                        Some((0, reason)),
+                        "{better:?}, {worse:?}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]
@@ -349,12 +379,6 @@ mod tests {
             [3, 15, 16, 63].map(|slot| choose_from([limited(0b1), DOWN, limited(0b111)], slot).unwrap().0);
         assert_eq!(chosen, [4, 4, 2, 2]);
         assert_eq!(choose_from([limited(0b1), DOWN, DOWN], 63), Some((4, ChoiceReason::Closed)));
-    }
-
-    #[test]
-    fn distant_up_cluster_is_preferred_to_near_unknown_cluster() {
-        assert_eq!(choose_from([UNKNOWN, DOWN, UP], 5), Some((2, ChoiceReason::Next)));
-        assert_eq!(choose_from([DOWN, UNKNOWN, UNKNOWN], 5), Some((0, ChoiceReason::Unknown)));
     }
 
     #[test]
@@ -377,59 +401,50 @@ mod tests {
     }
 
     #[test]
-    fn cluster_below_min_nodes_ranks_between_up_and_unknown() {
-        const BELOW_MIN: PoolAvailability =
-            PoolAvailability { open_slots: 0, status: PoolStatus::BelowMinNodes, is_limited: false };
-        assert_eq!(choose_from([BELOW_MIN, DOWN, UP], 5), Some((2, ChoiceReason::Next)));
-        assert_eq!(choose_from([BELOW_MIN, DOWN, CLOSED], 5), Some((2, ChoiceReason::Closed)));
-        assert_eq!(choose_from([UNKNOWN, BELOW_MIN, BELOW_MIN], 5), Some((0, ChoiceReason::Short)));
-    }
-
-    #[test]
     fn all_down_serves_the_first_cluster_that_no_operator_withdrew() {
-        let last_resort = |pools, action| {
-            choose_last_resort(&LIST, action, pool_lookup(pools), |_| false).map(|c| (c.cluster.0, c.reason))
+        let choose = |pools, action| {
+            apply_all_down(&LIST, action, pool_lookup(pools), |_| false).map(|c| (c.cluster.0, c.reason))
         };
         assert_eq!(choose_from([DOWN, DOWN, WITHDRAWN], 5), None);
         assert_eq!(
-            last_resort([DOWN, DOWN, DOWN, DOWN], AllDownAction::ServeAll),
+            choose([DOWN, DOWN, DOWN, DOWN], AllDownAction::ServeAll),
             Some((4, ChoiceReason::ServeAll))
         );
         assert_eq!(
-            last_resort([WITHDRAWN, DOWN, DOWN, DOWN], AllDownAction::ServeAll),
+            choose([WITHDRAWN, DOWN, DOWN, DOWN], AllDownAction::ServeAll),
             Some((0, ChoiceReason::ServeAll))
         );
-        assert_eq!(last_resort([WITHDRAWN, WITHDRAWN, WITHDRAWN, DOWN], AllDownAction::ServeAll), None);
+        assert_eq!(choose([WITHDRAWN, WITHDRAWN, WITHDRAWN, DOWN], AllDownAction::ServeAll), None);
         const DRAINED: PoolAvailability =
             PoolAvailability { open_slots: 0, status: PoolStatus::Drained, is_limited: false };
         assert_eq!(
-            last_resort([DRAINED, DOWN, UP, DOWN], AllDownAction::ServeAll),
+            choose([DRAINED, DOWN, UP, DOWN], AllDownAction::ServeAll),
             Some((0, ChoiceReason::ServeAll))
         );
-        assert_eq!(last_resort([DOWN, DOWN, DOWN, UP], AllDownAction::ServFail), None);
+        assert_eq!(choose([DOWN, DOWN, DOWN, UP], AllDownAction::ServFail), None);
     }
 
     #[test]
     fn fallback_is_chosen_unless_it_is_also_down() {
-        let last_resort = |pools| {
-            choose_last_resort(&LIST, AllDownAction::Fallback(ClusterId(9)), pool_lookup(pools), |_| false)
+        let choose = |pools| {
+            apply_all_down(&LIST, AllDownAction::Fallback(ClusterId(9)), pool_lookup(pools), |_| false)
                 .unwrap()
         };
         let with_fallback = |fallback| [DOWN, DOWN, DOWN, fallback];
         assert_eq!(
-            last_resort(with_fallback(UP)),
+            choose(with_fallback(UP)),
             ClusterChoice { cluster: ClusterId(9), reason: ChoiceReason::Fallback }
         );
         assert_eq!(
-            last_resort(with_fallback(UNKNOWN)),
+            choose(with_fallback(UNKNOWN)),
             ClusterChoice { cluster: ClusterId(9), reason: ChoiceReason::Fallback }
         );
         assert_eq!(
-            last_resort(with_fallback(DOWN)),
+            choose(with_fallback(DOWN)),
             ClusterChoice { cluster: ClusterId(4), reason: ChoiceReason::ServeAll }
         );
         assert_eq!(
-            last_resort(with_fallback(WITHDRAWN)),
+            choose(with_fallback(WITHDRAWN)),
             ClusterChoice { cluster: ClusterId(4), reason: ChoiceReason::ServeAll }
         );
     }

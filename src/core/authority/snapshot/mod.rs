@@ -1,5 +1,6 @@
 //! The Snapshot: a Plan combined with the health status at one instant.
 
+mod choice;
 pub mod inventories;
 mod name_classifier;
 pub mod name_groups;
@@ -14,12 +15,10 @@ use arc_swap::ArcSwap;
 
 use self::inventories::InventoryState;
 use self::name_groups::NameGroupCache;
-use self::outage::OutageContext;
 use crate::authority::dynamic::DynamicZones;
-use crate::authority::dynamic::nodes::NodeSet;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::input::GitCommit;
-use crate::authority::plan::{ClientMapping, Plan, RouteAnswer, RouteRole, ServiceRoute};
+use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::base::time::CurrentTime;
 use crate::dns::dnssec::signer::SigningState;
 use crate::dns::zone::acme_challenge::ChallengeStore;
@@ -33,11 +32,8 @@ use crate::health::shared_details::SharedDetails;
 use crate::health::target::ProbeTarget;
 use crate::health::verdict::Verdict;
 use crate::steering::address_sets::{AddressSet, SlotAddressSets};
-use crate::steering::choose::{
-    self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus,
-};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolAvailability, PoolStatus};
 use crate::steering::client::AddressSource;
-use crate::steering::client_classes::RankedList;
 use crate::steering::fail_open::PoolFailures;
 use crate::steering::pool::PoolHealth;
 use crate::steering::rerank::RankAdjustments;
@@ -329,142 +325,6 @@ impl Snapshot {
         self.zone_version(zone).map_or_else(file_serial, |version| version.serial())
     }
 
-    /// Chooses the cluster that serves a client. The error says whether to answer NODATA or SERVFAIL.
-    #[inline]
-    pub fn choose_cluster(
-        &self,
-        route: &ServiceRoute,
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        self.choose_cluster_in_pools(self.pools_for_client(route, mapping), route, mapping)
-    }
-
-    /// Like [`Snapshot::choose_cluster`], with `pools` from [`Snapshot::pools_for_client`].
-    pub(crate) fn choose_cluster_in_pools(
-        &self,
-        pools: &[Arc<ClusterPools>],
-        route: &ServiceRoute,
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        let primary = self.choose_primary_cluster(pools, route, mapping)?;
-        // After a total outage, the first cluster to recover must not get all clients through the backup name.
-        if route.role != RouteRole::Backup || self.recovering.get(usize::from(route.group)) == Some(&true) {
-            return Ok(primary);
-        }
-        let ((list, first), fallback) =
-            (self.current_ranking(route, mapping), route.all_down.fallback_cluster());
-        let backup =
-            choose::choose_backup(list, first, fallback, mapping.slot, |id| lookup_pool(pools, route, id));
-        Ok(backup.unwrap_or(primary))
-    }
-
-    /// Makes the choice for the service's own name.
-    #[inline]
-    fn choose_primary_cluster(
-        &self,
-        pools: &[Arc<ClusterPools>],
-        route: &ServiceRoute,
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        self.choose_cluster_with_lookup(route, None, mapping, move |route, id| lookup_pool(pools, route, id))
-    }
-
-    /// `pool` returns a cluster's availability for the service in either family. `nodes` is set for a dynamic
-    /// name.
-    #[inline(always)]
-    fn choose_cluster_with_lookup(
-        &self,
-        route: &ServiceRoute,
-        nodes: Option<&NodeSet>,
-        mapping: &ClientMapping<'_>,
-        pool: impl Fn(&ServiceRoute, ClusterId) -> PoolAvailability + Copy,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        let (list, first) = self.current_ranking(route, mapping);
-        match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
-            Some(choice) if self.recovering.is_empty() => Ok(choice),
-            choice => self.choose_during_outage(pool, route, nodes, mapping.list, list, choice),
-        }
-    }
-
-    /// Handles the rare cases of [`Snapshot::choose_cluster_in_pools`]: no cluster is usable (`normal_choice`
-    /// is `None`), or some service has just recovered from a total outage. `ranked` is the client's static
-    /// order, and `list` its current one.
-    #[cold]
-    fn choose_during_outage(
-        &self,
-        pool: impl Fn(&ServiceRoute, ClusterId) -> PoolAvailability,
-        route: &ServiceRoute,
-        nodes: Option<&NodeSet>,
-        ranked: &RankedList,
-        list: &[ClusterId],
-        normal_choice: Option<ClusterChoice>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        let outage = OutageContext { snapshot: self, route, nodes, ranked, list, pool };
-        match normal_choice {
-            Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
-            None if route.answer == RouteAnswer::Alias => outage.choose_for_alias(),
-            None => outage.choose_for_addresses(),
-        }
-    }
-
-    /// Prefers `home_cluster`, which is set if the queried name is a CNAME target generated for that cluster.
-    /// If it is not up, chooses the client's next cluster that has its own nodes, because a cached CNAME may
-    /// still lead to the name.
-    pub(crate) fn choose_cluster_preferring_home(
-        &self,
-        home_cluster: Option<ClusterId>,
-        pools: &[Arc<ClusterPools>],
-        route: &ServiceRoute,
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        let Some(home_cluster) = home_cluster else {
-            return self.choose_cluster_in_pools(pools, route, mapping);
-        };
-        let pool = |route: &ServiceRoute, id: ClusterId| match self.plan.inventory.cluster(id).target {
-            Some(_) => PoolAvailability::WITHDRAWN,
-            None => lookup_pool(pools, route, id),
-        };
-        if pool(route, home_cluster).status == PoolStatus::Up {
-            return Ok(ClusterChoice { cluster: home_cluster, reason: ChoiceReason::First });
-        }
-        let (list, first) = self.current_ranking(route, mapping);
-        match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
-            Some(choice) => Ok(choice),
-            None => OutageContext { snapshot: self, route, nodes: None, ranked: mapping.list, list, pool }
-                .choose_for_addresses(),
-        }
-    }
-
-    /// Returns whether the cluster has its own nodes, is up, and accepts the client's slot.
-    pub(crate) fn accepts_client(
-        &self,
-        pools: &[Arc<ClusterPools>],
-        route: &ServiceRoute,
-        mapping: &ClientMapping<'_>,
-        cluster: ClusterId,
-    ) -> bool {
-        let pool = pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool;
-        self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(mapping.slot)
-    }
-
-    /// Returns the client's current ranked list and the index to try first, which is 0 unless load balancing
-    /// has moved the client.
-    #[inline]
-    pub(crate) fn current_ranking<'s>(
-        &'s self,
-        route: &ServiceRoute,
-        mapping: &ClientMapping<'s>,
-    ) -> (&'s [ClusterId], u8) {
-        match self.rank_adjustments.reranked_list(route.group, mapping.list_index) {
-            None => (&mapping.list.clusters, 0),
-            Some(reranked) => {
-                let first =
-                    reranked.start_ranks.as_ref().map_or(0, |first| first[usize::from(mapping.slot & 63)]);
-                (reranked.clusters.as_deref().unwrap_or(&mapping.list.clusters), first)
-            }
-        }
-    }
-
     /// Uses the health that applies to the client's region. See `rotate_slot` for `rotation`.
     pub(crate) fn addresses_for_client(
         &self,
@@ -572,11 +432,6 @@ impl Snapshot {
 fn rotate_slot(route: &ServiceRoute, node_slot: u16, address_source: AddressSource, rotation: u32) -> u16 {
     let rotates = !route.sticky && !matches!(address_source, AddressSource::Subnet { .. });
     if rotates { node_slot.wrapping_add(rotation as u16) } else { node_slot }
-}
-
-#[inline]
-fn lookup_pool(pools: &[Arc<ClusterPools>], route: &ServiceRoute, cluster: ClusterId) -> PoolAvailability {
-    pools[usize::from(cluster.0)].pools[usize::from(route.kind)].pool
 }
 
 /// Holds the current Snapshot. One thread writes it, and readers never block.

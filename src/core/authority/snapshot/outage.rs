@@ -12,7 +12,7 @@ use super::view::ServiceView;
 use crate::authority::dynamic::nodes::NodeSet;
 use crate::authority::plan::{RouteAnswer, ServiceRoute};
 use crate::steering::choose::{
-    ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus, choose_last_resort,
+    ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus, apply_all_down,
 };
 use crate::steering::client_classes::{AllowedClusters, RankedList};
 use crate::steering::fail_open::SharedResponses;
@@ -40,24 +40,24 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
     #[cold]
     pub(super) fn choose_for_addresses(&self) -> Result<ClusterChoice, NoClusterReason> {
         let OutageContext { snapshot, route, .. } = *self;
-        let last_resort_choice = self.choose_last_resort(route.all_down);
+        let all_down_choice = self.apply_all_down(route.all_down);
         let is_isolated = snapshot.isolated[route.family as usize];
         let policy_works = self.policy_works_in_other_family();
         // Most clients have only IPv4, so a working fallback is better for them than NODATA. An AAAA answer
         // would instead draw all dual-stack clients to the fallback, away from healthy clusters.
         let needs_fallback = !policy_works || is_isolated || route.family == IpFamily::V4;
         if let Some(fallback) =
-            last_resort_choice.filter(|choice| choice.reason == ChoiceReason::Fallback && needs_fallback)
+            all_down_choice.filter(|choice| choice.reason == ChoiceReason::Fallback && needs_fallback)
         {
             return Ok(fallback);
         }
         if policy_works || route.all_down.fallback_cluster().is_some_and(|id| self.works_in_other_family(id))
         {
-            return match self.choose_last_resort(AllDownAction::ServeAll) {
+            return match self.apply_all_down(AllDownAction::ServeAll) {
                 Some(unverified) if is_isolated => Ok(unverified),
                 // NODATA cannot help a client without IPv6, and the others prefer IPv6 anyway (RFC 8305). If
                 // only the probes are blocked, it would cut off most viewers.
-                Some(_) if route.family == IpFamily::V4 => last_resort_choice.ok_or(NoClusterReason::AllDown),
+                Some(_) if route.family == IpFamily::V4 => all_down_choice.ok_or(NoClusterReason::AllDown),
                 _ => Err(NoClusterReason::FamilyDown),
             };
         }
@@ -72,7 +72,7 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
                 },
             )
         };
-        last_resort_choice.ok_or_else(|| {
+        all_down_choice.ok_or_else(|| {
             if other_fails_open() { NoClusterReason::FamilyDown } else { NoClusterReason::AllDown }
         })
     }
@@ -80,13 +80,13 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
     /// The CNAME serves both families, so the choice is a working fallback cluster, else a cluster that still
     /// works over IPv6, else what `all_down` specifies.
     pub(super) fn choose_for_alias(&self) -> Result<ClusterChoice, NoClusterReason> {
-        let last_resort_choice = self.choose_last_resort(self.route.all_down);
+        let all_down_choice = self.apply_all_down(self.route.all_down);
         let over_ipv6 = || {
             let cluster = self.list.iter().copied().find(|id| self.works_in_other_family(*id))?;
             Some(ClusterChoice { cluster, reason: ChoiceReason::Next })
         };
-        let fallback = last_resort_choice.filter(|choice| choice.reason == ChoiceReason::Fallback);
-        fallback.or_else(over_ipv6).or(last_resort_choice).ok_or(NoClusterReason::AllDown)
+        let fallback = all_down_choice.filter(|choice| choice.reason == ChoiceReason::Fallback);
+        fallback.or_else(over_ipv6).or(all_down_choice).ok_or(NoClusterReason::AllDown)
     }
 
     /// Returns the choice of `all_down` while the first clusters to recover wait for the others, or `None` if
@@ -95,11 +95,11 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         let always_fails_open = self.route.family == IpFamily::V4 && self.route.answer != RouteAnswer::Alias;
         let is_waiting =
             self.is_recovering(self.route) && (always_fails_open || !self.policy_works_in_other_family());
-        if is_waiting { self.choose_last_resort(self.route.all_down) } else { None }
+        if is_waiting { self.apply_all_down(self.route.all_down) } else { None }
     }
 
     /// Chooses among the client's unusable clusters as `all_down` specifies.
-    fn choose_last_resort(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
+    fn apply_all_down(&self, all_down: AllDownAction) -> Option<ClusterChoice> {
         let OutageContext { snapshot, route, nodes, .. } = *self;
         let failures = |id: ClusterId| {
             snapshot
@@ -109,7 +109,7 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         };
         let shared = SharedResponses::from_pools(self.list.iter().copied().map(failures));
         let is_preferred = |id| shared.preferred_members(failures(id)) != 0;
-        choose_last_resort(self.list, all_down, |id| (self.pool)(route, id), is_preferred)
+        apply_all_down(self.list, all_down, |id| (self.pool)(route, id), is_preferred)
     }
 
     fn other_family_route(&self) -> Option<&ServiceRoute> {

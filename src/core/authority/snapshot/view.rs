@@ -10,11 +10,11 @@ use std::time::Instant;
 use super::{ClusterPools, Snapshot};
 use crate::authority::dynamic::name_entry::NameEntry;
 use crate::authority::dynamic::nodes::NodeSet;
-use crate::authority::plan::{ClientMapping, RouteRole, ServiceRoute};
+use crate::authority::plan::ServiceRoute;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::steering::address_sets::AddressSet;
-use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolAvailability};
 use crate::steering::client::AddressSource;
 use crate::steering::node_assignment::member_indices;
 use crate::steering::pool::PoolHealth;
@@ -147,42 +147,6 @@ impl<'s> ServiceView<'s> {
                 }
             };
         ClusterState { pool, failback_pending, is_mostly_failing, is_forced_up }
-    }
-
-    /// Chooses the cluster that serves a client. The error says whether to answer NODATA or SERVFAIL.
-    pub(crate) fn choose_cluster(
-        &self,
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        self.choose_cluster_in_pools(self.snapshot.pools_for_client(self.route, mapping), mapping)
-    }
-
-    /// Like [`ServiceView::choose_cluster`], with the `pools` of the client's region from the caller.
-    pub(crate) fn choose_cluster_in_pools(
-        self,
-        pools: &[Arc<ClusterPools>],
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        match self.route.role {
-            RouteRole::Backup => self.snapshot.choose_cluster_in_pools(pools, self.route, mapping),
-            RouteRole::Steering | RouteRole::Passive => self.choose_primary_cluster(pools, mapping),
-        }
-    }
-
-    /// The same for the fast path, which never gets the route of a backup name.
-    #[inline(always)]
-    pub(crate) fn choose_primary_cluster(
-        self,
-        pools: &[Arc<ClusterPools>],
-        mapping: &ClientMapping<'_>,
-    ) -> Result<ClusterChoice, NoClusterReason> {
-        let ServiceView { snapshot, route, nodes } = self;
-        if nodes.is_none() {
-            return snapshot.choose_primary_cluster(pools, route, mapping);
-        }
-        snapshot.choose_cluster_with_lookup(route, nodes, mapping, |route, id| {
-            ServiceView { snapshot, route, nodes }.cluster_state(pools, id).pool
-        })
     }
 
     /// Like [`Snapshot::addresses_in_pools`]. `client` holds the node slot, the address source and the
