@@ -11,7 +11,7 @@ use super::node_assignment::member_indices;
 use super::slots::SLOTS;
 use super::slow_start::{INITIAL_SLOTS, SlowStart};
 use super::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
-use crate::topology::cluster::OverrideMasks;
+use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
 
 /// The members of a pool, grouped by health check result.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -107,7 +107,7 @@ pub(crate) struct PoolState {
     /// The members that get new clients.
     pub accepting: u128,
     /// The members that go into answers if the pool is chosen.
-    answering: u128,
+    pub answering: u128,
 }
 
 impl PoolState {
@@ -127,13 +127,19 @@ impl PoolState {
 }
 
 impl PoolHealth {
-    /// Creates the health of `count` single-address nodes that all pass their checks.
-    pub(crate) fn all_up(count: usize, overrides: OverrideMasks) -> PoolHealth {
-        let results = MemberMasks { up: u128::MAX, ..MemberMasks::default() };
+    /// Creates the health of a pool whose members all pass their checks.
+    pub(crate) fn all_up(cluster: &Cluster, family: IpFamily, overrides: OverrideMasks) -> PoolHealth {
+        let nodes = cluster.nodes.iter().zip(0u16..).flat_map(|(node, index)| {
+            let addresses =
+                node.addresses.iter().filter(move |address| IpFamily::from_address(address.ip) == family);
+            addresses.map(move |_| index)
+        });
         PoolHealth {
-            nodes: (0..).take(count).collect(),
-            check_results: results,
+            nodes: nodes.take(FAMILY_ADDRESSES_MAX).collect(),
+            check_results: MemberMasks { up: u128::MAX, ..MemberMasks::default() },
             overrides,
+            min_nodes: cluster.min_nodes,
+            is_dynamic: cluster.writer.is_some(),
             ..PoolHealth::default()
         }
     }

@@ -11,6 +11,7 @@ use crate::support::sim_server::{MemoryFiles, SimServer};
 use serde_json::Value;
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
+use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::VerdictChange;
@@ -333,6 +334,19 @@ fn ttl_before_an_override_change_is_reported_consistently() {
     let before_expiry = capture_views(&mut sim);
     before_expiry.assert_choice("fra", "first", &both_nodes, 7);
     before_expiry.assert_ttl_reason("`up` override expires in 7s");
+}
+
+#[test]
+fn snapshot_for_zone_transfers_skips_a_cluster_below_min_nodes() {
+    let mut files = config_files();
+    let drained = r#"{ addresses = ["198.51.100.22"], override = { verdict = "drain", why = "repair" } }"#;
+    let clusters = CLUSTERS.replace("[cluster.fra]", "[cluster.fra]\nmin_nodes = 2");
+    files.insert("zones/clusters.toml", &clusters.replace(r#"["198.51.100.22"]"#, drained));
+    let sim = SimServer::start(&files).unwrap();
+    let all_up = Snapshot::all_up(sim.snapshot.plan.clone());
+    let response =
+        TestQuery::new(SERVICE, "A").with_subnet(CLIENT).resolve(&all_up, &mut Worker::default(), sim.now);
+    assert_eq!(response.addresses(), [IpAddr::from([198, 51, 100, 31])]);
 }
 
 #[test]

@@ -21,7 +21,6 @@ use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::verdict::Verdict;
 use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::admission::SlotBounds;
-use crate::steering::choose::PoolAvailability;
 use crate::steering::fail_open::{LATEST_FAILURE_WINDOW, PoolFailures};
 use crate::steering::pool::{MemberMasks, PoolHealth};
 use crate::steering::slow_start::SlowStart;
@@ -193,7 +192,7 @@ fn build_pool(
     members: &PoolMembers,
     admissions: &mut ClusterAdmissions,
 ) -> (PoolSnapshot, Option<Instant>, Option<(PoolName, PoolSufficiency)>) {
-    let PoolInputs { plan, health_table, failbacks, region, now, .. } = *input;
+    let PoolInputs { plan, health_table, .. } = *input;
     let cluster = plan.inventory.cluster(id);
     let assignment = &plan.assignments[usize::from(id.0)][kind.family as usize];
     let check = kind.effective_check(cluster);
@@ -201,61 +200,16 @@ fn build_pool(
         check.map_or_else(Vec::new, |check| health_table.pool_verdicts(&plan.checks, id, check, kind.family));
     let eligible = members.overrides.eligible_members();
     let failures = classify_failures(input, id, kind, &verdicts, eligible);
-    let served = failures.served_members(eligible);
-    let differs_from_plan = served != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
-    let last_resort = differs_from_plan.then(|| {
-        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| served);
-        let ttl_cap = |answer: u128| Some(TtlCap::for_fail_open(answer, &members.upcoming));
-        Arc::new(SlotAddressSets::new(&table, &assignment.addresses, ttl_cap))
-    });
-    let configured_sets = || plan.serve_all[usize::from(id.0)][kind_index].clone();
+    let fail_open_sets = build_fail_open_sets(plan, id, kind, members, failures);
     let Some(check) = check else {
-        let pool = PoolAvailability::WITHDRAWN;
-        let slots = vec![0; cluster.nodes.len()].into();
-        let (held_back, is_mostly_failing, is_forced_up) = (None, false, false);
-        return (
-            PoolSnapshot {
-                pool,
-                sets: configured_sets(),
-                fail_open_sets: last_resort,
-                failures,
-                slots,
-                drained_but_up: 0,
-                down: 0,
-                never_up: 0,
-                starting: 0,
-                failback_pending: held_back,
-                limited_since: None,
-                is_mostly_failing,
-                is_forced_up,
-                health: None,
-            },
-            None,
-            None,
-        );
+        let empty = PoolHealth::default();
+        let state = empty.state_for_all_members();
+        let sets = plan.serve_all[usize::from(id.0)][kind_index].clone();
+        let withdrawn = PoolSnapshot::new(cluster, kind.family, empty, &state, sets);
+        return (PoolSnapshot { fail_open_sets, down: 0, health: None, ..withdrawn }, None, None);
     };
-    let (checked, overrides) = (build_member_masks(&verdicts, region), members.overrides);
     let name = manual_failback_pool(plan, cluster, kind);
-    let released_at = name.as_ref().and_then(|name| failbacks.cleared_at(name));
-    let may_start = (checked.up | checked.held_down) & overrides.eligible_members() & !overrides.forced_up;
-    let (slow_starts, next_step) =
-        compute_slow_starts(&verdicts, may_start, cluster.slow_start, released_at, now);
-    let suspects = zip_member_bits(&verdicts).filter_map(|(member, bit)| match member.without_hold_down {
-        Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
-        _ => None,
-    });
-    let mut health = PoolHealth {
-        nodes: members.nodes.clone(),
-        check_results: checked,
-        overrides,
-        upcoming: members.upcoming.clone(),
-        slow_starts,
-        bounds: SlotBounds::default(),
-        suspects: suspects.collect(),
-        min_nodes: cluster.min_nodes,
-        is_dynamic: cluster.writer.is_some(),
-        failed_at: name.as_ref().and_then(|name| failbacks.failed_at(name)),
-    };
+    let (mut health, next_step) = build_pool_health(input, cluster, members, &verdicts, name.as_ref());
     let compute_state = |health: &PoolHealth| {
         let mut state = health.state_for_all_members();
         if state.is_mostly_failing && input.spare_capacity.can_take_over(id, kind_index) {
@@ -273,25 +227,63 @@ fn build_pool(
     let table = assignment
         .node_assignment
         .build_slot_table(kind.answers, |slot| health.eligible_members(&state, slot));
-    let pool = PoolSnapshot {
-        pool: state.availability,
-        sets: SlotAddressSets::new(&table, &assignment.addresses, |answer| {
-            health.ttl_cap_for_all_members(answer)
-        }),
-        fail_open_sets: last_resort,
-        failures,
-        slots: PoolSnapshot::slots_per_node(cluster, kind.family, |member| health.slot_count(&state, member)),
-        drained_but_up: health.check_results.up & health.overrides.drained,
-        down: !(health.check_results.up | health.check_results.unknown | state.working),
-        never_up: 0,
-        starting: 0,
-        failback_pending: state.awaiting_failback,
-        limited_since,
-        is_mostly_failing: state.is_mostly_failing,
-        is_forced_up: state.is_forced_up,
-        health: cluster.writer.is_some().then(|| Arc::new(health)),
+    let sets =
+        SlotAddressSets::new(&table, &assignment.addresses, |answer| health.ttl_cap_for_all_members(answer));
+    let pool = PoolSnapshot::new(cluster, kind.family, health, &state, sets);
+    (PoolSnapshot { fail_open_sets, failures, limited_since, ..pool }, next_step, strength)
+}
+
+/// Returns the health before admission control, and the time of the next slow start step. `name` is set if the pool
+/// has manual failback.
+fn build_pool_health(
+    input: &PoolInputs<'_>,
+    cluster: &Cluster,
+    members: &PoolMembers,
+    verdicts: &[MemberVerdict],
+    name: Option<&PoolName>,
+) -> (PoolHealth, Option<Instant>) {
+    let PoolInputs { failbacks, region, now, .. } = *input;
+    let checked = build_member_masks(verdicts, region);
+    let overrides = members.overrides;
+    let released_at = name.and_then(|name| failbacks.cleared_at(name));
+    let may_start = (checked.up | checked.held_down) & overrides.eligible_members() & !overrides.forced_up;
+    let (slow_starts, next_step) =
+        compute_slow_starts(verdicts, may_start, cluster.slow_start, released_at, now);
+    let suspects = zip_member_bits(verdicts).filter_map(|(member, bit)| match member.without_hold_down {
+        Verdict::Suspect { until } if overrides.forced_up & bit == 0 => Some((bit, until)),
+        _ => None,
+    });
+    let health = PoolHealth {
+        nodes: members.nodes.clone(),
+        check_results: checked,
+        overrides,
+        upcoming: members.upcoming.clone(),
+        slow_starts,
+        bounds: SlotBounds::default(),
+        suspects: suspects.collect(),
+        min_nodes: cluster.min_nodes,
+        is_dynamic: cluster.writer.is_some(),
+        failed_at: name.and_then(|name| failbacks.failed_at(name)),
     };
-    (pool, next_step, strength)
+    (health, next_step)
+}
+
+/// See [`PoolSnapshot::fail_open_sets`].
+fn build_fail_open_sets(
+    plan: &Plan,
+    id: ClusterId,
+    kind: &PoolKind,
+    members: &PoolMembers,
+    failures: PoolFailures,
+) -> Option<Arc<SlotAddressSets>> {
+    let assignment = &plan.assignments[usize::from(id.0)][kind.family as usize];
+    let served = failures.served_members(members.overrides.eligible_members());
+    let differs_from_plan = served != assignment.overrides.eligible_members() || !members.upcoming.is_empty();
+    differs_from_plan.then(|| {
+        let table = assignment.node_assignment.build_slot_table(kind.answers, |_| served);
+        let ttl_cap = |answer: u128| Some(TtlCap::for_fail_open(answer, &members.upcoming));
+        Arc::new(SlotAddressSets::new(&table, &assignment.addresses, ttl_cap))
+    })
 }
 
 /// Members that have just recovered still count as failed, because failing open continues for a while.

@@ -32,12 +32,11 @@ use crate::health::shared_details::SharedDetails;
 use crate::health::target::ProbeTarget;
 use crate::health::verdict::Verdict;
 use crate::steering::address_sets::{AddressSet, SlotAddressSets};
-use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolAvailability, PoolStatus};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolAvailability};
 use crate::steering::client::AddressSource;
 use crate::steering::fail_open::PoolFailures;
-use crate::steering::pool::PoolHealth;
+use crate::steering::pool::{PoolHealth, PoolState};
 use crate::steering::rerank::RankAdjustments;
-use crate::steering::slots::SLOTS;
 use crate::steering::ttl_cap::TtlCap;
 use crate::topology::cluster::{Cluster, ClusterId, FAMILY_ADDRESSES_MAX, IpFamily, Node};
 
@@ -117,6 +116,32 @@ impl ClusterPools {
 }
 
 impl PoolSnapshot {
+    /// Leaves the fields empty that do not follow from `health` and its `state`.
+    pub(crate) fn new(
+        cluster: &Cluster,
+        family: IpFamily,
+        health: PoolHealth,
+        state: &PoolState,
+        sets: SlotAddressSets,
+    ) -> PoolSnapshot {
+        PoolSnapshot {
+            pool: state.availability,
+            sets,
+            fail_open_sets: None,
+            slots: PoolSnapshot::slots_per_node(cluster, family, |member| health.slot_count(state, member)),
+            drained_but_up: health.check_results.up & health.overrides.drained,
+            down: !(health.check_results.up | health.check_results.unknown | state.working),
+            failures: PoolFailures::default(),
+            never_up: 0,
+            starting: 0,
+            failback_pending: state.awaiting_failback,
+            limited_since: None,
+            is_mostly_failing: state.is_mostly_failing,
+            is_forced_up: state.is_forced_up,
+            health: cluster.writer.is_some().then(|| Arc::new(health)),
+        }
+    }
+
     /// Returns, for each node, the maximum of `member_value` over its addresses. `member_value` takes an
     /// index among the cluster's addresses in `family`.
     pub(crate) fn slots_per_node(
@@ -251,37 +276,19 @@ impl Snapshot {
                 let (mut overrides, starting) =
                     (assignment.overrides, find_starting(cluster_index, kind_index));
                 overrides.exclude_unless_forced_up(starting);
-                let admitted = overrides.eligible_members();
-                let slot_count = |member: usize| if admitted >> member & 1 == 1 { SLOTS } else { 0 };
-                let slots = PoolSnapshot::slots_per_node(cluster, kind.family, slot_count);
-                let build_sets = |members: u128| {
-                    let table = assignment.node_assignment.build_slot_table(kind.answers, |_| members);
+                let health = PoolHealth::all_up(cluster, kind.family, overrides);
+                let state = health.state_for_all_members();
+                let sets = if state.answering == assignment.overrides.eligible_members() {
+                    sets.clone()
+                } else {
+                    let table =
+                        assignment.node_assignment.build_slot_table(kind.answers, |_| state.answering);
                     SlotAddressSets::new(&table, &assignment.addresses, |_| None)
                 };
-                let admitted_sets = || if starting == 0 { sets.clone() } else { build_sets(admitted) };
-                let (status, sets) = match (admitted, overrides.drained) {
-                    (0, 0) => (PoolStatus::Withdrawn, admitted_sets()),
-                    (0, drained) => (PoolStatus::Drained, build_sets(drained)),
-                    _ => (PoolStatus::Up, admitted_sets()),
-                };
                 PoolSnapshot {
-                    pool: PoolAvailability { open_slots: u64::MAX, status, is_limited: false },
-                    sets,
-                    fail_open_sets: None,
-                    slots,
-                    drained_but_up: overrides.drained,
-                    down: 0,
-                    failures: PoolFailures::default(),
                     never_up: starting,
                     starting,
-                    failback_pending: None,
-                    limited_since: None,
-                    is_mostly_failing: false,
-                    is_forced_up: false,
-                    health: cluster
-                        .writer
-                        .as_ref()
-                        .map(|_| Arc::new(PoolHealth::all_up(assignment.addresses.len(), overrides))),
+                    ..PoolSnapshot::new(cluster, kind.family, health, &state, sets)
                 }
             });
             Arc::new(ClusterPools { pools: pools.collect(), targets: Vec::new(), overrides: Vec::new() })
