@@ -20,6 +20,7 @@ use crate::dynamic_update::{UpdateService, initial_sync};
 use crate::error::StartError;
 use crate::eviction::supervise_eviction;
 use crate::fleet;
+use crate::fleet::FleetHandle;
 use crate::handle::ServerHandle;
 use crate::handle::drain_progress::track_drains;
 use crate::handover_tracker::HandoverTracker;
@@ -49,6 +50,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
+use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::snapshot::SnapshotCell;
 use steerdns_core::fleet::lifecycle::Lifecycle;
 use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
@@ -125,38 +127,21 @@ pub(super) fn spawn_tasks(
         state_writer,
         shutdown,
     };
-    let ServerContext { snapshot_cell, stats, requests, audit_log, state_dir, shutdown, .. } = &context;
-    let updates = UpdateService::new(&context, fleet.clone());
-    let handover = Arc::new(HandoverTracker::new(&config, audit_log, replace_state));
-    let handle = ServerHandle { context: context.clone(), fleet, updates: updates.clone(), handover };
-    let world_map = Arc::new(WorldMapBuilder::new(snapshot_cell, stats));
-    control.spawn(Arc::clone(&world_map).evict_idle_cache());
+    let ServerContext { snapshot_cell, stats, requests, audit_log, shutdown, .. } = &context;
+    let handle = build_handle(&context, &config, fleet, replace_state);
     control.spawn(track_drains(handle.clone()));
-    let addresses = listener_state.addresses().to_vec();
-    let backend: SharedBackend = Arc::new(ServerBackend::new(&config, handle.clone(), world_map, addresses));
-    stats.state.readiness.restore(state_dir);
-    if replace_state == ReplaceState::Running {
-        stats.state.readiness.update(Lifecycle::start_takeover);
-    }
-    restore_alert_status(state_dir, stats);
+    let backend = start_admin_backend(&control, &config, &handle, listener_state.addresses());
+    restore_status(&context, replace_state);
     let (admin_address, admin_task) =
         start_admin_listener(&control, admin_listener, &backend, shutdown)?.unzip();
     let control_task = start_control_socket(&control, &config, &backend, &handle, control_listener)?;
     #[cfg(unix)]
     log_security_warnings(&config);
 
-    let DnsThreads { addresses, threads, stop, slow_path_queue, taps, slow_path_worker, .. } =
-        listener_state.ensure_serving(&config, snapshot_cell, stats)?;
     let config_tx = watch::Sender::new(Arc::clone(&config));
-    let query_logger = taps.start_logger(config_tx.subscribe(), Arc::clone(stats))?;
-    let slow_path_runtime = build_runtime("slow path")?;
-    let slow_path_task = slow_path_runtime.spawn(slow_path::run_slow_path(
-        slow_path_queue,
-        Arc::clone(snapshot_cell),
-        Arc::clone(stats),
-        updates,
-        slow_path_worker,
-    ));
+    let dns_threads = listener_state.ensure_serving(&config, snapshot_cell, stats)?;
+    let addresses = dns_threads.addresses.clone();
+    let queries = start_query_service(dns_threads, &handle, config_tx.subscribe())?;
 
     let watcher_tx = file_watcher::start_file_watcher(watched_files, requests, audit_log)?;
     spawn_post_load_work(
@@ -220,7 +205,7 @@ pub(super) fn spawn_tasks(
         addresses,
         admin_address,
         handle,
-        queries: QueryService { stop, threads, slow_path_runtime, slow_path_task, query_logger },
+        queries,
         shutdown_tx,
         runtime: control,
         probe_runtime,
@@ -238,7 +223,57 @@ pub(super) fn spawn_tasks(
     })
 }
 
-/// Locks the state directory so that `steerdns restore` cannot replace its files while the server runs. Fails
+fn build_handle(
+    context: &ServerContext,
+    config: &Arc<ServerConfig>,
+    fleet: FleetHandle,
+    replace_state: ReplaceState,
+) -> ServerHandle {
+    let updates = UpdateService::new(context, fleet.clone());
+    let handover = Arc::new(HandoverTracker::new(config, &context.audit_log, replace_state));
+    ServerHandle { context: context.clone(), fleet, updates, handover }
+}
+
+fn start_admin_backend(
+    control: &Runtime,
+    config: &Arc<ServerConfig>,
+    handle: &ServerHandle,
+    addresses: &[SocketAddr],
+) -> SharedBackend {
+    let world_map = Arc::new(WorldMapBuilder::new(&handle.context.snapshot_cell, &handle.context.stats));
+    control.spawn(Arc::clone(&world_map).evict_idle_cache());
+    Arc::new(ServerBackend::new(config, handle.clone(), world_map, addresses.to_vec()))
+}
+
+/// Restores readiness and alerts, which must precede the first admin request.
+fn restore_status(ServerContext { stats, state_dir, .. }: &ServerContext, replace_state: ReplaceState) {
+    stats.state.readiness.restore(state_dir);
+    if replace_state == ReplaceState::Running {
+        stats.state.readiness.update(Lifecycle::start_takeover);
+    }
+    restore_alert_status(state_dir, stats);
+}
+
+/// Adds the query log and the slow path to the running DNS threads.
+fn start_query_service(
+    dns_threads: DnsThreads,
+    handle: &ServerHandle,
+    config_rx: watch::Receiver<Arc<ServerConfig>>,
+) -> Result<QueryService, StartError> {
+    let DnsThreads { threads, stop, slow_path_queue, taps, slow_path_worker, .. } = dns_threads;
+    let ServerContext { snapshot_cell, stats, .. } = &handle.context;
+    let query_logger = taps.start_logger(config_rx, Arc::clone(stats))?;
+    let slow_path_runtime = build_runtime("slow path")?;
+    let slow_path_task = slow_path_runtime.spawn(slow_path::run_slow_path(
+        slow_path_queue,
+        Arc::clone(snapshot_cell),
+        Arc::clone(stats),
+        handle.updates.clone(),
+        slow_path_worker,
+    ));
+    Ok(QueryService { stop, threads, slow_path_runtime, slow_path_task, query_logger })
+}
+
 /// Spawns the background tasks that run until shutdown. Returns the eviction, alerting and balancing tasks, which must
 /// be awaited because they persist their state on exit.
 fn spawn_background_tasks(
