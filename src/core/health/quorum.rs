@@ -303,31 +303,34 @@ impl Quorum {
         }
     }
 
-    /// Returns each nameserver's vote (`up`, `down` or `held down`) on one of the `target_count` targets of
-    /// `cluster`. Empty if there are no peers.
+    /// Returns each nameserver's vote (`up`, `down` or `held down`) for each target of `cluster`, on which this
+    /// nameserver has the `local` votes.
     pub(crate) fn votes_by_nameserver(
         &self,
         cluster: &str,
-        target_index: usize,
-        target_count: usize,
-        local_vote: TargetVote,
-    ) -> BTreeMap<Arc<str>, &'static str> {
-        if self.peers.is_empty() {
-            return BTreeMap::new();
-        }
-        let peer_votes =
-            self.peers.iter().filter_map(|peer| Some((&peer.name, peer.cluster_votes.get(cluster)?)));
-        let others = peer_votes
-            .filter(|(_, cluster_votes)| cluster_votes.votes.len() == target_count)
-            .map(|(name, cluster_votes)| (name, cluster_votes.votes[target_index]));
-        let all = others.chain([(&self.name, local_vote)]);
+        local: &ClusterVotes,
+    ) -> Vec<BTreeMap<Arc<str>, &'static str>> {
+        let count = local.votes.len();
+        let peers = self.peers.iter().filter_map(|peer| {
+            let votes = peer.cluster_votes.get(cluster)?;
+            Some((
+                &peer.name,
+                votes.match_to_targets(local.targets_fingerprint, &local.target_hashes, count)?,
+            ))
+        });
         let label = |vote: TargetVote| match vote.status {
             VoteStatus::Abstain => None,
             VoteStatus::Up => Some("up"),
             VoteStatus::HeldDown => Some("held down"),
             VoteStatus::Down => Some("down"),
         };
-        all.filter_map(|(name, vote)| Some((Arc::clone(name), label(vote)?))).collect()
+        let mut by_target = vec![BTreeMap::new(); count];
+        for (name, votes) in peers.chain([(&self.name, Cow::Borrowed(local.votes.as_slice()))]) {
+            for (labels, vote) in by_target.iter_mut().zip(votes.iter()) {
+                labels.extend(label(*vote).map(|text| (Arc::clone(name), text)));
+            }
+        }
+        by_target
     }
 
     /// Divides the probes among this region's nameservers. `clusters` yields each cluster's key and
@@ -632,5 +635,22 @@ mod tests {
             prop_assert!(!more.is_down || verdict.is_some_and(|verdict| verdict.is_down));
             prop_assert!(!more.is_held || verdict.is_some_and(|verdict| verdict.is_held));
         }
+    }
+
+    #[test]
+    fn displayed_votes_are_matched_by_target() {
+        let peer = |name: &str, text: &str| QuorumPeer {
+            name: name.into(),
+            cluster_votes: Arc::new(VotesByCluster::from([(
+                "sin".into(),
+                Arc::new(ClusterVotes::parse(text).unwrap()),
+            )])),
+            ..QuorumPeer::default()
+        };
+        let peers = vec![peer("same", "1 ud"), peer("unrelated", "2 ud"), peer("shifted", "3 ud2 b c e")];
+        let quorum = Quorum { name: "local".into(), peers, ..Quorum::default() };
+        let votes = quorum.votes_by_nameserver("sin", &ClusterVotes::parse("1 ud a b").unwrap());
+        let second: Vec<_> = votes[1].iter().map(|(name, vote)| (&**name, *vote)).collect();
+        assert_eq!(second, [("local", "down"), ("same", "down"), ("shifted", "up")]);
     }
 }

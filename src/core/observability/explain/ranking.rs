@@ -13,6 +13,7 @@ use crate::authority::snapshot::view::ServiceView;
 use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
+use crate::health::quorum::{ClusterVotes, Quorum, fingerprint_targets, hash_each_target};
 use crate::steering::choose::PoolStatus;
 use crate::steering::distance::DistanceModel;
 use crate::steering::rank::ClientRanking;
@@ -249,6 +250,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
     targets.sort_by_key(|(_, state)| {
         (state.target.member, checks.iter().position(|id| *id == state.target.check))
     });
+    let votes = explain_votes(&snapshot.quorum, &cluster.key, &pools.targets);
     let is_layered = checks.len() > 1;
     let targets = targets.into_iter();
     let nodes = targets.map(|(index, state)| {
@@ -268,7 +270,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
                 .map_or_else(String::new, format_override),
             drains: state.health.self_report.drain,
             is_starting: state.is_starting,
-            votes: snapshot.quorum.votes_by_nameserver(&cluster.key, index, pools.targets.len(), state.vote),
+            votes: votes.get(index).cloned().unwrap_or_default(),
             held_down_s: state
                 .health
                 .hold_down_until
@@ -277,6 +279,24 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
         }
     });
     nodes.collect()
+}
+
+/// Returns [`ExplainedNode::votes`] for each of a cluster's targets, or nothing without peers.
+fn explain_votes(
+    quorum: &Quorum,
+    cluster: &str,
+    states: &[TargetState],
+) -> Vec<BTreeMap<Arc<str>, &'static str>> {
+    if quorum.peers.is_empty() {
+        return Vec::new();
+    }
+    let targets = || states.iter().map(|state| &state.target);
+    let local = ClusterVotes {
+        targets_fingerprint: fingerprint_targets(targets()),
+        votes: states.iter().map(|state| state.vote).collect(),
+        target_hashes: hash_each_target(targets()),
+    };
+    quorum.votes_by_nameserver(cluster, &local)
 }
 
 fn format_override(effective: &EffectiveOverride) -> String {
