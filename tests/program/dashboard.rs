@@ -395,6 +395,7 @@ fn explanation_starts_with_the_best_cluster_if_it_is_down() {
         let list = [("sin", pool_status), ("fra", "up")].map(|(cluster, pool_status)| ExplainedCluster {
             cluster: cluster.into(),
             pool_status,
+            skipped: (pool_status == "dead").then_some("down"),
             ..Default::default()
         });
         let explanation = AnswerExplanation {

@@ -188,7 +188,7 @@ pub fn explain_name(
             .map(|ranking| describe_cost_basis(policy, ranking, context.unix_time))
             .unwrap_or_default(),
         location_error: String::new(),
-        list: explain_ranked_list(view, &placement, ranking, path_for, now),
+        list: explain_ranked_list(view, &placement, choice, ranking, path_for, now),
         slot: placement.slot,
         start_rank: snapshot.current_ranking(route, &placement).1,
         scope: if subnet.is_some() { placement.scope_len } else { 0 },
@@ -368,6 +368,23 @@ impl AnswerExplanation {
         }
     }
 
+    /// Returns one phrase for each reason for which clusters were skipped, such as `fra, lhr: down`.
+    fn format_skipped(&self, max_clusters: usize) -> Vec<String> {
+        let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+        for entry in &self.list {
+            let Some(reason) = entry.skipped else { break };
+            match groups.iter_mut().find(|(other, _)| *other == reason) {
+                Some((_, clusters)) => clusters.push(entry.cluster.as_str()),
+                None => groups.push((reason, vec![entry.cluster.as_str()])),
+            }
+        }
+        let phrases = groups.iter().map(|(reason, clusters)| {
+            let listed = clusters[..clusters.len().min(max_clusters)].join(", ");
+            format!("{listed}{}: {reason}", format_omitted_count(clusters.len(), max_clusters, ""))
+        });
+        phrases.collect()
+    }
+
     /// Formats the cost in ms, or returns `-` if no cluster in this explanation has a cost.
     fn format_cost(&self, entry: &ExplainedCluster, decimals: usize) -> String {
         let has_costs = self.list.iter().any(|entry| entry.display_cost_ms() > 0.0);
@@ -427,6 +444,8 @@ impl AnswerExplanation {
             ),
         ]);
         lines.extend(self.is_ttl_reduced.then(|| format!("ttl {}: {}", self.ttl_s, self.ttl_why)));
+        lines
+            .extend(self.format_skipped(MAX_SHORT_CLUSTERS).iter().map(|phrase| format!("skipped {phrase}")));
         let penalized = self.list.iter().take(MAX_SHORT_CLUSTERS).filter(|entry| entry.penalty_ms > 0.0);
         lines.extend(penalized.filter_map(|entry| Some(format!("{} {}", entry.cluster, entry.path?))));
         let nodes = self.list.iter().flat_map(|entry| &entry.nodes);
@@ -544,6 +563,9 @@ impl fmt::Display for AnswerExplanation {
             writeln!(f, "share    {}", self.share)?;
         }
         writeln!(f, "scope    {} ({})", self.scope, self.scope_why)?;
+        for phrase in self.format_skipped(usize::MAX) {
+            writeln!(f, "skipped  {phrase}")?;
+        }
         match &self.cluster {
             Some(cluster) => {
                 writeln!(f, "answer   {cluster} ({}){}", self.reason, self.format_other_clusters())?

@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use crate::authority::plan::ClientMapping;
 use crate::authority::snapshot::TargetState;
-use crate::authority::snapshot::view::ServiceView;
+use crate::authority::snapshot::view::{ClusterState, ServiceView};
 use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
 use crate::health::quorum::{ClusterVotes, Quorum, fingerprint_targets, hash_each_target};
-use crate::steering::choose::PoolStatus;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::distance::DistanceModel;
 use crate::steering::rank::ClientRanking;
 use crate::steering::ranker::RankReason;
@@ -52,6 +52,9 @@ pub struct ExplainedCluster {
     /// The share of its clients that the cluster accepts, 0 to 1, if it has a client limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_limit: Option<f64>,
+    /// Why the client does not get the cluster, if it ranks above the chosen one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<&'static str>,
     pub nodes: Vec<ExplainedNode>,
 }
 
@@ -161,12 +164,15 @@ impl ExplainedNode {
 pub(super) fn explain_ranked_list(
     service: ServiceView<'_>,
     placement: &ClientMapping<'_>,
+    choice: Option<ClusterChoice>,
     ranking: Option<&ClientRanking>,
     path_for: impl Fn(ClusterId) -> Option<ExplainedPath>,
     now: Instant,
 ) -> Vec<ExplainedCluster> {
     let ServiceView { snapshot, route, .. } = service;
-    let (clusters, _) = snapshot.current_ranking(route, placement);
+    let (clusters, start_rank) = snapshot.current_ranking(route, placement);
+    let skipped_count =
+        choice.map_or(0, |choice| clusters.iter().take_while(|id| **id != choice.cluster).count());
     let vantage =
         snapshot.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(placement.list_index);
     let pools = snapshot.pools_for_client(route, placement);
@@ -176,7 +182,7 @@ pub(super) fn explain_ranked_list(
     };
     let policy = snapshot.plan.services[route.service.0 as usize].policy;
     let is_backbone = snapshot.plan.policies[usize::from(policy.0)].distance == DistanceModel::Backbone;
-    let explain_cluster = |id: &ClusterId| {
+    let explain_cluster = |(rank, id): (usize, &ClusterId)| {
         let cluster = snapshot.plan.inventory.cluster(*id);
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
         let why = ranked.map(|ranked| {
@@ -205,6 +211,21 @@ pub(super) fn explain_ranked_list(
         let is_starting = pool.pool.status == PoolStatus::Withdrawn
             && !nodes.is_empty()
             && nodes.chunk_by(|a, b| a.address == b.address).all(is_booting);
+        let is_absent = service.nodes.is_some() && !service.has_nodes(*id)
+            || cluster.discovery.is_some() && !cluster.has_family(route.family);
+        let skipped = choice.filter(|_| rank < skipped_count).map(|choice| {
+            if is_absent {
+                "without nodes for this name"
+            } else if is_starting {
+                "starting"
+            } else if let Some(reason) = describe_unavailability(pool, placement.slot, choice.reason) {
+                reason
+            } else if rank < usize::from(start_rank) {
+                "bypassed by load balancing"
+            } else {
+                "the first choice, which a backup name avoids"
+            }
+        });
         ExplainedCluster {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
@@ -215,8 +236,7 @@ pub(super) fn explain_ranked_list(
             held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
             client_limit: pool.pool.client_limit(),
             pool_status: match pool.pool.status {
-                _ if service.nodes.is_some() && !service.has_nodes(*id) => "absent",
-                _ if cluster.discovery.is_some() && !cluster.has_family(route.family) => "absent",
+                _ if is_absent => "absent",
                 PoolStatus::Up => "up",
                 PoolStatus::BelowMinNodes => "short",
                 PoolStatus::Unknown => "unknown",
@@ -225,10 +245,31 @@ pub(super) fn explain_ranked_list(
                 PoolStatus::Withdrawn => "withdrawn",
             },
             is_starting,
+            skipped,
             nodes,
         }
     };
-    clusters.iter().map(explain_cluster).collect()
+    clusters.iter().enumerate().map(explain_cluster).collect()
+}
+
+/// Returns `None` if the cluster could serve `slot`. `chosen` is the reason for the cluster that does.
+fn describe_unavailability(state: ClusterState, slot: u8, chosen: ChoiceReason) -> Option<&'static str> {
+    Some(match state.pool.status {
+        PoolStatus::Withdrawn => "out of rotation",
+        PoolStatus::Drained => "drained, or unreachable from the client's region",
+        PoolStatus::Down if chosen == ChoiceReason::ServeAll => {
+            "down, and its failures suggest a fault of its own"
+        }
+        PoolStatus::Down => "down",
+        PoolStatus::Unknown => "not probed yet",
+        PoolStatus::BelowMinNodes => "short of available nodes",
+        PoolStatus::Up if chosen == ChoiceReason::Fallback => "waiting for other clusters to recover",
+        PoolStatus::Up if state.pool.accepts_slot(slot) => return None,
+        PoolStatus::Up if state.failback_pending.is_some() => "awaiting manual failback",
+        PoolStatus::Up if state.pool.open_slots == 0 => "failing most of its probes",
+        PoolStatus::Up if state.pool.is_limited => "at its client limit",
+        PoolStatus::Up => "in slow start",
+    })
 }
 
 /// With a composite check, each address gets one entry per component.

@@ -60,20 +60,13 @@ fn render_answer(explanation: &AnswerExplanation) -> Markup {
     }
 }
 
-/// Says why the client's top-ranked cluster was not chosen: it is down, is drained, has no addresses in
-/// rotation, or is awaiting manual failback. Returns an empty string otherwise.
+/// Returns an empty string unless the client's top-ranked cluster was skipped.
 fn describe_skipped_best(explanation: &AnswerExplanation) -> String {
-    let Some(best) = explanation.list.first().filter(|best| !is_chosen(best, explanation)) else {
+    let Some(best @ ExplainedCluster { skipped: Some(reason), .. }) = explanation.list.first() else {
         return String::new();
     };
-    let reason = match best.pool_status {
-        "dead" => "is down",
-        "drained" => "is drained",
-        "withdrawn" => "has no addresses in rotation",
-        _ if best.held_back_s.is_some() => "is awaiting manual failback (run `steerdns clear`)",
-        _ => return String::new(),
-    };
-    format!("top-ranked cluster {} {reason}; ", best.cluster)
+    let hint = if best.held_back_s.is_some() { " (run `steerdns clear`)" } else { "" };
+    format!("top-ranked cluster {} is {reason}{hint}; ", best.cluster)
 }
 
 /// Describes a reason code such as `first` or `fallback`. The code itself is the same in `explain`, dig,
@@ -85,17 +78,14 @@ fn describe_reason(reason: &str) -> &'static str {
             "load balancing sends the client to this cluster to avoid overloading a higher-ranked cluster"
         }
         "next" => "this is the next healthy cluster in the ranking that can accept the client",
-        "closed" => {
-            "none of the healthy clusters is accepting this client, so the highest-ranked healthy cluster \
-             is used as a last resort"
-        }
+        "closed" => "none of the healthy clusters is accepting this client, so one of them is used anyway",
         "short" => {
             "every remaining cluster is drained or has too few healthy nodes, so the highest-ranked \
              cluster that has a healthy node is used"
         }
         "unknown" => "no cluster is known to be up, so a cluster that has not been probed yet is used",
         "serve-all" => {
-            "all clusters are down, so the nodes of the top-ranked cluster are returned (fail open)"
+            "all clusters are down, so the nodes that are most likely to work are returned (fail open)"
         }
         "fallback" => "all clusters are down, so the service’s fallback is used",
         "backup" => "a backup name skips the client’s top-ranked cluster if another one is healthy",
@@ -171,6 +161,7 @@ fn render_ranked_entries(
                     @if show_costs { (format!("{:.1} ms", entry.display_cost_ms())) " " }
                     @if entry.penalty_ms > 0.0 { (format!("+ {:.0} ms penalty ", entry.penalty_ms)) }
                     span.small { (render_message(&entry.why)) }
+                    @if let Some(reason) = entry.skipped { br; span.small { "Skipped: " (reason) } }
                     @for node in entry.nodes.iter().filter(|node| !node.cause.is_empty() || !node.pinned.is_empty()).take(MAX_LISTED_NODES) {
                         br; span.small {
                             (node.node) " " code { (node.address) } " " (node.display_verdict()) " for " (node.age_s) " s"
