@@ -94,6 +94,7 @@ fn describe_problems(target: &TargetStatus) -> String {
     let hold_down =
         |remaining_secs: u64| format!("flapping, in hold-down for another {}", format_age(remaining_secs));
     let parts = [
+        target.rotation_notice().map(String::from),
         target.health().cause.clone(),
         target.health().held_down_for_s.map(hold_down),
         target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
@@ -138,7 +139,7 @@ pub(crate) fn rows_by_node<'v>(
         let counting_check = target.clients.map(|_| &target.check);
         let problem =
             (target.display_state().display_name(), cause, &target.warning, is_held_down, counting_check);
-        let notices = (target.certificate_notice(), target.follows_other_family);
+        let notices = (target.rotation_notice(), target.certificate_notice(), target.follows_other_family);
         let index = *row_indexes.entry((cluster, &target.node, problem, notices)).or_insert(rows.len());
         match rows.get_mut(index) {
             None => rows.push(row),

@@ -9,7 +9,7 @@ mod metrics;
 pub(crate) mod readiness;
 mod series;
 mod shared_state;
-pub(crate) mod status;
+pub mod status;
 pub(crate) mod udp;
 pub(crate) mod updates;
 pub(crate) mod write_errors;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::impact::last_resort::LastResortMembers;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::authority::snapshot::{ClusterPools, Snapshot, TargetState};
@@ -175,13 +176,14 @@ impl ServerStats {
 }
 
 /// Covers the nodes that `selector` matches, or all if it is `None`, and includes their cluster and region.
-pub(crate) fn target_statuses(
+pub fn target_statuses(
     snapshot: &Snapshot,
     mismatches: &SegmentMismatches,
     selector: Option<&NodeSelector>,
     now: Instant,
 ) -> Vec<status::TargetStatus> {
     let inventory = &snapshot.plan.inventory;
+    let last_resorts = LastResortMembers::from_snapshot(snapshot);
     let states = snapshot.pools.iter().flat_map(|pools| &pools.targets);
     let selected = states.filter_map(|state| {
         let cluster = inventory.cluster(state.target.cluster);
@@ -189,6 +191,7 @@ pub(crate) fn target_statuses(
         selector.is_none_or(|selector| selector.matches_node(cluster, node)).then(|| status::TargetStatus {
             cluster: Arc::clone(&cluster.key),
             region: Some(cluster.region.clone()),
+            is_last_resort: last_resorts.contains(&state.target),
             ..target_status(state, snapshot, mismatches, now)
         })
     });
@@ -219,7 +222,7 @@ fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     services.collect()
 }
 
-/// Leaves the cluster and region empty.
+/// Leaves the fields empty that only `/nodes` has.
 fn target_status(
     state: &TargetState,
     snapshot: &Snapshot,
@@ -262,6 +265,7 @@ fn target_status(
             .or(mismatches.warning_for(&state.target.spec.key))
             .map(Into::into),
         is_starting: state.is_starting,
+        is_last_resort: false,
     }
 }
 

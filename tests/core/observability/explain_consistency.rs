@@ -1,6 +1,7 @@
 //! Tests that `explain`, DNS answers, `_why`, the status and logged events stay consistent whenever the
 //! chosen cluster changes.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -15,10 +16,15 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::VerdictChange;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainContext, explain_route};
+use steerdns_core::observability::status::TargetStatus;
 use steerdns_core::observability::why_txt::answer_why_query;
+use steerdns_core::steering::slots::SLOTS;
 use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_server::stats::ServerStats;
+use steerdns_server::stats::status::target_statuses;
 
 const SERVICE: &str = "play.live.example.com.";
 /// A viewer in Germany.
@@ -417,26 +423,40 @@ fn random_files(rng: &mut SeededRng) -> MemoryFiles {
 }
 
 #[test]
-fn explain_shows_the_addresses_of_the_dns_response() {
+fn dns_explain_and_nodes_agree_on_the_served_nodes() {
+    let mut notices = BTreeSet::new();
     let mut spread_count = 0;
     for seed in 0..quick_or_full(15, 40) {
         let rng = &mut SeededRng::new(seed);
-        let mut sim = SimServer::start(&random_files(rng)).unwrap();
+        let files = random_files(rng);
+        let limits_answers = files.0.values().any(|text| text.contains("answers = "));
+        let mut sim = SimServer::start(&files).unwrap();
         sim.bring_all_up();
         let targets = sim.snapshot.plan.targets.clone();
         for _ in 0..60 {
             let target = &targets[rng.next_below(targets.len())];
             match rng.next_below(10) {
                 0 => drop(sim.apply_override(
-                    rng.choose(&["drain", "hold-down", "clear"]),
+                    rng.choose(&["drain", "hold-down", "hold-up", "clear"]),
                     &target.spec.key.cluster,
                     None,
                 )),
                 1..4 => sim.bring_up(target),
+                4 => {
+                    for _ in 0..target.spec.check.fall {
+                        sim.record_result(
+                            target,
+                            ProbeResult::Failed(FailureCause::new("status", "502")),
+                            sim.now,
+                        );
+                    }
+                }
                 _ => sim.bring_down(target),
             }
             sim.advance(Duration::from_secs(2));
             let network = IpAddr::from([20, 1 + rng.next_below(2) as u8, rng.next_below(256) as u8, 0]);
+            let nodes = target_statuses(&sim.snapshot, &Default::default(), None, sim.now);
+            notices.extend(nodes.iter().filter_map(TargetStatus::rotation_notice));
             for route in &sim.snapshot.plan.routes {
                 let query = TestQuery::new(SERVICE, route.rtype_name()).with_subnet(&format!("{network}/24"));
                 let mut answered = query.resolve(&sim.snapshot, &mut Worker::default(), sim.now).addresses();
@@ -453,8 +473,33 @@ fn explain_shows_the_addresses_of_the_dns_response() {
                 explained.answer.sort();
                 assert_eq!(explained.answer, answered, "seed {seed}");
                 spread_count += explained.other_clusters.len();
+
+                let Some(chosen) = explained.cluster.as_deref() else { continue };
+                let skipped = explained.list.iter().filter(|entry| entry.skipped.is_some()).count();
+                assert_eq!(explained.list[skipped].cluster, chosen, "seed {seed}");
+                let pool = sim.snapshot.pool(sim.snapshot.plan.inventory.find_id(chosen).unwrap(), route);
+                let is_complete = !limits_answers
+                    && pool.slots.iter().all(|slots| [0, SLOTS].contains(slots))
+                    && sim.snapshot.recovering.is_empty();
+                for node in &nodes {
+                    let address: IpAddr = node.address.parse().unwrap();
+                    let is_served = answered.contains(&address);
+                    let is_in_pool = &*node.cluster == chosen && address.is_ipv4() == answered[0].is_ipv4();
+                    if is_served || is_complete && is_in_pool {
+                        assert_eq!(is_shown_as_served(node), is_served, "seed {seed}: {node:?}\n{explained}");
+                    }
+                }
             }
         }
     }
     assert!(spread_count > 100);
+    assert_eq!(notices.len(), 2, "{notices:?}");
+}
+
+fn is_shown_as_served(node: &TargetStatus) -> bool {
+    node.rotation_notice().is_some()
+        || match &node.active_override {
+            Some(active) => &*active.verdict == "up",
+            None => node.display_state() != DisplayState::Down,
+        }
 }

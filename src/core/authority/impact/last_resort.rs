@@ -1,28 +1,74 @@
-//! Finds drained nodes that stay in rotation because some clients have no other healthy node.
+//! Finds the nodes that stay in rotation only because some clients have no better one.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::assignment::{ClientAssignment, assign_slot};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
-use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::ClusterId;
+use crate::health::target::ProbeTarget;
+use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
+use crate::topology::cluster::{ClusterId, IpFamily};
 
-/// Returns the drained clusters whose nodes some clients still get, from a service or a dynamic name. A
-/// cluster's exposed name does not count, because it never has another cluster.
+/// The addresses that some clients get by failing open, or from a pool that accepts no slot.
+#[derive(Debug, Default)]
+pub struct LastResortMembers(BTreeMap<(ClusterId, IpFamily), u128>);
+
+impl LastResortMembers {
+    pub fn from_snapshot(snapshot: &Snapshot) -> LastResortMembers {
+        let mut members = LastResortMembers::default();
+        for_each_service(snapshot, |service| members.add_service(service));
+        members
+    }
+
+    pub fn contains(&self, target: &ProbeTarget) -> bool {
+        self.0.get(&(target.cluster, target.family())).is_some_and(|mask| *mask >> target.member & 1 == 1)
+    }
+
+    fn add_service(&mut self, service: ServiceView<'_>) {
+        let ServiceView { snapshot, route, nodes } = service;
+        let map = &snapshot.plan.maps[usize::from(route.map)];
+        let is_open = |id: &ClusterId| service.cluster_state(&snapshot.pools, *id).pool.open_slots != 0;
+        if snapshot.recovering.is_empty() && map.candidates.iter().all(is_open) {
+            return;
+        }
+        for list in map.policy_map.lists.iter().zip(0..) {
+            let Some(ClusterChoice { cluster, reason }) = assign_slot(service, list, 0).1 else { continue };
+            let pool = snapshot.pool(cluster, route);
+            let selected = service.member_mask(cluster);
+            let served = match &pool.health {
+                _ if reason == ChoiceReason::ServeAll => {
+                    pool.failures.served_members(pool.failures.failed & selected)
+                }
+                _ if is_open(&cluster) => continue,
+                Some(health) if nodes.is_some() => health.state_for_members(selected).answering,
+                _ => pool.answering,
+            };
+            *self.0.entry((cluster, route.family)).or_default() |= served;
+        }
+    }
+}
+
+/// Returns the drained clusters whose nodes some clients still get.
 pub fn find_last_resort_clusters(snapshot: &Snapshot) -> BTreeSet<ClusterId> {
+    let mut clusters = BTreeSet::new();
+    for_each_service(snapshot, |service| add_drained_choices(service, &mut clusters));
+    clusters
+}
+
+/// Visits the services and the impaired dynamic names. A cluster's exposed name does not count, because it never has
+/// another cluster.
+fn for_each_service(snapshot: &Snapshot, mut visit: impl FnMut(ServiceView<'_>)) {
     let plan = &*snapshot.plan;
-    let (mut clusters, mut seen) = (BTreeSet::new(), HashSet::new());
+    let mut seen = HashSet::new();
     for route in plan.distinct_routes() {
         let is_configured_service = route.is_steering() && plan.dynamic_config(route.zone).is_none();
         if is_configured_service && seen.insert(plan.choice_key(route)) {
-            add_drained_choices(snapshot.service_view(route), &mut clusters);
+            visit(snapshot.service_view(route));
         }
     }
     for group in snapshot.name_groups().all.iter().filter(|group| group.is_impaired) {
-        add_drained_choices(group.service_view(snapshot), &mut clusters);
+        visit(group.service_view(snapshot));
     }
-    clusters
 }
 
 /// Adds each drained cluster that `service` still chooses for some clients.

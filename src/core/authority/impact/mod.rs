@@ -10,7 +10,7 @@
 //! percentiles       median, 95th percentile and maximum of the latency that a move adds
 //! report            the impact report, with configured names; ordering by severity
 //! estimate          a fast estimate for a running server: which clusters take over clients
-//! last_resort       which drained clusters stay in rotation because some clients have no other
+//! last_resort       which nodes stay in rotation because some clients have no other
 //! displaced         which clients of a running server are not at their preferred cluster, and why
 //! address_shares    each cluster's share of address space on a running server, across all services
 //! text              formats an impact report as text and Markdown

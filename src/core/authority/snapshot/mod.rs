@@ -67,6 +67,8 @@ pub struct PoolSnapshot {
     pub slots: Box<[u8]>,
     /// The addresses that are drained but pass their check, as a mask in which bit n is the nth address.
     pub(crate) drained_but_up: u128,
+    /// The addresses that `sets` draws from, as such a mask.
+    pub(crate) answering: u128,
     /// The addresses that fail their check and are not kept in rotation anyway, as such a mask. The bits
     /// beyond the last address have no meaning.
     pub(crate) down: u128,
@@ -130,6 +132,7 @@ impl PoolSnapshot {
             fail_open_sets: None,
             slots: PoolSnapshot::slots_per_node(cluster, family, |member| health.slot_count(state, member)),
             drained_but_up: health.check_results.up & health.overrides.drained,
+            answering: state.answering,
             down: !(health.check_results.up | health.check_results.unknown | state.working),
             failures: PoolFailures::default(),
             never_up: 0,

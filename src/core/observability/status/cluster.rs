@@ -122,9 +122,27 @@ pub struct TargetStatus {
     /// Whether the node comes from an inventory and is still booting. Present only if `true`.
     #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
     pub is_starting: bool,
+    /// Whether some clients get the address because they have no better one. Present only in `/nodes`, if `true`.
+    #[serde(rename = "last_resort", skip_serializing_if = "std::ops::Not::not")]
+    pub is_last_resort: bool,
 }
 
 impl TargetStatus {
+    /// Returns a phrase if DNS responses contain the address although it is shown as down or drained.
+    pub fn rotation_notice(&self) -> Option<&'static str> {
+        let is_down = self.health().verdict == DisplayState::Down;
+        let is_withdrawn = self.drain
+            || self
+                .active_override
+                .as_ref()
+                .is_some_and(|active| OverrideKind::parse(&active.verdict) != Some(OverrideKind::Up));
+        if self.is_last_resort && (is_down || is_withdrawn) {
+            return Some("still in rotation as a last resort");
+        }
+        let counts_as_up = matches!(self.counts_as, DisplayState::Up | DisplayState::Suspect);
+        (is_down && counts_as_up && !is_withdrawn).then_some("still in rotation")
+    }
+
     /// Returns a phrase such as "expires in 3 days" if the certificate expires soon.
     pub fn certificate_notice(&self) -> Option<String> {
         // Earlier releases report only whole days.
