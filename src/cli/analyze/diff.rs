@@ -231,7 +231,7 @@ impl DiffArgs {
                 let [new_share, old_share] =
                     [sums.unanswered, unanswered].map(|share| format!("{:.1}%", share * 100.0));
                 regressions.push(format!(
-                    "with {target} down, {new_share} of clients of the worst-affected service get no answer \
+                    "with {target} down, {new_share} of clients of the worst-affected service get no healthy node \
                      (previously {old_share})"
                 ));
             }

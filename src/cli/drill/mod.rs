@@ -64,7 +64,7 @@ pub(super) struct DrillArgs {
     /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
-    /// Fail if clients of any service get no answer
+    /// Fail if clients of any service get no healthy node
     #[arg(long)]
     fail_if_unanswered: bool,
     /// Fail if more than this percentage of all clients move to another cluster
@@ -239,7 +239,7 @@ impl DrillArgs {
         let mut violations = Vec::new();
         if self.fail_if_unanswered && impact.unanswered > 0.0 {
             violations.push(format!(
-                "{killed}: {:.1}% of clients of the worst-affected service get no answer",
+                "{killed}: {:.1}% of clients of the worst-affected service get no healthy node",
                 impact.unanswered * 100.0
             ));
         }

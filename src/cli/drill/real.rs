@@ -43,7 +43,7 @@ pub(crate) struct LiveDrillArgs {
     /// Skip the confirmation prompt
     #[arg(long, requires = "real")]
     yes: bool,
-    /// Run the live drill even if clients of a service would get no answer
+    /// Run the live drill even if clients of a service would get no healthy node
     #[arg(long, requires = "real")]
     force: bool,
     /// User to record in the audit log [default: the logged-in user]

@@ -180,7 +180,7 @@ pub struct DrillRequest {
     pub who: String,
     #[serde(default)]
     pub why: String,
-    /// Start even if clients of a service would get no answer. Defaults to false.
+    /// Start even if clients of a service would get no healthy node. Defaults to false.
     #[serde(default)]
     pub force: bool,
     /// Report the effect without starting the drill. Defaults to false.

@@ -136,7 +136,7 @@ pub struct DrillDescription {
     pub duration_secs: f64,
     /// The services that use these nodes.
     pub services: Vec<DrillService>,
-    /// The services whose clients get no answer during the drill.
+    /// The services whose clients get no healthy node during the drill.
     #[serde(rename = "left")]
     pub unserved: Vec<String>,
     /// Queries whose answers contain the drilled nodes.
