@@ -29,6 +29,8 @@ pub(crate) struct SegmentCursor {
     is_delivered: bool,
     /// The sequence number of the last delivered segment, and when it first arrived.
     last_delivery: Option<(u64, Instant)>,
+    /// Since when requests for a delivered segment have timed out without a success.
+    stalled_since: Option<Instant>,
     /// Whether the node has delivered a segment since its last failed probe.
     pub(super) is_working: bool,
 }
@@ -77,9 +79,14 @@ pub(super) async fn check_segments(
     // A cache makes requests wait while it fetches a new segment, which players do not need yet. It may release them
     // one by one, so a delivery just before the timeout does not show that this request hung.
     let was_available = delivery.is_some_and(|(_, at)| at < started + started.elapsed() / 2);
-    let may_be_filling = probe.deadline.remaining().is_zero()
-        && first_requested.elapsed() < media.target_duration
-        && !was_available;
+    let has_timed_out = result.is_err() && probe.deadline.remaining().is_zero();
+    // A purged cache fetches the segment again, so only the first of several timeouts in a row counts as a hang.
+    let has_hung = has_timed_out && was_available && cursor.stalled_since.is_none();
+    if has_hung || result.is_ok() {
+        cursor.stalled_since = has_hung.then_some(started);
+    }
+    let waiting_since = cursor.stalled_since.unwrap_or(first_requested);
+    let may_be_filling = has_timed_out && !has_hung && waiting_since.elapsed() < media.target_duration;
     match result {
         Ok(SegmentOutcome::Delivered(..)) => Ok(warning),
         Ok(SegmentOutcome::Skipped(reason)) => Ok(Some(reason)),
