@@ -50,8 +50,8 @@ impl PoolFailures {
 }
 
 impl SharedResponses {
-    /// A response is shared if a third of the latest failures have it. Unless it is a server error, half of all failures
-    /// also suffice: if a check breaks cluster by cluster, the last one gets all clients and fails from overload.
+    /// Server errors are shared if most of the latest failures have them. Other responses need a third of those, or half
+    /// of all failures: if a check breaks cluster by cluster, the last one gets all clients and fails from overload.
     pub(crate) fn from_pools(pools: impl Iterator<Item = PoolFailures> + Clone) -> SharedResponses {
         let last_failed_at = pools.clone().filter_map(|pool| pool.last_failed_at).max();
         let [mut failed, mut others, mut latest, mut latest_errors, mut latest_others] = [0_u32; 5];
@@ -65,7 +65,7 @@ impl SharedResponses {
             }
         }
         SharedResponses {
-            server_errors: 3 * latest_errors >= latest.max(1),
+            server_errors: 2 * latest_errors > latest,
             other_responses: 3 * latest_others >= latest.max(1) || 2 * others >= failed,
         }
     }

@@ -94,6 +94,16 @@ fn earlier_failure_is_preferred_only_if_its_response_is_shared() {
 }
 
 #[test]
+fn server_error_of_a_minority_attracts_no_clients() {
+    for broken in ["sin/sin-1", "fra"] {
+        let mut sim = start_server();
+        fail(&mut sim, "all", "request", 3);
+        fail(&mut sim, broken, "502", 3);
+        assert_eq!(answer(&sim), SINGAPORE, "{broken}");
+    }
+}
+
+#[test]
 fn single_results_change_nothing() {
     for (usual, rare, expected) in
         [("playlist", "connect", &SINGAPORE[..]), ("connect", "playlist", &FRANKFURT)]
