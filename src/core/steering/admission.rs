@@ -19,7 +19,7 @@ use crate::health::check::HoldDown;
 
 /// The time in which a change of slots takes effect on a cluster's load: a short TTL, plus the time until
 /// players reconnect and probes notice.
-const STEP_INTERVAL: Duration = Duration::from_secs(15);
+pub(crate) const STEP_INTERVAL: Duration = Duration::from_secs(15);
 /// The smallest increase of a limit, in slots.
 const MIN_STEP: u8 = 2;
 /// Without a failover, how long after a pool's return its slowness counts as overload. It may be that slow under

@@ -76,7 +76,7 @@ pub(super) fn assign_slot(
 /// Assigns the slots of ranked lists to clusters. Chooses only once per list if all slots must agree.
 pub(super) struct SlotAssigner<'s> {
     service: ServiceView<'s>,
-    /// Whether every pool is open to either all slots or none.
+    /// Whether every pool is open to either all slots or none, and has no client limit.
     is_uniform: bool,
 }
 
@@ -88,10 +88,13 @@ impl<'s> SlotAssigner<'s> {
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
         let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
-        let mut open = snapshot.all_regional_pools().flat_map(|pools| {
-            candidates.iter().map(move |id| service.cluster_state(pools, *id).pool.open_slots)
-        });
-        SlotAssigner { service, is_uniform: open.all(|open| matches!(open, 0 | u64::MAX)) }
+        let mut pools = snapshot
+            .all_regional_pools()
+            .flat_map(|pools| candidates.iter().map(move |id| service.cluster_state(pools, *id).pool));
+        SlotAssigner {
+            service,
+            is_uniform: pools.all(|pool| matches!(pool.open_slots, 0 | u64::MAX) && !pool.is_limited),
+        }
     }
 
     /// Visits only the slots that are set in `slots` (bit n is slot n).

@@ -7,6 +7,7 @@ use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
 use crate::health::target::ProbeTarget;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
+use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// The addresses that some clients get by failing open, or from a pool that accepts no slot.
@@ -31,8 +32,13 @@ impl LastResortMembers {
         if snapshot.recovering.is_empty() && map.candidates.iter().all(is_open) {
             return;
         }
-        for list in map.policy_map.lists.iter().zip(0..) {
-            let Some(ClusterChoice { cluster, reason }) = assign_slot(service, list, 0).1 else { continue };
+        let is_divided = map.candidates.iter().any(|id| snapshot.pool(*id, route).is_rejecting_clients());
+        let slot_count = if is_divided { SLOTS } else { 1 };
+        let lists = map.policy_map.lists.iter().zip(0u32..);
+        for (list, slot) in lists.flat_map(|list| (0..slot_count).map(move |slot| (list, slot))) {
+            let Some(ClusterChoice { cluster, reason }) = assign_slot(service, list, slot).1 else {
+                continue;
+            };
             let pool = snapshot.pool(cluster, route);
             let selected = service.member_mask(cluster);
             let served = match &pool.health {

@@ -13,6 +13,7 @@ use crate::dns::wire::name::Name;
 use crate::health::check::leaf_checks;
 use crate::health::scheduler::IsolationLevel;
 use crate::health::verdict::Verdict;
+use crate::steering::admission::STEP_INTERVAL;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -74,6 +75,12 @@ impl Publisher {
             let checks =
                 leaf_checks(&plan.checks, check).into_iter().map(|id| &plan.checks[usize::from(id.0)]);
             longest = checks.map(|check| check.interval + check.timeout).fold(longest, Duration::max);
+        }
+        // Overloaded clusters share the clients meanwhile, and recover only after those have moved.
+        let pools =
+            group.candidates.iter().map(|id| &self.pools[usize::from(id.0)].pools[usize::from(group.kind)]);
+        if pools.filter(|pool| pool.is_rejecting_clients()).count() > 1 {
+            longest = longest.max(STEP_INTERVAL);
         }
         Some(first? + longest.min(RECOVERY_WAIT_MAX))
     }

@@ -81,7 +81,9 @@ impl Snapshot {
         let (list, first) = self.current_ranking(route, mapping);
         match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
             Some(choice) if self.recovering.is_empty() => Ok(choice),
-            choice => self.choose_during_outage(pool, route, nodes, mapping.list, list, choice),
+            choice => {
+                self.choose_during_outage(pool, route, nodes, (mapping.list, mapping.slot), list, choice)
+            }
         }
     }
 
@@ -94,11 +96,11 @@ impl Snapshot {
         pool: impl Fn(&ServiceRoute, ClusterId) -> PoolAvailability,
         route: &ServiceRoute,
         nodes: Option<&NodeSet>,
-        ranked: &RankedList,
+        (ranked, slot): (&RankedList, u8),
         list: &[ClusterId],
         normal_choice: Option<ClusterChoice>,
     ) -> Result<ClusterChoice, NoClusterReason> {
-        let outage = OutageContext { snapshot: self, route, nodes, ranked, list, pool };
+        let outage = OutageContext { snapshot: self, route, nodes, ranked, list, slot, pool };
         match normal_choice {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
             None if route.answer == RouteAnswer::Alias => outage.choose_for_alias(),
@@ -129,8 +131,16 @@ impl Snapshot {
         let (list, first) = self.current_ranking(route, mapping);
         match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
             Some(choice) => Ok(choice),
-            None => OutageContext { snapshot: self, route, nodes: None, ranked: mapping.list, list, pool }
-                .choose_for_addresses(),
+            None => OutageContext {
+                snapshot: self,
+                route,
+                nodes: None,
+                ranked: mapping.list,
+                list,
+                slot: mapping.slot,
+                pool,
+            }
+            .choose_for_addresses(),
         }
     }
 

@@ -145,6 +145,11 @@ impl PoolSnapshot {
         }
     }
 
+    /// Returns whether the pool has a client limit and fails with server errors, or did until just now.
+    pub(crate) fn is_rejecting_clients(&self) -> bool {
+        self.pool.is_limited && self.failures.server_errors != 0
+    }
+
     /// Returns, for each node, the maximum of `member_value` over its addresses. `member_value` takes an
     /// index among the cluster's addresses in `family`.
     pub(crate) fn slots_per_node(

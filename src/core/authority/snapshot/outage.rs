@@ -18,6 +18,7 @@ use crate::steering::client_classes::{AllowedClusters, RankedList};
 use crate::steering::fail_open::SharedResponses;
 use crate::steering::rules::RuleOrder;
 use crate::steering::service::AllDownAction;
+use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// One client's view of a service during an outage.
@@ -31,6 +32,7 @@ pub(super) struct OutageContext<'s, P> {
     pub(super) ranked: &'s RankedList,
     /// The clusters of that list in their current order.
     pub(super) list: &'s [ClusterId],
+    pub(super) slot: u8,
     /// Returns the pool of a cluster on either route of the service.
     pub(super) pool: P,
 }
@@ -109,7 +111,19 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         };
         let shared = SharedResponses::from_pools(self.list.iter().copied().map(failures));
         let is_preferred = |id| shared.preferred_members(failures(id)) != 0;
-        apply_all_down(self.list, all_down, |id| (self.pool)(route, id), is_preferred)
+        let choice = apply_all_down(self.list, all_down, |id| (self.pool)(route, id), is_preferred)?;
+        let is_overloaded = |id: &ClusterId| {
+            snapshot.pool(*id, route).is_rejecting_clients()
+                && is_preferred(*id)
+                && (self.pool)(route, *id).status != PoolStatus::Drained
+        };
+        if choice.reason != ChoiceReason::ServeAll || !is_overloaded(&choice.cluster) {
+            return Some(choice);
+        }
+        // Clusters that overload each other in turn recover together only if they share the clients.
+        let mut overloaded = self.list.iter().copied().filter(is_overloaded);
+        let index = overloaded.clone().count() * usize::from(self.slot % SLOTS) / usize::from(SLOTS);
+        overloaded.nth(index).map(|cluster| ClusterChoice { cluster, ..choice })
     }
 
     fn other_family_route(&self) -> Option<&ServiceRoute> {

@@ -257,6 +257,7 @@ fn describe_unavailability(state: ClusterState, slot: u8, chosen: ChoiceReason) 
     Some(match state.pool.status {
         PoolStatus::Withdrawn => "out of rotation",
         PoolStatus::Drained => "drained, or unreachable from the client's region",
+        _ if chosen == ChoiceReason::ServeAll && state.pool.is_limited => "limited after repeated failures",
         PoolStatus::Down if chosen == ChoiceReason::ServeAll => {
             "down, and its failures suggest a fault of its own"
         }

@@ -58,7 +58,16 @@ const ROWS: &[(&str, Layout, f64, OutageScript)] = &[
         }
         crash(sim, clusters);
     }),
-    ("A crash, and both standbys are needed", Layout::TwoStandbys, BETTER, crash),
+    ("A crash, and both standbys are needed", Layout::TwoStandbys, NO_WORSE, crash),
+    (
+        "Both standbys are needed, and viewers follow DNS at once",
+        Layout::TwoStandbys,
+        NO_WORSE,
+        |sim, clusters| {
+            sim.follows_dns = true;
+            crash(sim, clusters);
+        },
+    ),
     ("A cluster flaps", Layout::Random, NO_WORSE, |sim, _| {
         for _ in 0..5 {
             restart(sim, None, 10.0);

@@ -68,6 +68,8 @@ pub(super) struct OverloadSimulation {
     pub(super) nodes: Vec<Node>,
     /// Whether viewers query the backup name while no node of their nearest cluster works.
     pub(super) uses_backup_name: bool,
+    /// Whether viewers move as soon as their cached answer changes.
+    pub(super) follows_dns: bool,
     /// Whether nodes report their load once a second.
     pub(super) reports_load: bool,
     pub(super) outcome: Outcome,
@@ -152,6 +154,7 @@ impl OverloadSimulation {
             frozen_shares: vec![0.0; nodes.len()],
             nodes,
             uses_backup_name: false,
+            follows_dns: false,
             reports_load: false,
             outcome: Outcome::default(),
             tick: 0,
@@ -288,23 +291,31 @@ impl OverloadSimulation {
             }
             let expires_at = self.tick + (ttl_secs as usize * TICKS_PER_SEC).max(1);
             self.expiring[expires_at % EXPIRY_TICKS].push(index);
+            if self.follows_dns {
+                self.reconnect(index);
+            }
         }
     }
 
     fn reconnect_viewers(&mut self) {
         let due = std::mem::take(&mut self.retrying[self.tick % RETRY_TICKS]);
         for &index in &due {
-            let viewer = &mut self.viewers[index];
+            let viewer = &self.viewers[index];
             if viewer.phase == self.tick % RECONNECT_TICKS
                 || viewer.node.is_none_or(|node| self.frozen_shares[node] > 0.0)
             {
-                // A crashed node refuses the connection, and the viewer tries the next address.
-                self.rng.shuffle(&mut viewer.cached);
-                let node = viewer.cached.iter().copied().find(|node| self.nodes[*node].is_running);
-                self.connect(index, node);
+                self.reconnect(index);
             }
         }
         self.retrying[self.tick % RETRY_TICKS] = due;
+    }
+
+    fn reconnect(&mut self, index: usize) {
+        let viewer = &mut self.viewers[index];
+        // A crashed node refuses the connection, and the viewer tries the next address.
+        self.rng.shuffle(&mut viewer.cached);
+        let node = viewer.cached.iter().copied().find(|node| self.nodes[*node].is_running);
+        self.connect(index, node);
     }
 
     fn connect(&mut self, viewer: usize, node: Option<usize>) {
