@@ -1,7 +1,7 @@
 //! Checks that a node delivers the segments in its HLS playlist.
 #![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::playlist::{MediaPlaylist, expand_variables, initialization_uri, playable_segments};
 use super::session::{FetchOutcome, HlsResponse, HlsSession};
@@ -16,6 +16,10 @@ use steerdns_core::health::http_resource::HlsCheck;
 const FIRST_BYTES: usize = 1024;
 /// Players start this far from the end of a playlist (RFC 8216 §6.3.3), so older segments are not requested.
 const LIVE_EDGE_SEGMENTS: u64 = 3;
+/// More than the probes that overlap with one request.
+const MAX_DELIVERIES: usize = 8;
+/// A cache releases its waiting requests within this time. In nginx, each polls the lock every 500 ms.
+const CACHE_RELEASE_TIME: Duration = Duration::from_millis(750);
 const OTHER_HOST_WARNING: &str = "the HLS segments are on another host, so they are not checked";
 const VARIABLE_WARNING: &str =
     "the HLS segments are not checked, because a variable in their URIs cannot be resolved";
@@ -27,12 +31,17 @@ pub(crate) struct SegmentCursor {
     /// inherits that time, or else segments much shorter than the target duration would never be overdue.
     current: Option<(u64, Instant)>,
     is_delivered: bool,
-    /// The sequence number of the last delivered segment, and when it first arrived.
-    last_delivery: Option<(u64, Instant)>,
-    /// Since when requests for a delivered segment have timed out without a success.
-    stalled_since: Option<Instant>,
+    /// The latest successful requests, oldest first.
+    deliveries: Vec<SegmentDelivery>,
     /// Whether the node has delivered a segment since its last failed probe.
     pub(super) is_working: bool,
+}
+
+#[derive(Debug)]
+struct SegmentDelivery {
+    sequence: u64,
+    started: Instant,
+    ended: Instant,
 }
 
 enum SegmentOutcome {
@@ -72,21 +81,20 @@ pub(super) async fn check_segments(
     if cursor.current.is_some_and(|(_, since)| since == first_requested) {
         cursor.is_delivered = result.is_ok();
     }
-    let delivery = cursor.last_delivery.filter(|(delivered, _)| *delivered == sequence);
-    if result.is_ok() && delivery.is_none() {
-        cursor.last_delivery = Some((sequence, Instant::now()));
+    if result.is_ok() {
+        if cursor.deliveries.len() == MAX_DELIVERIES {
+            cursor.deliveries.remove(0);
+        }
+        cursor.deliveries.push(SegmentDelivery { sequence, started, ended: Instant::now() });
     }
-    // A cache makes requests wait while it fetches a new segment, which players do not need yet. It may release them
-    // one by one, so a delivery just before the timeout does not show that this request hung.
-    let was_available = delivery.is_some_and(|(_, at)| at < started + started.elapsed() / 2);
-    let has_timed_out = result.is_err() && probe.deadline.remaining().is_zero();
-    // A purged cache fetches the segment again, so only the first of several timeouts in a row counts as a hang.
-    let has_hung = has_timed_out && was_available && cursor.stalled_since.is_none();
-    if has_hung || result.is_ok() {
-        cursor.stalled_since = has_hung.then_some(started);
-    }
-    let waiting_since = cursor.stalled_since.unwrap_or(first_requested);
-    let may_be_filling = has_timed_out && !has_hung && waiting_since.elapsed() < media.target_duration;
+    // A cache makes requests wait while it fetches a new segment, which players do not need yet. It streams the segment
+    // to the first request, so only the success of a later one shows that this request hung.
+    let was_overtaken = cursor.deliveries.iter().any(|other| {
+        other.sequence == sequence && other.started > started && other.ended.elapsed() > CACHE_RELEASE_TIME
+    });
+    let may_be_filling = probe.deadline.remaining().is_zero()
+        && first_requested.elapsed() < media.target_duration
+        && !was_overtaken;
     match result {
         Ok(SegmentOutcome::Delivered(..)) => Ok(warning),
         Ok(SegmentOutcome::Skipped(reason)) => Ok(Some(reason)),
