@@ -28,7 +28,7 @@ MATRIX: dict[Server, tuple[list[Scenario], list[Client]]] = {
     Server.STEERDNS: (list(Scenario), list(Client)),
     Server.STEERDNS_SPREAD: (CLUSTER_FAULTS, UNSTEERED_CLIENTS),
     Server.GDNSD: (CLUSTER_FAULTS, FFMPEG_CLIENTS),
-    Server.GDNSD_TUNED: (CLUSTER_FAULTS, FFMPEG_CLIENTS),
+    Server.GDNSD_TUNED: ([*CLUSTER_FAULTS, Scenario.LOSS], FFMPEG_CLIENTS),
     Server.GDNSD_AGGRESSIVE: ([*CLUSTER_FAULTS, Scenario.LOSS], FFMPEG_CLIENTS),
 }
 # One fault for the output of `steerdns init`, and one for the reference configuration.
