@@ -26,6 +26,7 @@ pub(crate) struct PoolFailures {
 pub(crate) struct SharedResponses {
     server_errors: bool,
     other_responses: bool,
+    last_failed_at: Option<Instant>,
 }
 
 impl PoolFailures {
@@ -67,7 +68,12 @@ impl SharedResponses {
         SharedResponses {
             server_errors: 2 * latest_errors > latest,
             other_responses: 3 * latest_others >= latest.max(1) || 2 * others >= failed,
+            last_failed_at,
         }
+    }
+
+    pub(crate) fn has_latest_failure(self, pool: PoolFailures) -> bool {
+        pool.latest != 0 && pool.last_failed_at.map(|at| at + LATEST_FAILURE_WINDOW) >= self.last_failed_at
     }
 
     pub(crate) fn preferred_members(self, pool: PoolFailures) -> u128 {

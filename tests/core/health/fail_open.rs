@@ -104,6 +104,14 @@ fn server_error_of_a_minority_attracts_no_clients() {
 }
 
 #[test]
+fn crashed_nodes_do_not_outvote_a_shared_server_error() {
+    let mut sim = start_server();
+    fail(&mut sim, "fra", "500", 3);
+    sim.select_targets("sin", None).iter().for_each(|target| sim.bring_down(target));
+    assert_eq!(answer(&sim), FRANKFURT);
+}
+
+#[test]
 fn single_results_change_nothing() {
     for (usual, rare, expected) in
         [("playlist", "connect", &SINGAPORE[..]), ("connect", "playlist", &FRANKFURT)]

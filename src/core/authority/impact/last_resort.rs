@@ -32,7 +32,7 @@ impl LastResortMembers {
         if snapshot.recovering.is_empty() && map.candidates.iter().all(is_open) {
             return;
         }
-        let is_divided = map.candidates.iter().any(|id| snapshot.pool(*id, route).is_rejecting_clients());
+        let is_divided = map.candidates.iter().any(|id| snapshot.pool(*id, route).is_overloaded());
         let slot_count = if is_divided { SLOTS } else { 1 };
         let lists = map.policy_map.lists.iter().zip(0u32..);
         for (list, slot) in lists.flat_map(|list| (0..slot_count).map(move |slot| (list, slot))) {

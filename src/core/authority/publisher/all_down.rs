@@ -79,7 +79,7 @@ impl Publisher {
         // Overloaded clusters share the clients meanwhile, and recover only after those have moved.
         let pools =
             group.candidates.iter().map(|id| &self.pools[usize::from(id.0)].pools[usize::from(group.kind)]);
-        if pools.filter(|pool| pool.is_rejecting_clients()).count() > 1 {
+        if pools.filter(|pool| pool.is_overloaded()).count() > 1 {
             longest = longest.max(STEP_INTERVAL);
         }
         Some(first? + longest.min(RECOVERY_WAIT_MAX))

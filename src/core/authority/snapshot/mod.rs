@@ -145,9 +145,9 @@ impl PoolSnapshot {
         }
     }
 
-    /// Returns whether the pool has a client limit and fails with server errors, or did until just now.
-    pub(crate) fn is_rejecting_clients(&self) -> bool {
-        self.pool.is_limited && self.failures.server_errors != 0
+    /// Returns whether the pool has a client limit and fails with timeouts or server errors, or did until just now.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.pool.is_limited && self.failures.latest & !self.failures.other_responses != 0
     }
 
     /// Returns, for each node, the maximum of `member_value` over its addresses. `member_value` takes an

@@ -112,18 +112,27 @@ impl<P: Fn(&ServiceRoute, ClusterId) -> PoolAvailability> OutageContext<'_, P> {
         let shared = SharedResponses::from_pools(self.list.iter().copied().map(failures));
         let is_preferred = |id| shared.preferred_members(failures(id)) != 0;
         let choice = apply_all_down(self.list, all_down, |id| (self.pool)(route, id), is_preferred)?;
-        let is_overloaded = |id: &ClusterId| {
-            snapshot.pool(*id, route).is_rejecting_clients()
-                && is_preferred(*id)
-                && (self.pool)(route, *id).status != PoolStatus::Drained
-        };
-        if choice.reason != ChoiceReason::ServeAll || !is_overloaded(&choice.cluster) {
+        if choice.reason != ChoiceReason::ServeAll {
             return Some(choice);
         }
         // Clusters that overload each other in turn recover together only if they share the clients.
-        let mut overloaded = self.list.iter().copied().filter(is_overloaded);
-        let index = overloaded.clone().count() * usize::from(self.slot % SLOTS) / usize::from(SLOTS);
-        overloaded.nth(index).map(|cluster| ClusterChoice { cluster, ..choice })
+        let is_overloaded =
+            |id: &ClusterId| snapshot.pool(*id, route).is_overloaded() && failures(*id).failed != 0;
+        let has_preferred = self.list.iter().copied().any(is_preferred);
+        let candidates = self.list.iter().copied().filter(|id| match (self.pool)(route, *id).status {
+            PoolStatus::Withdrawn | PoolStatus::Drained => false,
+            PoolStatus::Up => true,
+            _ if has_preferred => is_preferred(*id),
+            _ => is_overloaded(id) || shared.has_latest_failure(failures(*id)),
+        });
+        if !candidates.clone().next().is_some_and(|id| is_overloaded(&id)) {
+            return Some(choice);
+        }
+        let mut overloaded = candidates.filter(is_overloaded);
+        let count = overloaded.clone().count();
+        let cluster =
+            overloaded.nth(count * usize::from(self.slot % SLOTS) / usize::from(SLOTS)).filter(|_| count > 1);
+        Some(cluster.map_or(choice, |cluster| ClusterChoice { cluster, ..choice }))
     }
 
     fn other_family_route(&self) -> Option<&ServiceRoute> {
