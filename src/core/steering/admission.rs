@@ -119,7 +119,6 @@ struct ClientLimit {
     slots: u8,
     /// When the pool was first in rotation with a limit.
     since: Option<Instant>,
-    lowered_at: Instant,
     /// When `slots` last rose or fell.
     changed_at: Instant,
     next_step_at: Instant,
@@ -226,8 +225,7 @@ impl PoolAdmission {
                 if !has_changed_recently {
                     (self.limit, self.flaps) = (None, 0);
                 }
-                // A return without slow start follows a fault of this server's network, so it is not a flap.
-                self.changed_at = (pool.slots < SLOTS).then_some(now);
+                self.changed_at = Some(now);
             }
         }
     }
@@ -285,16 +283,13 @@ impl PoolAdmission {
         let Some(limit) = self.limit.as_mut().filter(|limit| now >= limit.next_step_at) else { return };
         let deadline = limit.changed_at + hold_down.max;
         let is_full = is_within(limit.slow_at, STEP_INTERVAL, now);
-        // Slow start has not reached the limit.
-        let is_untested = self.slots < limit.slots;
-        if (is_full || is_untested) && !is_settled && now < deadline {
+        if is_full && !is_settled && now < deadline {
             limit.next_step_at = deadline.min(now + STEP_INTERVAL);
             return;
         }
         let is_cautious = self.is_failover_active || limit.slow_at.is_some() && !is_settled;
         limit.slots += if is_cautious { limit.slots / 4 } else { limit.slots }.max(MIN_STEP);
-        let has_failed_recently = self.flaps > 0 && now < limit.lowered_at + hold_down.max;
-        let wait = match self.is_failover_active && has_failed_recently {
+        let wait = match self.is_failover_active && self.flaps > 0 {
             true => hold_down.duration_after_flaps(self.flaps.into()).max(STEP_INTERVAL),
             false => STEP_INTERVAL,
         };
@@ -307,14 +302,7 @@ impl PoolAdmission {
 
 impl ClientLimit {
     fn new(slots: u8, hold: Duration, now: Instant) -> ClientLimit {
-        ClientLimit {
-            slots,
-            since: None,
-            lowered_at: now,
-            changed_at: now,
-            next_step_at: now + hold,
-            slow_at: None,
-        }
+        ClientLimit { slots, since: None, changed_at: now, next_step_at: now + hold, slow_at: None }
     }
 }
 

@@ -194,6 +194,20 @@ fn limited_cluster_gets_every_client_if_no_other_is_up() {
 }
 
 #[test]
+fn limit_ends_during_a_long_outage() {
+    let mut sim = limited_server(&init_files(&REFERENCE));
+    set_up(&mut sim, "jkt", false);
+    for _ in 0..3 {
+        sim.advance(Duration::from_secs(201));
+        set_up(&mut sim, "bom", true);
+        set_up(&mut sim, "sin", false);
+        set_up(&mut sim, "jkt", false);
+    }
+    restart_jakarta(&mut sim);
+    assert_eq!(jakarta_slots(&sim.snapshot), 62);
+}
+
+#[test]
 fn up_override_lifts_the_limit() {
     let mut sim = limited_server(&init_files(&REFERENCE));
     sim.apply_override("hold-up", "jkt", None).unwrap();
