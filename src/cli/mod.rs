@@ -176,7 +176,8 @@ const PACKAGED_CONFIG_DIR: &str = "/etc/steerdns";
 /// Returns `./steerdns.toml`, or `/etc/steerdns/steerdns.toml` if the local file does not exist and
 /// `/etc/steerdns` does.
 fn default_config_path() -> PathBuf {
-    let (local, packaged) = (PathBuf::from("steerdns.toml"), Path::new(PACKAGED_CONFIG_DIR));
+    let local = PathBuf::from("steerdns.toml");
+    let packaged = Path::new(PACKAGED_CONFIG_DIR);
     if !local.exists() && packaged.is_dir() { packaged.join(local) } else { local }
 }
 

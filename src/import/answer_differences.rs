@@ -50,7 +50,8 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
         [only] => only.clone(),
         several => format!("the nearest of {}", join_with_and(several)),
     };
-    let (owner, clients) = (&service.owner, join_with_and(&unanswered));
+    let owner = &service.owner;
+    let clients = join_with_and(&unanswered);
     let message = match service.has_omitted_fallback {
         true => format!("no answer of `{owner}` is imported for clients {clients}"),
         false => format!("in the source configuration, `{owner}` returns no addresses to clients {clients}"),

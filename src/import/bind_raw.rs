@@ -79,8 +79,11 @@ fn parse_records(mut reader: BindByteReader<'_>) -> Option<Vec<Record>> {
     while !reader.0.is_empty() {
         let len = (reader.read_u32()? as usize).checked_sub(4)?;
         let mut rrset = BindByteReader(reader.read_bytes(len)?);
-        let (_class, rtype, _covered) = (rrset.read_u16()?, rrset.read_u16()?, rrset.read_u16()?);
-        let (ttl_secs, count) = (rrset.read_u32()?, rrset.read_u32()?);
+        let _class = rrset.read_u16()?;
+        let rtype = rrset.read_u16()?;
+        let _covered = rrset.read_u16()?;
+        let ttl_secs = rrset.read_u32()?;
+        let count = rrset.read_u32()?;
         let owner = Name::from_wire(rrset.read_length_prefixed()?)?;
         for _ in 0..count {
             records.push(Record {

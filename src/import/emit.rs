@@ -136,7 +136,8 @@ fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
 }
 
 fn render_timing(check: &HealthCheck) -> String {
-    let (interval, timeout) = (format_duration(check.interval), format_duration(check.timeout));
+    let interval = format_duration(check.interval);
+    let timeout = format_duration(check.timeout);
     format!(
         "interval = \"{interval}\"\ntimeout = \"{timeout}\"\nfall = {}\nrise = {}\n",
         check.fall, check.rise
@@ -354,7 +355,8 @@ pub(super) fn format_relative_name(owner: &Name, origin: &Name) -> String {
     if owner == origin {
         return "@".into();
     }
-    let (owner, origin) = (owner.to_string(), origin.to_string());
+    let owner = owner.to_string();
+    let origin = origin.to_string();
     let relative = owner.strip_suffix(&origin).and_then(|prefix| prefix.strip_suffix('.'));
     relative.map(str::to_owned).unwrap_or(owner)
 }

@@ -130,7 +130,8 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
         parts.push((service.sites.len()..).zip(weights).collect());
         service.sites.extend(sites);
     }
-    let (mut has_lost_weights, mut has_raised_shares) = (false, false);
+    let mut has_lost_weights = false;
+    let mut has_raised_shares = false;
     for rule in &mut service.rules {
         for group in std::mem::take(&mut rule.tiers) {
             let tier_parts: Vec<&[(usize, u32)]> =
@@ -198,7 +199,8 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
         let name = std::iter::once(&node.name).chain(is_only_node.then_some(&site.name)).find(has_letters);
         let name = name.cloned().unwrap_or_else(|| provider_name(&target.name));
         let probes = target.probes.clone().unwrap_or_else(|| site.probes.clone());
-        let (location, weight) = (site.location, node.weight);
+        let location = site.location;
+        let weight = node.weight;
         parts.push((
             ImportedSite { name, location, probes, nodes: vec![node], ..ImportedSite::default() },
             weight,

@@ -223,7 +223,8 @@ mod tests {
     /// Parses the YAML `text`, lets `read` consume parts of it, and returns the warnings about the rest.
     fn leftover_messages(text: &str, read: impl Fn(&SourceValue)) -> Vec<String> {
         let source = Arc::new(SourceFile { path: "a.yaml".into(), text: text.into() });
-        let (root, ledger) = (parse_first_document(&source).unwrap(), ImportLedger::default());
+        let root = parse_first_document(&source).unwrap();
+        let ledger = ImportLedger::default();
         ledger.track(&root, &RULES);
         read(&root);
         ledger.close().warnings().into_iter().map(|warning| warning.message).collect()

@@ -136,7 +136,8 @@ pub fn import_config(
     options: &ImportOptions,
 ) -> Result<ImportOutput, Vec<Diagnostic>> {
     let ImportOptions { current_dir, default_check_port: port, .. } = options;
-    let (loader, view) = (ImportFileLoader::new(fs, options.root.clone()), options.view.as_deref());
+    let loader = ImportFileLoader::new(fs, options.root.clone());
+    let view = options.view.as_deref();
     let mut diagnostics = Vec::new();
     let mut import_each =
         |read: &dyn Fn(&Path, &ImportFileLoader<'_>, &mut Vec<Diagnostic>) -> ImportModel| {
@@ -207,7 +208,8 @@ pub fn import_config(
         output_files
             .push((PathBuf::from("zones/clusters.toml"), emit::render_clusters_toml(&config, &banner)));
     }
-    let (mut written_zones, mut written_services) = (Vec::new(), HashSet::<&Name>::new());
+    let mut written_zones = Vec::new();
+    let mut written_services = HashSet::<&Name>::new();
     for (zone, services) in &config.zones {
         let text = match zonefile::render_zone_file(zone, &banner) {
             Ok(text) => text,

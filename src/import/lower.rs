@@ -297,7 +297,8 @@ impl OutputConfig {
 
 /// Clamps the TTL. Warns if that changes it, or if the service lost rules because it had too many.
 fn apply_service_limits(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
-    let (owner, span) = (&service.owner, &service.span);
+    let owner = &service.owner;
+    let span = &service.span;
     if service.sites.iter().any(|site| site.has_dropped_rules) {
         let message = format!("`{owner}` has more than {MAX_RULES} routing rules");
         let hint = format!(

@@ -29,7 +29,8 @@ impl SiteRouting {
     /// Sends every client to the nearest site. Each routing must have a single rule for all clients. Fallback
     /// sites are used only when all primary sites are down.
     pub(super) fn from_nearest(routings: Vec<SiteRouting>) -> SiteRouting {
-        let (mut merged, mut groups) = (SiteRouting::default(), Vec::<Vec<usize>>::new());
+        let mut merged = SiteRouting::default();
+        let mut groups = Vec::<Vec<usize>>::new();
         for routing in routings {
             for (tier, group) in
                 merged.absorb_sites(routing).into_iter().take(1).flat_map(|rule| rule.tiers).enumerate()

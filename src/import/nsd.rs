@@ -55,8 +55,9 @@ pub(super) fn import_file(
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportModel {
-    let (mut clauses, mut model, mut settings) =
-        (Vec::new(), ImportModel::default(), UnsupportedSettings::default());
+    let mut clauses = Vec::new();
+    let mut model = ImportModel::default();
+    let mut settings = UnsupportedSettings::default();
     if let Err(diagnostic) = load_with_includes(config, loader, &mut clauses, 0, diagnostics) {
         diagnostics.push(diagnostic);
         return model;
@@ -247,7 +248,8 @@ fn load_with_includes(
 /// Warns about each imported setting whose value is followed by a word that does not start another setting.
 fn warn_extra_values(tokens: &[&str], span: &SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
     for words in tokens.windows(3) {
-        let (key, extra) = (words[0], words[2]);
+        let key = words[0];
+        let extra = words[2];
         if SINGLE_VALUE_KEYS.contains(&key) && !extra.ends_with(':') {
             let key = key.trim_end_matches(':');
             let message = format!("unexpected `{}` after the value of `{key}`", format_value(extra));

@@ -60,7 +60,8 @@ fn format_svcb_value(key: u16, value: &[u8]) -> Option<String> {
     let items: Option<Vec<String>> = match SVCB_KEYS.get(usize::from(key)).copied() {
         Some("mandatory") => value.chunks(2).map(|key| Some(format_svcb_key(split_u16(key)?.0))).collect(),
         Some("alpn") => {
-            let (mut protocols, mut rest) = (Vec::new(), value);
+            let mut protocols = Vec::new();
+            let mut rest = value;
             while let Some((len, tail)) = rest.split_first() {
                 let (protocol, tail) = tail.split_at_checked(usize::from(*len))?;
                 protocols.push(String::from_utf8_lossy(protocol).into_owned());
@@ -88,8 +89,8 @@ fn format_location(rdata: &[u8]) -> Option<String> {
     let number = |offset: usize| Some(u32::from_be_bytes(*rdata.get(offset..)?.first_chunk::<4>()?));
     // An angle is in thousandths of an arc second, offset by 2^31.
     let angle = |value: u32, positive: char, negative: char| {
-        let (millis, hemisphere) =
-            (value.abs_diff(1 << 31), if value >= 1 << 31 { positive } else { negative });
+        let millis = value.abs_diff(1 << 31);
+        let hemisphere = if value >= 1 << 31 { positive } else { negative };
         let seconds = f64::from(millis % 60_000) / 1000.0;
         format!("{} {} {seconds} {hemisphere}", millis / 3_600_000, millis / 60_000 % 60)
     };

@@ -104,7 +104,8 @@ impl ImportedZoneBuilder {
     /// If the source leaves the SOA or NS records to its provider, adds a placeholder SOA and, with a
     /// warning, a placeholder nameserver. Returns `None` if the zone has no valid SOA.
     pub(super) fn build(mut self, diagnostics: &mut Vec<Diagnostic>) -> Option<ImportedZone> {
-        let (origin, span) = (self.origin.clone(), self.span.clone());
+        let origin = self.origin.clone();
+        let span = self.span.clone();
         let subdomain = |label: &[u8]| origin.prepend_label(label).unwrap_or_else(|| origin.clone());
         // A nameserver's name must not be steered, because it could then be a CNAME.
         let is_steered = |label: &str| {

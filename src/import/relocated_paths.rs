@@ -105,8 +105,8 @@ impl PathRelocator {
     pub(super) fn record_read(&mut self, path: &Path, found: &Path) {
         let should_report = path != found || self.may_be_foreign(path) && !self.is_installed();
         if should_report && self.root.is_none() {
-            let (configured, actual) =
-                (parent_directory(path).to_owned(), parent_directory(found).to_owned());
+            let configured = parent_directory(path).to_owned();
+            let actual = parent_directory(found).to_owned();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             self.files_read.entry((configured, actual)).or_default().insert(name);
         }
@@ -122,8 +122,10 @@ impl PathRelocator {
     /// the configuration may be a copy.
     pub(super) fn diagnostics(&self) -> impl Iterator<Item = Diagnostic> {
         self.files_read.iter().map(|((configured, actual), names)| {
-            let (names, is_moved) = (format_truncated_list(names.iter()), configured != actual);
-            let (configured, actual) = (configured.display(), actual.display());
+            let names = format_truncated_list(names.iter());
+            let is_moved = configured != actual;
+            let configured = configured.display();
+            let actual = actual.display();
             match is_moved {
                 true => global_warning(format!(
                     "using {names} from `{actual}` instead of the configured directory \

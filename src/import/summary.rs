@@ -72,10 +72,12 @@ impl ImportSummary {
         let service_spans: HashSet<_> =
             services.iter().flat_map(|service| &service.spans).map(span_key).collect();
         let mut inexact_spans: HashSet<_> = balance.incomplete_spans.iter().map(span_key).collect();
-        let (mut inexact_names, mut seen) = (HashSet::<&Name>::new(), HashSet::new());
+        let mut inexact_names = HashSet::<&Name>::new();
+        let mut seen = HashSet::new();
         let mut placeholder_count = 0;
         for diagnostic in diagnostics {
-            let (effect, span) = (&diagnostic.import_effect, diagnostic.span.as_ref().map(span_key));
+            let effect = &diagnostic.import_effect;
+            let span = diagnostic.span.as_ref().map(span_key);
             if effect.outcome == ImportOutcome::Advice {
                 continue;
             }
@@ -117,8 +119,8 @@ impl ImportSummary {
 
 impl fmt::Display for ImportSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (records, services) =
-            (format_count(self.exact_records, "record"), format_count(self.exact_services, "service"));
+        let records = format_count(self.exact_records, "record");
+        let services = format_count(self.exact_services, "service");
         writeln!(f, "imported exactly: {records} and {services}")?;
         let names = &self.approximated_names;
         let listed_names =

@@ -47,7 +47,8 @@ pub(super) fn parse_zone(
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(ImportedZone, Vec<VendorRecord>)> {
-    let (mut zone_diagnostics, mut syntax_diagnostics) = (Vec::new(), Vec::new());
+    let mut zone_diagnostics = Vec::new();
+    let mut syntax_diagnostics = Vec::new();
     let NormalizedZoneFile { source, mut includes } =
         normalize_zone_file(source, origin, origin, dialect.syntax, &mut syntax_diagnostics);
     let mut include = |include_path: &str, parent: &str| {
@@ -185,7 +186,8 @@ pub(super) fn remove_signing_records(zone: &mut ImportedZone, diagnostics: &mut 
     for index in (0..zone.records.len()).rev() {
         let record = &zone.records[index];
         if record.owner == zone.origin && SIGNING_TYPES.contains(&record.rtype) {
-            let (record_type, type_name) = (record.rtype, render::format_record(record).0);
+            let record_type = record.rtype;
+            let type_name = render::format_record(record).0;
             removed.insert(record_type, (type_name, remove_record(zone, index, CommentReason::Skipped)));
         }
     }

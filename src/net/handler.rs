@@ -200,7 +200,10 @@ pub(crate) fn write_servfail(query_header: [u8; HEADER_LEN], query: &mut [u8]) -
     let [id_high, id_low, flags, _, count_high, count_low, ..] = query_header;
     let question_end = wire_len(&query[HEADER_LEN..]).map(|name_len| HEADER_LEN + name_len + 4);
     let question_end = question_end.filter(|end| [count_high, count_low] == [0, 1] && *end <= query.len());
-    let (qr, opcode_and_rd, rcode, count) = (0x80, flags & 0b0111_1001, 2, u8::from(question_end.is_some()));
+    let qr = 0x80;
+    let opcode_and_rd = flags & 0b0111_1001;
+    let rcode = 2;
+    let count = u8::from(question_end.is_some());
     query[..HEADER_LEN].copy_from_slice(&[
         id_high,
         id_low,
@@ -224,8 +227,8 @@ mod tests {
 
     #[test]
     fn servfail_keeps_id_opcode_rd_and_a_readable_question() {
-        let (header, question) =
-            ([0xAB, 0xCD, 0b0010_1111, 0xFF, 0, 1, 0, 2, 0, 3, 0, 4], [1, b'a', 0, 0, 1, 0, 1]);
+        let header = [0xAB, 0xCD, 0b0010_1111, 0xFF, 0, 1, 0, 2, 0, 3, 0, 4];
+        let question = [1, b'a', 0, 0, 1, 0, 1];
         for (sent_len, count) in [(7, 1), (6, 0), (0, 0)] {
             let mut message = [&header, &question[..sent_len]].concat();
             let len = write_servfail(header, &mut message);

@@ -55,7 +55,8 @@ pub(crate) fn bind_with_retries(
     options: BindOptions,
 ) -> io::Result<BoundSockets> {
     let max_count = if cfg!(target_os = "linux") { usize::MAX } else { 1 };
-    let (udp_count, tcp_count) = (udp_count.min(max_count), tcp_count.min(max_count));
+    let udp_count = udp_count.min(max_count);
+    let tcp_count = tcp_count.min(max_count);
     let mut attempts_left =
         if address.port() == 0 && udp_count > 0 && tcp_count > 0 { MAX_BIND_ATTEMPTS } else { 1 };
     loop {

@@ -72,7 +72,8 @@ pub(crate) fn unwrap_datagram(
     }
     let (fixed, rest) = datagram.split_first_chunk::<V2_FIXED_LEN>()?;
     let payload = rest.get(..parse_v2_payload_len(fixed)?)?;
-    let (client, header_len) = (parse_v2_client(fixed, payload)?, V2_FIXED_LEN + payload.len());
+    let client = parse_v2_client(fixed, payload)?;
+    let header_len = V2_FIXED_LEN + payload.len();
     datagram.copy_within(header_len.., 0);
     Some((len - header_len, ExchangeEndpoints { peer: client.unwrap_or(endpoints.peer), ..endpoints }))
 }
@@ -222,7 +223,8 @@ mod tests {
     /// Passes `datagram` from `sender` to a server that trusts the load balancer 10.0.0.1. Returns the DNS
     /// query, its client and its transport, or `None` if the datagram is dropped.
     fn unwrap_from(sender: &str, datagram: &[u8]) -> Option<(Vec<u8>, String, Transport)> {
-        let (peer, local) = (sender.parse().unwrap(), "10.0.0.53:53".parse().unwrap());
+        let peer = sender.parse().unwrap();
+        let local = "10.0.0.53:53".parse().unwrap();
         let endpoints = ExchangeEndpoints { peer, local, transport: Transport::Udp };
         // A receive buffer has bytes of earlier datagrams after the current one.
         let mut buf = [datagram, &[0; 64]].concat();

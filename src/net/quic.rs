@@ -96,7 +96,8 @@ pub fn serve(
         let responder = Rc::new(RefCell::new(ThreadResponder::new(handler.clone(), worker)));
         let mut endpoints = Vec::new();
         for (socket, query_counters) in sockets {
-            let (local, runtime) = (socket.local_addr()?, Arc::new(TokioRuntime));
+            let local = socket.local_addr()?;
+            let runtime = Arc::new(TokioRuntime);
             let endpoint = Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, runtime)?;
             let state = Rc::new(QuicEndpointState {
                 responder: Rc::clone(&responder),
@@ -253,7 +254,8 @@ async fn serve_stream(
 /// Reads a QUIC stream to its end. Returns `None` if it is canceled or longer than a query may be. Copies
 /// each chunk, since holding it would retain the whole datagram that it arrived in.
 async fn read_stream_to_end(receive: &mut RecvStream) -> Option<Vec<u8>> {
-    let (mut bytes, mut chunk) = (Vec::new(), [0; 512]);
+    let mut bytes = Vec::new();
+    let mut chunk = [0; 512];
     while let Some(len) = receive.read(&mut chunk).await.ok()? {
         bytes.extend_from_slice(&chunk[..len]);
         if bytes.len() > MAX_FRAMED_QUERY_LEN {
@@ -272,7 +274,8 @@ fn extract_query(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 fn has_keepalive_option(bytes: &[u8]) -> bool {
-    let (mut name, mut query) = (QueryName::default(), Query::default());
+    let mut name = QueryName::default();
+    let mut query = Query::default();
     let mut buf = bytes.to_vec();
     buf.resize(bytes.len().max(BUFFER_LEN_MIN), 0);
     let read = parse_query_into(&buf, bytes.len(), &mut name, &mut query);

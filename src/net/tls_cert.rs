@@ -181,7 +181,8 @@ mod tests {
         };
         let CertifiedKey { cert, signing_key } =
             generate_simple_self_signed(["ns1.example.com".to_owned()]).unwrap();
-        let (certificate, key) = (cert.pem(), signing_key.serialize_pem());
+        let certificate = cert.pem();
+        let key = signing_key.serialize_pem();
         let message = load(b"<html>Sign in</html>", key.as_bytes()).unwrap_err();
         assert!(message.contains("certificate` is an HTML or XML page"), "{message}");
         let message = load(certificate.as_bytes(), &signing_key.serialize_der()).unwrap_err();

@@ -68,7 +68,8 @@ impl AuditLog {
             let excess = pending.len().saturating_sub(MAX_PENDING_ENTRIES);
             pending.drain(..excess);
         }
-        let (state_dir, pending) = (self.state_dir.clone(), Arc::clone(&self.pending));
+        let state_dir = self.state_dir.clone();
+        let pending = Arc::clone(&self.pending);
         if self.state_writer.write_blocking(AUDIT_FILE, move || pending.append_to_log(&state_dir)).is_ok() {
             return;
         }
@@ -199,7 +200,8 @@ mod tests {
         let stats = Arc::new(ServerStats::new(Instant::now()));
         let writer = Arc::new(StateWriter::start(&stats, |body| Some(spawn_named("test", body))));
         let audit_log = AuditLog::new(directory.path().to_owned(), Arc::clone(&writer), Arc::default());
-        let (actor, rejection) = (AuditActor::system("test"), Err("rejected".to_owned()));
+        let actor = AuditActor::system("test");
+        let rejection = Err("rejected".to_owned());
         let record = || audit_log.record_blocking("update", &actor, &Value::Null, &rejection);
         record();
         writer.shutdown();

@@ -164,7 +164,8 @@ impl RemovalGuard {
                 reduced_since: since,
                 requires_confirmation: must_hold,
             });
-            let (state_dir, baseline) = (config.state.clone(), Arc::clone(&self.baseline));
+            let state_dir = config.state.clone();
+            let baseline = Arc::clone(&self.baseline);
             let write = move || {
                 state::write_removal_baseline(&state_dir, &baseline).map_err(|error| error.to_string())
             };
@@ -218,7 +219,8 @@ pub(crate) fn read_stored_records(state_dir: &Path) -> DynamicZones {
 
 /// Errors are ignored here, because they are reported when the overrides are restored.
 fn read_stored_rotation(state_dir: &Path) -> RotationState {
-    let (now, mut overrides) = (Instant::now(), OverrideStore::default());
+    let now = Instant::now();
+    let mut overrides = OverrideStore::default();
     overrides.restore(state::read_overrides(state_dir, SystemTime::now(), now).0, now);
     overrides.advance_time(now, &mut Vec::new());
     RotationState::from_overrides(overrides.active_overrides().cloned().collect())

@@ -51,7 +51,8 @@ pub(crate) async fn record_series(context: ServerContext) {
         }
         // On its own thread, a large write delays neither samples nor the files that commands wait for.
         if saved_at.elapsed() >= SAVE_INTERVAL && saving.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (saver, permit) = (Arc::clone(&saver), Arc::clone(&state_writer.permit));
+            let saver = Arc::clone(&saver);
+            let permit = Arc::clone(&state_writer.permit);
             saving = Some(spawn_blocking(move || permit.run(|| saver.save_or_warn())));
             saved_at = Instant::now();
         }

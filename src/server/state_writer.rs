@@ -80,7 +80,8 @@ impl StateWriter {
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
     ) -> StateWriter {
         let queue = Arc::<WriteQueue>::default();
-        let (thread_queue, stats) = (Arc::clone(&queue), Arc::clone(stats));
+        let thread_queue = Arc::clone(&queue);
+        let stats = Arc::clone(stats);
         let thread = spawn(Box::new(move || run_writer(&thread_queue, &stats)));
         StateWriter { queue, thread: Mutex::new(thread), permit: Arc::default() }
     }

@@ -18,7 +18,8 @@ const MAX_LISTED_RECORDS: usize = 8;
 
 /// Returns the diagnostics, and a line for each queried address.
 pub(super) fn check_delegations(plan: &Plan) -> (Vec<Diagnostic>, String) {
-    let (mut diagnostics, mut lines) = (Vec::new(), String::new());
+    let mut diagnostics = Vec::new();
+    let mut lines = String::new();
     for (zone, index) in plan.served_zones.iter().zip(0..).filter(|(zone, _)| zone.origin != Name::root()) {
         let origin = &zone.origin;
         let services = plan.expected_service_answers(index);

@@ -240,8 +240,8 @@ impl DiffArgs {
         for killed in new_simulator.most_severe(new_failures) {
             let existed = old_failures.contains_key(&killed.to_string());
             let kill = std::slice::from_ref(&killed);
-            let (before, impact) =
-                (existed.then(|| old_simulator.compute_impact(kill)), new_simulator.compute_impact(kill));
+            let before = existed.then(|| old_simulator.compute_impact(kill));
+            let impact = new_simulator.compute_impact(kill);
             let before = before.as_ref();
             for overloaded in impact.overloaded_clusters() {
                 let old_load = before.and_then(|impact| {
@@ -317,7 +317,8 @@ impl ConfigVersion {
 
     /// Files that come from a git repository are read from the working copy `tree`.
     fn load(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<ConfigVersion, String> {
-        let (zones, queries) = (Cell::default(), Cell::default());
+        let zones = Cell::default();
+        let queries = Cell::default();
         let adjust = |validated: &mut ValidatedConfig| {
             let all = validated.expectations.iter().map(|raw| &raw.expectation);
             // An expectation with a different answer to the same query replaces the old one.
@@ -347,11 +348,13 @@ impl ConfigVersion {
             render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
         })?;
         let LoadedConfig { server, plan, locations, expectations: expected, .. } = loaded;
-        let (plan, locations) = (Arc::new(plan), locations.unwrap_or_else(LocationTable::new_empty));
+        let plan = Arc::new(plan);
+        let locations = locations.unwrap_or_else(LocationTable::new_empty);
         let simulation = SimulationBaseline::new(&plan, &[]);
         let failed_expectations =
             expected.failures.into_iter().map(|diagnostic| diagnostic.message).collect();
-        let (zones, queries) = (zones.into_inner(), queries.into_inner());
+        let zones = zones.into_inner();
+        let queries = queries.into_inner();
         Ok(ConfigVersion {
             plan,
             locations,

@@ -61,7 +61,8 @@ pub(crate) struct ExplainArgs {
 impl ExplainArgs {
     pub(crate) fn run(self) -> ExitCode {
         let is_json = self.json || self.format == OutputFormat::Json;
-        let (resolver, format) = (self.resolver.to_string(), if is_json { "json" } else { "text" });
+        let resolver = self.resolver.to_string();
+        let format = if is_json { "json" } else { "text" };
         let params =
             [("name", &*self.name), ("type", &self.qtype), ("resolver", &resolver), ("format", format)];
         let client = self.client.iter().map(|client| ("client", &**client));

@@ -42,7 +42,8 @@ impl StoredNodes {
 
     /// Returns lines that say which clusters with an inventory have a stored node list.
     pub(crate) fn describe(&self, plan: &Plan) -> Vec<String> {
-        let (mut stored, mut missing) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut missing = Vec::new();
         for cluster in plan.inventory.clusters.iter().filter(|cluster| cluster.discovery.is_some()) {
             match self.memberships.get(&*cluster.key) {
                 Some(nodes) => {

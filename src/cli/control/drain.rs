@@ -76,7 +76,8 @@ impl DrainArgs {
         verdict: &str,
         is_in_fleet: bool,
     ) -> Result<OverrideStatus, String> {
-        let (change, server) = (&self.set.change, self.set.change.server());
+        let change = &self.set.change;
+        let server = self.set.change.server();
         let resolved = resolve_target(server, target)?;
         let existing = fetch_overrides(server, &resolved, verdict)?
             .into_iter()

@@ -130,7 +130,8 @@ impl ClearOverrideArgs {
     pub(crate) fn run(self) -> ExitCode {
         let mut status = ExitCode::SUCCESS;
         for target in self.targets {
-            let (who, why) = (self.change.operator_name(), self.why.clone());
+            let who = self.change.operator_name();
+            let why = self.why.clone();
             let request = ClearOverrideRequest { target, here: self.here, who, why };
             if self.change.delete_and_print("/overrides", &request) != ExitCode::SUCCESS {
                 status = ExitCode::FAILURE;

@@ -58,11 +58,13 @@ async fn learn_and_apply(server: &Server, demo_dir: &Path) -> Result<String, Str
     let table = Path::new("geoip").join("rtt.csv");
     copy_config(demo_dir, &next).map_err(|error| format!("cannot write `{}`: {error}", next.display()))?;
     let text = |path: &Path| path.display().to_string();
-    let (config, output, log) =
-        (text(&demo_dir.join("steerdns.toml")), text(&next.join(&table)), text(&demo_dir.join("access.log")));
+    let config = text(&demo_dir.join("steerdns.toml"));
+    let output = text(&next.join(&table));
+    let log = text(&demo_dir.join("access.log"));
     run_subcommand(&["learn", "--config", &config, "--output", &output, &log]).await?;
     run_subcommand(&["diff", &text(demo_dir), &text(&next)]).await?;
-    let (before, started_at) = (carrier_cluster(server)?, Instant::now());
+    let before = carrier_cluster(server)?;
+    let started_at = Instant::now();
     let copied = fs::copy(next.join(&table), demo_dir.join(&table));
     copied.map_err(|error| format!("cannot write the RTT table: {error}"))?;
     while started_at.elapsed() < CHANGE_TIMEOUT {

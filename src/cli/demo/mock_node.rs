@@ -43,7 +43,8 @@ impl MockNode {
     /// Listens on a free TCP port of each address in `hosts`.
     pub(crate) async fn start(hosts: impl Iterator<Item = std::net::IpAddr>) -> io::Result<MockNode> {
         let state = Arc::new(watch::Sender::new(MockNodeState::Alive));
-        let (mut addresses, load_percent) = (Vec::new(), Arc::<AtomicU32>::default());
+        let mut addresses = Vec::new();
+        let load_percent = Arc::<AtomicU32>::default();
         for host in hosts {
             let listener = TcpListener::bind((host, 0)).await?;
             let address = listener.local_addr()?;
@@ -95,7 +96,8 @@ async fn run_listener(
         tokio::select! {
             accepted = listener.accept(), if current == MockNodeState::Alive => {
                 if let Ok((stream, _)) = accepted {
-                    let (mut state, load_percent) = (state.clone(), load_percent.load(Ordering::Relaxed));
+                    let mut state = state.clone();
+                    let load_percent = load_percent.load(Ordering::Relaxed);
                     tokio::spawn(async move {
                         tokio::select! {
                             _ = timeout(CONNECTION_TIMEOUT, handle_connection(stream, load_percent)) => {}

@@ -147,7 +147,8 @@ impl DrillArgs {
             let results = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
             results.collect::<Result<_, _>>().map_err(|error| DrillError::Usage(error.to_string()))
         };
-        let (kill, down) = (resolve_all(&self.kill)?, resolve_all(&self.down)?);
+        let kill = resolve_all(&self.kill)?;
+        let down = resolve_all(&self.down)?;
         let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
         let (simulation, demand, notes) = match &live {
             Some(live) => {
@@ -297,7 +298,8 @@ fn impacts_section(
         ],
         is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
     };
-    let (title, columns) = ("Simulated drill".into(), vec!["Failure", "Impact"]);
+    let title = "Simulated drill".into();
+    let columns = vec!["Failure", "Impact"];
     let remarks = notes.map_or_else(|| vec![OFFLINE_NOTE.replace('`', "")], LiveNotes::to_lines);
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks }
 }

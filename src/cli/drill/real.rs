@@ -108,7 +108,8 @@ impl LiveDrillArgs {
             () = monitor.find_affected_answers() => {}
             () = signals.recv() => return Err(DrillError::Canceled),
         }
-        let (who, why) = (request.who.clone(), request.why.clone());
+        let who = request.who.clone();
+        let why = request.why.clone();
         let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
         monitor.started_at = Instant::now();
         let id = description.id.ok_or_else(|| {
@@ -117,7 +118,8 @@ impl LiveDrillArgs {
         let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who, why }));
         let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut status, mut interrupted) = (DrillStatus::default(), false);
+        let mut status = DrillStatus::default();
+        let mut interrupted = false;
         loop {
             let poll = async {
                 tick.tick().await;
@@ -299,10 +301,8 @@ impl DrillMonitor {
         let max_over_queries = |field: fn(&DrillQueryStats) -> Option<f64>| {
             self.queries.iter().filter_map(field).max_by(f64::total_cmp)
         };
-        let (removed_secs, last_answer_secs) = (
-            latest_time(status.addresses.iter().map(|times| times.removed_secs)),
-            max_over_queries(|stats| stats.last_answer_s),
-        );
+        let removed_secs = latest_time(status.addresses.iter().map(|times| times.removed_secs));
+        let last_answer_secs = max_over_queries(|stats| stats.last_answer_s);
         let ended_secs = status.ended_secs;
         let ttl_secs = description.services.iter().map(|service| u64::from(service.ttl_secs)).min();
         let unanswered = self.queries.iter().map(|stats| stats.unanswered).sum();

@@ -203,7 +203,8 @@ fn collect_report_data(
     since_ms: u64,
     outcome: &DrillRunOutcome,
 ) -> Result<IncidentReport, String> {
-    let (server, started_at) = (read_server_config(server)?, Instant::now());
+    let server = read_server_config(server)?;
+    let started_at = Instant::now();
     loop {
         let mut histories = HistoryCollection::new(ReportPeriod {
             since_ms,
@@ -237,7 +238,8 @@ fn prepend_drill_results(
         let cells = vec![receiver.clone(), reason.clone().unwrap_or_else(|| "delivered".into())];
         ReportRow { cells, is_severe: !taken }
     });
-    let (title, columns) = ("Test alerts".into(), vec!["Receiver", "Result"]);
+    let title = "Test alerts".into();
+    let columns = vec!["Receiver", "Result"];
     let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };
     let tests = Some(tests).filter(|tests| !tests.rows.is_empty());
     ReportDocument {

@@ -64,7 +64,8 @@ impl EventsArgs {
 
     /// Reconnects as needed, until standard output is closed.
     async fn follow_events(&self, socket: &Path, mut path: String) -> Result<(), String> {
-        let (mut is_stdout_open, mut has_received) = (true, false);
+        let mut is_stdout_open = true;
+        let mut has_received = false;
         while is_stdout_open {
             let current_path = path.clone();
             let stream = control::follow_events(socket, &current_path, |event| {

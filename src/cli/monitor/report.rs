@@ -209,7 +209,8 @@ impl HistoryCollection {
         if server.fleet.is_none() {
             return Ok(());
         }
-        let (socket, period) = (control::socket_path(&server.state), self.period);
+        let socket = control::socket_path(&server.state);
+        let period = self.period;
         let status =
             crate::cli::block_on(request_json::<ServerStatus>(&socket, "GET", "/status", String::new()))?;
         let names: Vec<String> = match status.as_ref().ok().and_then(ServerStatus::parse_fleet) {
@@ -224,7 +225,8 @@ impl HistoryCollection {
                 .collect(),
         };
         let fetches = names.into_iter().filter(|name| !self.has_server(name)).map(|name| {
-            let (socket, is_running) = (socket.clone(), status.is_ok());
+            let socket = socket.clone();
+            let is_running = status.is_ok();
             async move {
                 let log = if is_running {
                     fetch_peer_history(&socket, &name, period).await
@@ -268,7 +270,8 @@ fn mark_running(log: &mut ServerLog) {
 async fn fetch_peer_history(socket: &Path, server: &str, period: ReportPeriod) -> Result<ServerLog, String> {
     let [since, until] =
         [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));
-    let (mut lines, mut next) = (String::new(), Some(0));
+    let mut lines = String::new();
+    let mut next = Some(0);
     while let Some(offset) = next.filter(|_| lines.len() as u64 <= 2 * MAX_HISTORY_BYTES) {
         let params = encode_query([
             ("server", server),

@@ -111,7 +111,8 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         }
     }
     if let Some(window) = status.share_window {
-        let (queries, period) = (window.queries, format_age(window.seconds.max(1)));
+        let queries = window.queries;
+        let period = format_age(window.seconds.max(1));
         out += &format!("  shares are based on {queries} queries to this nameserver in the last {period}\n");
     }
     out

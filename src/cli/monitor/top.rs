@@ -144,7 +144,8 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
         format!("{query_rate:.0} queries/s   {}", status_text::format_server_line(status)),
         status.one_line_summary(),
     ];
-    let (then, now) = (answer_counts(&first.status), answer_counts(status));
+    let then = answer_counts(&first.status);
+    let now = answer_counts(status);
     let steered = |key: &str| {
         let [now, then] = [&now, &then].map(|counts| counts.get(key).copied().unwrap_or(0));
         now.saturating_sub(then) as f64

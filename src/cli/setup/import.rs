@@ -117,7 +117,9 @@ impl ImportArgs {
     pub(crate) fn run(self) -> ExitCode {
         let current_dir = std::env::current_dir().unwrap_or_default();
         let disk = FileSystem { read_file: &read_file, list_dir: &list_entries };
-        let (root, view, zones) = (self.root.clone(), self.view.clone(), self.zones.clone());
+        let root = self.root.clone();
+        let view = self.view.clone();
+        let zones = self.zones.clone();
         let options = ImportOptions { current_dir, default_check_port: self.port, root, view, zones };
         let ImportOutput { files, diagnostics: remarks, summary } =
             match import_config(self.source.into(), &self.files, disk, &options) {

@@ -221,7 +221,8 @@ impl InitArgs {
             report.extend(format_table(&rows, false).iter().map(|line| format!("  {line}\n")));
         }
         for service in starter.services.iter().filter(|service| service.kind == "tcp") {
-            let (name, port) = (&service.name, service.port);
+            let name = &service.name;
+            let port = service.port;
             report += &format!(
                 "\nThe `tcp` health check for `{name}` cannot detect a hung server. If port {port} serves \
                  HTTP, HTTPS or RTMP,\nspecify that protocol instead, as in `--service \
@@ -245,7 +246,8 @@ impl InitArgs {
             (IpAddr::V6(Ipv6Addr::UNSPECIFIED), port) => (Ipv6Addr::LOCALHOST.into(), port),
             specific => specific,
         };
-        let (name, zone) = (starter.service_fqdn(&starter.services[0]), &starter.zone);
+        let name = starter.service_fqdn(&starter.services[0]);
+        let zone = &starter.zone;
         let parent = match zone.split_once('.') {
             Some((_, parent)) if parent.contains('.') => format!("the operator of {parent}"),
             _ => format!("the registrar of {zone}"),

@@ -44,7 +44,8 @@ fn prompt_for_check(service: InitService, input: &mut impl BufRead) -> Result<Ve
     if !service.has_default_check {
         return Ok(vec![service]);
     }
-    let (name, default) = (&service.name, input::DEFAULT_CHECK);
+    let name = &service.name;
+    let default = input::DEFAULT_CHECK;
     let question =
         format!("Health check for {name} (such as http/healthz, https:8443/ok or rtmp) [{default}]");
     prompt_until_valid(input, &question, |check| match check {

@@ -158,7 +158,8 @@ impl KeyZoneArgs {
         let requested = requested.transpose().map_err(|error| error.to_string())?;
         let zone = |(index, zone): (u32, &ServedZone)| {
             let max_ttl_secs = plan.zones.denial_chain(index)?.max_ttl_secs;
-            let (policy, origin) = (zone.dnssec.clone()?, zone.origin.clone());
+            let policy = zone.dnssec.clone()?;
+            let origin = zone.origin.clone();
             let resolvers = Arc::clone(&plan.settings.resolvers);
             Some(ManagedZone { origin, policy, max_ttl_secs, server: Arc::clone(&server), resolvers })
         };
@@ -255,7 +256,8 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
             );
             let next = rollover::secs_until_next_step(times, now)
                 .map_or("-".into(), |seconds| format!("in {}", format_age(seconds)));
-            let (zone, tag) = (zone.origin.to_string(), key.key_tag().to_string());
+            let zone = zone.origin.to_string();
+            let tag = key.key_tag().to_string();
             let algorithm = public.algorithm.mnemonic().into();
             rows.push(vec![zone, tag, algorithm, role.into(), next, rollover_state.into()]);
         }
@@ -285,7 +287,8 @@ fn format_parent_records(zone: &ManagedZone) -> Result<String, String> {
             let _ = writeln!(text, "{}", format_ds_record(&zone.origin, public, digest));
         }
         let _ = writeln!(text, "{dnskey}");
-        let (tag, algorithm_number) = (public.key_tag(), public.algorithm.number());
+        let tag = public.key_tag();
+        let algorithm_number = public.algorithm.number();
         let _ = writeln!(
             text,
             "; if your registrar requires separate fields, enter key tag {tag}, algorithm \
@@ -326,7 +329,8 @@ fn import_keys(
     plan: &Plan,
     access: &mut StateDirAccess<'_>,
 ) -> Result<OfflineOutcome, String> {
-    let (mut output, mut imported) = (String::new(), Vec::new());
+    let mut output = String::new();
+    let mut imported = Vec::new();
     // Validate all key files before writing any.
     let keys = match dnskey {
         Some(records) => dnssec_key_files::match_private_keys(files, records, &mut output)?,
@@ -398,7 +402,8 @@ fn start_rollover(
     access: &mut StateDirAccess<'_>,
 ) -> Result<OfflineOutcome, String> {
     let state_dir = access.enter()?;
-    let (now, mut held) = (unix_now().as_secs(), zone.load_keys_from(&state_dir)?);
+    let now = unix_now().as_secs();
+    let mut held = zone.load_keys_from(&state_dir)?;
     let zone_error = |message: String| format!("{}: {message}", zone.origin);
     let write_error =
         |error: std::io::Error| format!("cannot save the keys in `{}`: {error}", zone.server.state.display());

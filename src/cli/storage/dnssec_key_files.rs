@@ -50,7 +50,8 @@ pub(crate) fn match_private_keys(
 ) -> Result<KeysByZone, String> {
     let mut wanted =
         parse_dnskey_records(&read_text_file(records)?).map_err(|message| file_error(records, &message))?;
-    let (mut keys, mut unused) = (KeysByZone::new(), 0);
+    let mut keys = KeysByZone::new();
+    let mut unused = 0;
     for file in files {
         let text = read_text_file(file)?;
         let secret = if is_pem(&text) {
@@ -94,7 +95,9 @@ pub(crate) fn match_private_keys(
 
 /// Parses the distinct DNSKEY records from the output of dig or kdig, or from a signed zone file.
 fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
-    let (mut keys, mut entry, mut owner) = (Vec::new(), String::new(), String::new());
+    let mut keys = Vec::new();
+    let mut entry = String::new();
+    let mut owner = String::new();
     for line in text.trim_start_matches('\u{feff}').lines() {
         let line = line.split(';').next().unwrap_or_default();
         if entry.is_empty() && line.starts_with(|first: char| !first.is_whitespace()) {

@@ -80,8 +80,9 @@ impl RestoreArgs {
                 })
             ));
         }
-        let (files, created_by, created_at) =
-            (format_count(files, "file"), format_value(plan.created_by()), format_rfc3339(plan.created_at()));
+        let files = format_count(files, "file");
+        let created_by = format_value(plan.created_by());
+        let created_at = format_rfc3339(plan.created_at());
         let mut output = match self.check {
             true => {
                 format!(

@@ -110,7 +110,8 @@ impl ControlClient {
 /// no demo. Fails if several demos are running.
 fn discover_config() -> Result<PathBuf, String> {
     let default_path = default_config_path();
-    let (exists, is_example) = (default_path.exists(), is_example_config(&default_path));
+    let exists = default_path.exists();
+    let is_example = is_example_config(&default_path);
     let is_custom = exists && !default_path.starts_with(PACKAGED_CONFIG_DIR) && !is_example;
     if is_custom || exists && is_server_reachable(&default_path) {
         return Ok(default_path);
@@ -203,8 +204,8 @@ pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String>
 
 /// If a demo is running, the message says how to reach it.
 pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
-    let (display_path, is_permission_denied) =
-        (socket.display(), error.kind() == io::ErrorKind::PermissionDenied);
+    let display_path = socket.display();
+    let is_permission_denied = error.kind() == io::ErrorKind::PermissionDenied;
     let message = match (is_permission_denied, running_demo_configs().first()) {
         (true, _) => {
             format!(

@@ -53,7 +53,8 @@ pub(super) fn parse_discovery(value: &ConfigValue<'_>) -> Option<RawDiscovery> {
     if networks.is_empty() {
         return None;
     }
-    let (source, nodes_max) = (source?, nodes_max?);
+    let source = source?;
+    let nodes_max = nodes_max?;
     let settings =
         NodeDiscovery { source, resolvers, networks, nodes_max, interval, drain_time, probes_listed_port };
     Some(RawDiscovery { settings, max_span: max?.span, token_file, roots })
@@ -104,7 +105,8 @@ fn take_source(
     table: &mut TableReader<'_>,
     token_file: Option<&SpannedValue<PathBuf>>,
 ) -> Option<DiscoverySource> {
-    let (headers, record_type) = (table.take("headers"), table.take("type"));
+    let headers = table.take("headers");
+    let record_type = table.take("type");
     match (table.take("url"), table.take("file"), table.take("dns")) {
         (Some(url), None, None) => {
             parse_endpoint(&url, headers.as_ref(), token_file).map(DiscoverySource::Url)

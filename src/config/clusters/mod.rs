@@ -221,7 +221,8 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
             diagnostics.push(diagnostic.with_hint("define two clusters, and list both in the policy"));
         }
         (Some(target), None) => nodes.extend(name.as_ref().map(|name| {
-            let (node, span) = (Node::from_external_target(name), target.span.clone());
+            let node = Node::from_external_target(name);
+            let span = target.span.clone();
             (
                 SpannedValue { value: node.key.clone(), span: span.clone() },
                 RawNode { node, address_spans: vec![span], probe_span: None, probe_checks: Vec::new() },

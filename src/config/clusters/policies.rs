@@ -201,7 +201,8 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
         rule.distance_groups = distance_groups;
         Some((value.key_span.clone(), clusters))
     };
-    let (prefer, only) = (take_order("prefer"), take_order("only"));
+    let prefer = take_order("prefer");
+    let only = take_order("only");
     let raw_share = table.take("share");
     rule.share = raw_share.as_ref().and_then(parse_share);
     rule.order = match (prefer, only) {
@@ -227,7 +228,8 @@ type SpannedKeys = Vec<SpannedValue<Arc<str>>>;
 /// Flattens an order such as `[["fra", "ams"], "iad"]` without duplicates. Also returns the index ranges of
 /// the nested lists.
 fn parse_cluster_order(value: &ConfigValue<'_>) -> (SpannedValue<SpannedKeys>, Vec<Range<usize>>) {
-    let (mut keys, mut distance_groups) = (SpannedKeys::new(), Vec::new());
+    let mut keys = SpannedKeys::new();
+    let mut distance_groups = Vec::new();
     for element in value.parse_list() {
         if !element.is_list() {
             keys.extend(element.parse_reference());

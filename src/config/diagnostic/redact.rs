@@ -138,7 +138,9 @@ impl<'t> TomlSecretScanner<'t> {
 
     /// Returns the byte ranges of the secret values in a line, including those in inline tables and comments.
     fn scan_key_values(&mut self, line: &'t str) -> Vec<Range<usize>> {
-        let (mut ranges, mut path, mut depths) = (Vec::new(), self.table.clone(), Vec::new());
+        let mut ranges = Vec::new();
+        let mut path = self.table.clone();
+        let mut depths = Vec::new();
         let mut rest = trim_indent(line);
         // The first key on a line may lack its `=`, or use YAML's `:`.
         let mut is_first = !rest.starts_with(['"', '\'']);
@@ -205,7 +207,8 @@ impl OpenSecret {
 /// Returns the byte ranges of values that follow a secret's name in a line of any format: `secret "…"`,
 /// `secret: …`, `api-key=…`, `"token": "…"`.
 fn find_named_secrets(line: &str) -> Vec<Range<usize>> {
-    let (mut ranges, mut rest) = (Vec::new(), line);
+    let mut ranges = Vec::new();
+    let mut rest = line;
     while let Some(offset) = rest.find(is_bare_key_char) {
         let name;
         (name, rest) = split_bare_key(&rest[offset..]);
@@ -246,7 +249,8 @@ fn find_credentials(line: &str) -> impl Iterator<Item = Range<usize>> {
 /// Splits `line` at each `quote`, and returns the parts with their byte offsets. A backslash escapes only a
 /// double quote, as in TOML.
 fn split_at_quotes(line: &str, quote: char) -> impl Iterator<Item = (usize, &str)> {
-    let (mut next_start, mut is_escaped) = (0, false);
+    let mut next_start = 0;
+    let mut is_escaped = false;
     let is_delimiter = move |character: char| {
         let is_quote = character == quote && !is_escaped;
         is_escaped = quote == '"' && character == '\\' && !is_escaped;
@@ -262,7 +266,8 @@ fn split_at_quotes(line: &str, quote: char) -> impl Iterator<Item = (usize, &str
 /// Returns the byte range of the query string of each URL or path in a line. A query string extends to the
 /// value's closing quote, or else to the end of the line.
 fn find_query_strings(line: &str) -> Vec<Range<usize>> {
-    let (mut ranges, mut from) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut from = 0;
     while let Some(offset) = line[from..].find('?') {
         let start = from + offset + 1;
         let rest = &line[start..];
@@ -279,7 +284,8 @@ fn find_query_strings(line: &str) -> Vec<Range<usize>> {
 /// Splits a leading dotted key (`a."b.c".d`) off `text`. Returns its parts and the remaining text without
 /// leading whitespace.
 fn split_dotted_key(text: &str) -> (Vec<&str>, &str) {
-    let (mut keys, mut rest) = (Vec::new(), text);
+    let mut keys = Vec::new();
+    let mut rest = text;
     loop {
         let (key, remainder) =
             split_quoted_string(rest.trim_start()).unwrap_or_else(|| split_bare_key(rest.trim_start()));

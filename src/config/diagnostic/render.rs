@@ -182,7 +182,8 @@ struct JsonSpan<'i> {
 
 fn render_json<'i>(diagnostic: &'i Diagnostic, locator: &mut SpanLocator<'i>, out: &mut String) {
     let mut to_json_span = |span: &'i SourceSpan| {
-        let (start, end) = (locator.start_position(span), locator.end_position(span));
+        let start = locator.start_position(span);
+        let end = locator.end_position(span);
         JsonSpan {
             file: &span.source.path,
             line: start.line,
@@ -244,7 +245,8 @@ fn add_snippet<'i>(
 ) -> Group<'i> {
     let lines = locator.line_index(&span.source);
     let index = lines.line_at_offset(span.range.start);
-    let (line, line_start) = (lines.line_text(index), lines.line_start(index));
+    let line = lines.line_text(index);
+    let line_start = lines.line_start(index);
     let (text, highlight) = excerpt_line(line, span.range.start - line_start, span.range.len());
     let bom_len = line.len() - line.strip_prefix('\u{feff}').unwrap_or(line).len();
     let (text, highlight) = locator.secret_spans(&span.source).redact(text, line_start + bom_len, highlight);

@@ -101,7 +101,8 @@ pub(crate) fn reject_case_collisions<'k>(
     let mut seen: HashMap<String, &SpannedValue<Arc<str>>> = HashMap::new();
     for key in keys {
         if let Some(first) = seen.insert(key.value.to_ascii_lowercase(), key) {
-            let (name, first_name) = (format_value(&key.value), format_value(&first.value));
+            let name = format_value(&key.value);
+            let first_name = format_value(&first.value);
             let message = format!("{noun} `{name}` differs from `{first_name}` only in case");
             diagnostics.push(
                 Diagnostic::error(key.span.clone(), message)

@@ -101,7 +101,8 @@ fn find_unclosed_list_for_error(
 
 /// Returns the offset of the last unclosed `[`, ignoring brackets in strings and comments.
 fn find_last_open_bracket(text: &str) -> Option<usize> {
-    let (mut open, mut offset) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut offset = 0;
     while let Some(byte) = text.as_bytes().get(offset) {
         offset += match byte {
             b'"' | b'\'' | b'#' => string_or_comment_len(&text.as_bytes()[offset..]),

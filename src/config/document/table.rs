@@ -267,7 +267,8 @@ impl<'d> TableReader<'d> {
             self.title
         );
         for (key, _) in &self.remaining {
-            let (name, span) = (&**key.get_ref(), self.document.source_span(key.span()));
+            let name = &**key.get_ref();
+            let span = self.document.source_span(key.span());
             let kinds = self.schema.all_keys().filter(|key| key.name == name).flat_map(|key| key.kinds);
             let kinds: Vec<&str> = kinds.copied().collect();
             match self.kind {

@@ -43,7 +43,8 @@ impl<'d> ConfigValue<'d> {
         value: &'d Spanned<DeValue<'d>>,
         value_type: &'static ValueType,
     ) -> ConfigValue<'d> {
-        let (key_span, span) = (document.source_span(key.span()), document.source_span(value.span()));
+        let key_span = document.source_span(key.span());
+        let span = document.source_span(value.span());
         ConfigValue { key: key.get_ref(), key_span, span, value_type, document, value: value.get_ref() }
     }
 

@@ -139,7 +139,8 @@ fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>
     {
         return Err("`labels` must be an object".into());
     }
-    let (name, weight) = (read_label(group, NAME_LABEL), read_label(group, WEIGHT_LABEL));
+    let name = read_label(group, NAME_LABEL);
+    let weight = read_label(group, WEIGHT_LABEL);
     let parse_entry = |target: &SourceValue| -> Result<InventoryEntry, String> {
         let (ip, port) = parse_target(target.as_str().ok_or("each target must be a string")?)?;
         Ok(InventoryEntry { ip, port, name: name.clone()?, weight: weight.clone()? })

@@ -226,7 +226,8 @@ fn starts_next_service(service: &str, item: &str) -> Result<bool, String> {
     let is_name = |(name, _): &(&str, &str)| *name == "@" || invalid_key_reason(name).is_none();
     let Some((_, check)) = item.split_once('=').filter(is_name) else { return Ok(false) };
     let word = check.trim_start_matches(':').split([':', '/']).next().unwrap_or_default();
-    let (kinds, port) = (KINDS.map(|(kind, ..)| kind), word.parse::<u16>().ok());
+    let kinds = KINDS.map(|(kind, ..)| kind);
+    let port = word.parse::<u16>().ok();
     let is_check = is_check_kind(word) || port.and_then(kind_for_port).is_some();
     let is_in_query = service.contains('?');
     // Parameters in a URL often have numbers as values, so only a number that is typical of a port counts.

@@ -197,7 +197,8 @@ impl InitConfig {
     }
 
     fn render_zone_file(&self) -> String {
-        let (comments, zone) = (self.comments(), &self.zone);
+        let comments = self.comments();
+        let zone = &self.zone;
         let (primary, _) = &self.nameserver_hosts()[0];
         let example =
             if self.nameservers.is_empty() { format!("    ; {}", comments.example) } else { String::new() };
@@ -212,7 +213,8 @@ impl InitConfig {
     /// Renders the NS records and the address records of in-zone nameservers. Appends `comment` to each
     /// address record.
     fn render_nameserver_records(&self, comment: &str) -> String {
-        let (hosts, apex) = (self.nameserver_hosts(), format!("{}.", self.zone));
+        let hosts = self.nameserver_hosts();
+        let apex = format!("{}.", self.zone);
         let width = apex.len() + "ns1.".len();
         let mut text: String =
             hosts.iter().map(|(host, _)| format!("{apex:width$}  NS    {host}\n")).collect();

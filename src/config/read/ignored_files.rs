@@ -170,7 +170,8 @@ impl IgnoredFileScanner<'_> {
                 "move the file out of the zone directory, or replace the loaded file with it".into(),
             )
         };
-        let (lower, should_warn) = (name.to_ascii_lowercase(), self.warrants_warning(name));
+        let lower = name.to_ascii_lowercase();
+        let should_warn = self.warrants_warning(name);
         let read_from =
             |fs: FileSystem<'_>| (fs.read_file)(&self.directory.value.join(name)).unwrap_or_default();
         let bytes = should_warn.then(|| read_from(self.fs));
@@ -263,7 +264,8 @@ impl IgnoredFileScanner<'_> {
                 format!("`{}` {message}", format_path(self.directory, name)),
             )
         };
-        let (mut queue, mut files) = (VecDeque::from([String::new()]), BTreeSet::new());
+        let mut queue = VecDeque::from([String::new()]);
+        let mut files = BTreeSet::new();
         for _ in 0..DIRECTORIES_MAX {
             let Some(subdir) = queue.pop_front() else { break };
             let entries =

@@ -440,7 +440,8 @@ impl ConfigReader<'_> {
 
     /// Reads the text of an RTT table or prefix file, detecting its encoding.
     fn read_table_source(&mut self, path: &SpannedValue<PathBuf>) -> Option<Arc<SourceFile>> {
-        let (bytes, name) = (self.read_bytes(&path.value, Some(&path.span))?, path.value.to_string_lossy());
+        let bytes = self.read_bytes(&path.value, Some(&path.span))?;
+        let name = path.value.to_string_lossy();
         if let Some(kind) = csv::detect_undecodable(&bytes) {
             self.diagnostics.push(Diagnostic::error(
                 path.span.clone(),

@@ -126,7 +126,8 @@ fn join_key_path(path: &str, key: &str) -> String {
 /// Keys that hold nested tables link to their entries in `sections`.
 fn render_key_table(markdown: &mut String, table: &'static TableSchema, sections: &[&ReferenceSection]) {
     if let Some(extended) = table.extends.and_then(|extended| find_section(sections, extended)) {
-        let (heading, anchor) = (&extended.heading, heading_anchor(&extended.heading));
+        let heading = &extended.heading;
+        let anchor = heading_anchor(&extended.heading);
         append_line(
             markdown,
             format_args!(

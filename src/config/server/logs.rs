@@ -138,7 +138,8 @@ fn parse_query_log(mut table: TableReader<'_>) -> QueryLogConfig {
 
 pub(super) fn parse_dnstap(mut table: TableReader<'_>) -> Option<DnstapConfig> {
     let diagnostics = table.diagnostics();
-    let (socket, address) = (table.take("socket"), table.take("address"));
+    let socket = table.take("socket");
+    let address = table.take("address");
     let sample = table.take_number("sample");
     if socket.is_none() && address.is_none() {
         table.report_missing("socket");

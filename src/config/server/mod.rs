@@ -396,7 +396,8 @@ fn parse_tcp(mut table: TableReader<'_>) -> TcpConfig {
 /// Warns if `settle` is set while `watch` is off.
 fn parse_reload(mut table: TableReader<'_>) -> ReloadConfig {
     let diagnostics = table.diagnostics();
-    let (watch, settle) = (table.peek("watch"), table.peek("settle"));
+    let watch = table.peek("watch");
+    let settle = table.peek("settle");
     let reload = ReloadConfig {
         watch: table.take_bool("watch"),
         debounce: table.take_duration("settle"),
@@ -436,7 +437,8 @@ fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBu
             .filter_map(|element| Some(element.with_span(resolve_path(element.parse_non_empty_string()?))))
             .collect()
     };
-    let (databases, geofeeds) = (paths("databases"), paths("geofeeds"));
+    let databases = paths("databases");
+    let geofeeds = paths("geofeeds");
     let is_chosen = table.peek("builtin").is_some() || table.edition() >= Edition::V2;
     let builtin = is_chosen.then_some(table.take_enum("builtin", &BuiltinTable::ALL));
     let span = Some(table.span().clone());

@@ -82,8 +82,10 @@ const ENGINES: [(&str, Option<UdpEngine>); 5] = [
 pub(super) fn parse_udp(mut table: TableReader<'_>) -> UdpConfig {
     let diagnostics = table.diagnostics();
     let raw_engine = table.peek("engine");
-    let (threads, engine) = (table.take_integer("threads"), table.take_enum("engine", &ENGINES));
-    let (raw_interface, zero_copy) = (table.take("interface"), table.take_bool("zero_copy"));
+    let threads = table.take_integer("threads");
+    let engine = table.take_enum("engine", &ENGINES);
+    let raw_interface = table.take("interface");
+    let zero_copy = table.take_bool("zero_copy");
     let options = XdpOptions { zero_copy, route_check: table.take_bool("route_check") };
     table.finish();
     let interface = raw_interface.as_ref().and_then(parse_interface_name);

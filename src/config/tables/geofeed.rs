@@ -39,7 +39,8 @@ pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
     };
     // The index in `entries` of each prefix.
     let mut index_by_prefix: HashMap<Prefix, u32> = HashMap::new();
-    let (mut fields, mut headers) = (Vec::new(), 0);
+    let mut fields = Vec::new();
+    let mut headers = 0;
     for line in data_lines(&source.text) {
         if let Err(span) = line.split_fields(line.detect_separator(), &mut fields) {
             parser.skip_line(&span, || ("unterminated quoted field".into(), None));
@@ -110,7 +111,8 @@ impl GeofeedParser<'_> {
             )
         };
         self.skip_line(&prefix.span, describe);
-        let (text, start) = (&self.source.text, self.line_offsets[first_index]);
+        let text = &self.source.text;
+        let start = self.line_offsets[first_index];
         let line = CsvLine { text: text[start..].lines().next().unwrap_or_default(), start };
         self.diagnostics.add_related(|| line.span(), "first defined here");
     }
@@ -134,7 +136,8 @@ impl GeofeedParser<'_> {
         let mut minority =
             entries.filter(|(entry, _)| is_partial_subnet(entry) && shares[&group(entry)] <= 0.5);
         let (first, start) = minority.next()?;
-        let (more, subnet) = (format_and_more(minority.count()), enclosing_subnet(first.prefix.address()));
+        let more = format_and_more(minority.count());
+        let subnet = enclosing_subnet(first.prefix.address());
         let prefix_len = subnet.prefix_len();
         let message = format!(
             "prefix `{}`{more} is longer than /{prefix_len} and may have no effect, because all clients in \

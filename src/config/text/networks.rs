@@ -81,7 +81,8 @@ pub(crate) fn is_longer_than_client_subnet(prefix: Prefix) -> bool {
 }
 
 pub(crate) fn long_prefix_warning(first: &SpannedValue<Prefix>, more: usize) -> Diagnostic {
-    let (prefix, more) = (first.value, format_and_more(more));
+    let prefix = first.value;
+    let more = format_and_more(more);
     let bits = enclosing_subnet(prefix.address()).prefix_len();
     let message = format!(
         "`{prefix}`{more} is longer than /{bits} and may have no effect on ECS queries, because all \

@@ -44,7 +44,8 @@ fn resolve_zone_challenges(
     if zone.steering.challenges.is_empty() {
         return Vec::new();
     }
-    let (records, existing) = (RecordConflictIndex::new(zone), collect_existing_names(zone));
+    let records = RecordConflictIndex::new(zone);
+    let existing = collect_existing_names(zone);
     let mut seen = HashSet::new();
     let challenge = |raw: &RawChallenge| {
         let owner = &raw.owner;

@@ -135,7 +135,8 @@ mod tests {
     use steerdns_core::health::check::RtmpCheck;
 
     fn tcp_check(interval_ms: u64, timeout_ms: u64, fall: u32) -> HealthCheck {
-        let (interval, timeout) = (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms));
+        let interval = Duration::from_millis(interval_ms);
+        let timeout = Duration::from_millis(timeout_ms);
         HealthCheck { interval, timeout, fall, ..HealthCheck::new("ingest", CheckKind::Tcp, 1935) }
     }
 
@@ -185,7 +186,8 @@ mod tests {
             fall in 1u32..=100,
             limit_secs in 2u64..30,
         ) {
-            let (check, limit) = (tcp_check(interval_ms, timeout_ms, fall), Duration::from_secs(limit_secs));
+            let check = tcp_check(interval_ms, timeout_ms, fall);
+            let limit = Duration::from_secs(limit_secs);
             prop_assume!(!meets_limit(&check, limit));
             let hint = suggest_check_settings(&check, limit).unwrap();
             let duration = |key: &str| suggested_value(&hint, key).and_then(parse_duration);

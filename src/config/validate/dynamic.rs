@@ -222,7 +222,8 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
         let placeholder = placeholder_node(dynamic);
         // The default service's clusters, keyed by their IDs in clusters.toml, and whether that service
         // probes each name separately.
-        let (mut shared, mut is_shared_per_name) = (HashMap::new(), false);
+        let mut shared = HashMap::new();
+        let mut is_shared_per_name = false;
         for (index, (dynamic_service, steered)) in
             dynamic.services.iter_mut().zip(&mut zone.services).enumerate()
         {
@@ -283,7 +284,8 @@ fn add_writer_cluster(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ClusterId> {
     let base = inventory.cluster(id);
-    let (nodes, writer) = (vec![placeholder.clone()], Some(Arc::clone(&base.key)));
+    let nodes = vec![placeholder.clone()];
+    let writer = Some(Arc::clone(&base.key));
     let cluster =
         Cluster { nodes, writer, capacity, capacity_per_node: None, discovery: None, ..base.clone() };
     if base.nodes.is_empty() {

@@ -238,10 +238,8 @@ fn build_cluster_service(
 ) -> RawService {
     let spanned = |value: Arc<str>| SpannedValue { value, span: expose.span.clone() };
     let only = spanned(cluster.key.value.clone());
-    let (key, clusters) = (
-        spanned(format!("cluster {}", cluster.key.value).into()),
-        SpannedValue { value: vec![only], span: expose.span.clone() },
-    );
+    let key = spanned(format!("cluster {}", cluster.key.value).into());
+    let clusters = SpannedValue { value: vec![only], span: expose.span.clone() };
     let policy =
         RawPolicy { ecs: false, ..RawPolicy::by_distance(key, clusters, DistanceModel::GreatCircle) };
     RawService {

@@ -192,7 +192,8 @@ pub(crate) fn validate_config(
     };
     let mut steered = vec![Vec::new(); config.zones.len()];
     for service in services {
-        let (zone, bindings) = (service.zone_index, service.bindings(&config));
+        let zone = service.zone_index;
+        let bindings = service.bindings(&config);
         steered[zone].push(ServiceInput { service: service.into_service(&ids)?, bindings });
     }
     let raw = config.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.expectations));
@@ -210,7 +211,8 @@ pub(crate) fn validate_config(
         dnssec: zone.steering.dnssec.map(|policy| policy.value),
         dynamic,
     });
-    let (zones, server) = (zones.collect(), config.server);
+    let zones = zones.collect();
+    let server = config.server;
     let vantages = config.clusters.vantages.iter().map(|vantage| Arc::clone(&vantage.key.value)).collect();
     let settings =
         input::AuthoritySettings { vantages, ..build_server_settings(&server, keys, cookies, access) };
@@ -472,8 +474,8 @@ mod tests {
         );
         assert_eq!(output, "");
         let validated = validated.unwrap().parts;
-        let (bkk, ams) =
-            (validated.inventory.find_id("bkk").unwrap(), validated.inventory.find_id("ams").unwrap());
+        let bkk = validated.inventory.find_id("bkk").unwrap();
+        let ams = validated.inventory.find_id("ams").unwrap();
         assert_eq!((bkk.0, ams.0), (0, 1));
         let services: Vec<&Service> = validated.services().collect();
         let [a, b] = services[..] else { panic!("expected two services") };
@@ -510,8 +512,8 @@ mod tests {
         assert_eq!(output, "");
         let validated = validated.unwrap().parts;
         let services: Vec<&Service> = validated.services().collect();
-        let (bkk, ams) =
-            (validated.inventory.find_id("bkk").unwrap(), validated.inventory.find_id("ams").unwrap());
+        let bkk = validated.inventory.find_id("bkk").unwrap();
+        let ams = validated.inventory.find_id("ams").unwrap();
         let rules = |service: usize| {
             let policy = &validated.policies[usize::from(services[service].policy.0)];
             policy

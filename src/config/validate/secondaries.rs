@@ -59,7 +59,8 @@ fn parse_secret_file(
     bytes: &[u8],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(TsigAlgorithm, Vec<u8>)> {
-    let (file, key_name) = (format_value(&path.value.to_string_lossy()), &raw.name.value);
+    let file = format_value(&path.value.to_string_lossy());
+    let key_name = &raw.name.value;
     let parsed =
         secrets::parse_tsig_key_file(bytes, key_name).map_err(|reason| explain_parse_failure(bytes, reason));
     let parsed = parsed

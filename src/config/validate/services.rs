@@ -115,7 +115,8 @@ pub(super) fn resolve_services<'w>(
             continue;
         }
         let records = RecordConflictIndex::new(file);
-        let (mut owners, mut seen_bindings) = (HashMap::new(), HashMap::new());
+        let mut owners = HashMap::new();
+        let mut seen_bindings = HashMap::new();
         for raw in &file.steering.services {
             let owner = &raw.owner;
             if let Some(first) = owners.insert(&owner.value, &owner.span) {
@@ -194,7 +195,8 @@ fn check_bindings<'w>(
     diagnostics: &mut Vec<Diagnostic>,
 ) {
     for binding in &service.bindings {
-        let (owner, type_name) = (&binding.owner, binding.rtype_name());
+        let owner = &binding.owner;
+        let type_name = binding.rtype_name();
         let types = [binding.rtype, rtype::CNAME];
         diagnostics.extend(records.find_conflict(
             &owner.value,
@@ -258,7 +260,8 @@ pub(super) struct RecordConflictIndex<'z> {
 impl<'z> RecordConflictIndex<'z> {
     /// Indexes the span of the first record of each RRset, delegation and DNAME in `zone`.
     pub(super) fn new(zone: &'z RawZone) -> RecordConflictIndex<'z> {
-        let (mut delegations, mut dnames) = (HashMap::new(), HashMap::new());
+        let mut delegations = HashMap::new();
+        let mut dnames = HashMap::new();
         for (record, span) in zone.records.iter().zip(&zone.record_spans) {
             let owner = &record.owner;
             match record.rtype {

@@ -52,8 +52,11 @@ pub(crate) fn parse_dynamic(
 ) -> Option<(RawDynamicConfig, Vec<RawService>)> {
     let diagnostics = value.diagnostics();
     let mut table = value.parse_table("`[dynamic]`")?;
-    let (span, records_max) = (table.span().clone(), table.take_integer("max_records"));
-    let (keys, from, networks) = (table.take("keys"), table.take("from"), table.take("networks"));
+    let span = table.span().clone();
+    let records_max = table.take_integer("max_records");
+    let keys = table.take("keys");
+    let from = table.take("from");
+    let networks = table.take("networks");
     let clusters = from.as_ref().map(|from| from.parse_entries()).unwrap_or_default();
     let load_balancers = table.take("load_balancers");
     let cluster_setting_spans = [

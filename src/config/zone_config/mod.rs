@@ -325,7 +325,8 @@ const IPV6_MODES: [(&str, Ipv6Mode); 2] = [("far", Ipv6Mode::Far), ("off", Ipv6M
 /// Unknown nested tables usually come from an unquoted dotted name, as in `[service.play.eu]`.
 fn reject_nested_tables(value: &ConfigValue<'_>, table: &mut TableReader<'_>) {
     for (inner, span) in table.take_remaining_tables() {
-        let (outer, inner_key) = (format_value(value.key), format_value(inner));
+        let outer = format_value(value.key);
+        let inner_key = format_value(inner);
         let message = format!("unknown key `{inner_key}` in service `{outer}`");
         let hint =
             match closest_match(inner, ["policy", "all_down", "rule", "spread", "https", "svcb", "srv"]) {

@@ -108,7 +108,8 @@ fn parse_srv_bindings(value: &ConfigValue<'_>, owner: &Name) -> Vec<RawServiceBi
     };
     let bindings = names.iter().filter_map(|name| {
         let owner = parse_prefixed_owner(name, owner)?;
-        let (form, extra) = (BindingRecords::Srv { port }, extra_clusters.clone());
+        let form = BindingRecords::Srv { port };
+        let extra = extra_clusters.clone();
         Some(RawServiceBinding { owner, rtype: rtype::SRV, form, extra_clusters: extra })
     });
     bindings.collect()

@@ -100,7 +100,8 @@ struct TargetLinter<'a> {
 impl<'a> TargetLinter<'a> {
     fn new(zone: &'a ZoneFile, is_steered: &'a dyn Fn(&Name) -> bool) -> TargetLinter<'a> {
         let by_owner = OwnerIndex::new(&zone.records);
-        let (mut owners, mut ancestors) = (vec![OwnerInfo::default(); zone.records.len()], HashSet::new());
+        let mut owners = vec![OwnerInfo::default(); zone.records.len()];
+        let mut ancestors = HashSet::new();
         for (record, index) in zone.records.iter().zip(0u32..) {
             let info = &mut owners[by_owner.group_of(index as usize)];
             match record.rtype {

@@ -202,8 +202,8 @@ fn reject_extra_tokens(
     match tokens.get(max_tokens) {
         None => Ok(()),
         Some(token) => {
-            let (extra, directive) =
-                (truncate_token(&source_text.text[token.range()]), tokens[0].raw_text(source_text.text));
+            let extra = truncate_token(&source_text.text[token.range()]);
+            let directive = tokens[0].raw_text(source_text.text);
             Err(ZoneSyntaxError::new(
                 token.range(),
                 format!("unexpected argument `{extra}` for `{directive}`"),

@@ -39,7 +39,9 @@ const ESCAPE_LEN: usize = 4;
 /// Each invalid byte becomes a `\DDD` escape, or a Latin-1 character in a comment. Also returns the offset of
 /// the first escape.
 fn escape_invalid_utf8(bytes: &[u8]) -> (String, Option<usize>) {
-    let (mut text, mut first, mut state) = (String::with_capacity(bytes.len()), None, LexicalState::Unquoted);
+    let mut text = String::with_capacity(bytes.len());
+    let mut first = None;
+    let mut state = LexicalState::Unquoted;
     for chunk in bytes.utf8_chunks() {
         text += chunk.valid();
         state = chunk.valid().bytes().fold(state, LexicalState::advance);

@@ -97,7 +97,9 @@ fn usage_error(range: Range<usize>, message: &str) -> ZoneSyntaxError {
 fn parse_range(text: &str) -> Option<(u64, u64, usize)> {
     let (range, step) = text.split_once('/').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-')?;
-    let (first, last, step) = (parse_decimal(first)?, parse_decimal(last)?, parse_decimal(step)?);
+    let first = parse_decimal(first)?;
+    let last = parse_decimal(last)?;
+    let step = parse_decimal(step)?;
     let fits = first <= last && last <= INDEX_MAX && (1..=INDEX_MAX).contains(&step);
     fits.then_some((first, last, usize::try_from(step).ok()?))
 }

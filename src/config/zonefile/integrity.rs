@@ -117,7 +117,8 @@ fn check_rrset_sizes(zone: &ZoneFile, rrsets: &[u32], collector: &mut Diagnostic
         let size = &mut sizes[first];
         let before = std::mem::replace(size, *size + RECORD_OVERHEAD_BYTES + rdata_len);
         if before <= BODY_LEN_MAX && *size > BODY_LEN_MAX {
-            let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
+            let type_name = type_mnemonic(record.rtype);
+            let owner = &record.owner;
             let message = format!(
                 "{type_name} records for `{owner}` exceed the maximum DNS message size of 65,535 bytes"
             );
@@ -140,11 +141,13 @@ fn unify_rrset_ttls(zone: &mut ZoneFile, rrsets: &[u32], collector: &mut Diagnos
         }
     }
     for (index, first) in mismatches {
-        let (record, ttl_secs) = (&zone.records[index], lowest[first]);
+        let record = &zone.records[index];
+        let ttl_secs = lowest[first];
         if record.ttl_secs == zone.records[first].ttl_secs {
             continue;
         }
-        let (type_name, owner) = (type_mnemonic(record.rtype), &record.owner);
+        let type_name = type_mnemonic(record.rtype);
+        let owner = &record.owner;
         let message = format!(
             "{type_name} records for `{owner}` have different TTLs ({} and {}); using the lowest TTL \
              ({ttl_secs})",
@@ -189,7 +192,8 @@ fn check_apex(
 ) {
     let origin = &zone.origin;
     let mut soa: Option<usize> = None;
-    let (mut has_ns, mut has_misplaced_soa) = (false, false);
+    let mut has_ns = false;
+    let mut has_misplaced_soa = false;
     for (index, record) in zone.records.iter().enumerate() {
         match record.rtype {
             rtype::SOA if record.owner != *origin => {
@@ -345,8 +349,10 @@ fn check_occluded_records(
     let hosts: HashSet<Name> =
         zone.records.iter().filter(is_ns).filter_map(|record| Name::from_wire(&record.rdata)).collect();
     for (index, record) in zone.records.iter().enumerate() {
-        let (name, subject) = (&record.owner, || describe_record(record));
-        let (mut cut, mut dname) = (None, None);
+        let name = &record.owner;
+        let subject = || describe_record(record);
+        let mut cut = None;
+        let mut dname = None;
         let apex_len = zone.origin.as_wire().len();
         for bytes in name_and_ancestors(name.as_wire()).take_while(|bytes| bytes.len() >= apex_len) {
             let Some(owner) = owners.get(bytes) else { continue };

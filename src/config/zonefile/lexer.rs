@@ -290,7 +290,8 @@ mod tests {
     use super::*;
 
     fn lex_entries(text: &str) -> Vec<Result<(bool, Vec<String>), ZoneSyntaxError>> {
-        let (mut lexer, mut tokens) = (ZoneLexer::new(text), Vec::new());
+        let mut lexer = ZoneLexer::new(text);
+        let mut tokens = Vec::new();
         let mut all = Vec::new();
         while let Some(entry) = lexer.next_entry(&mut tokens) {
             all.push(entry.map(|indented| {

@@ -42,8 +42,9 @@ pub(super) fn lint_non_hostname_target(
     target: &Name,
     zone: &Name,
 ) -> Option<(String, String)> {
-    let (relative_part, owner, type_name) =
-        (strip_zone_suffix(target, zone), &record.owner, mnemonic_with_article(record.rtype));
+    let relative_part = strip_zone_suffix(target, zone);
+    let owner = &record.owner;
+    let type_name = mnemonic_with_article(record.rtype);
     let is_alias = record.rtype == rtype::CNAME;
     // Aliases in reverse zones point to names with numbers and slashes (RFC 2317).
     if is_alias && is_reverse_name(owner) {

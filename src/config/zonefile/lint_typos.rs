@@ -26,7 +26,8 @@ pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSynta
     let suspects = tokens.iter().enumerate().take_while(|(_, token)| token.start() < error.range.end);
     let mut suspects = suspects.filter(|(index, token)| token.is_unquoted() && !(is_include && *index == 1));
     let typo = suspects.find_map(|(_, token)| {
-        let (raw, is_in_error) = (token.raw_text(text), error.range.contains(&token.start()));
+        let raw = token.raw_text(text);
+        let is_in_error = error.range.contains(&token.start());
         let attached = (is_in_error && raw.contains('#') && !raw.contains("\\#")).then_some("#");
         if let Some(marker) = foreign_comment_marker(raw).or(attached) {
             let message = format!("`{marker}` does not start a comment in a zone file");
@@ -159,7 +160,8 @@ fn find_unquoted_semicolon(text: &str, fields: &[ZoneToken]) -> Option<ZoneSynta
 /// Detects quotes that would be served as part of the value: single quotes, backticks, or escaped double
 /// quotes.
 fn find_literal_quotes(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxError> {
-    let (first, last) = (fields.first()?, fields.last()?);
+    let first = fields.first()?;
+    let last = fields.last()?;
     let is_around =
         |quote: &&str| first.raw_text(text).starts_with(*quote) && last.raw_text(text).ends_with(*quote);
     ["'", "`", "\\\""].into_iter().find(is_around)?;

@@ -224,7 +224,8 @@ impl ZoneParser<'_> {
         self.include_stack.push(source.path.clone());
         let source_text = SourceText { text: &source.text, source, generated_by: None };
         let mut context = EntryContext { origin, owner, follows_origin: false };
-        let (mut lexer, mut tokens) = (ZoneLexer::new(&source.text), Vec::new());
+        let mut lexer = ZoneLexer::new(&source.text);
+        let mut tokens = Vec::new();
         if source.text.starts_with('\u{feff}') {
             let bom_error = ZoneSyntaxError::new(
                 0..3,

@@ -43,8 +43,10 @@ pub fn normalize_zone_file(
 ) -> NormalizedZoneFile {
     let mut normalizer =
         ZoneNormalizer { source, zone, initial_origin: origin, syntax, edits: Vec::new(), diagnostics };
-    let (mut lexer, mut tokens) = (ZoneLexer::new(&source.text), Vec::new());
-    let (mut origin, mut includes) = (origin.clone(), Vec::new());
+    let mut lexer = ZoneLexer::new(&source.text);
+    let mut tokens = Vec::new();
+    let mut origin = origin.clone();
+    let mut includes = Vec::new();
     while let Some(entry) = lexer.next_entry(&mut tokens) {
         // Syntax errors are reported when the result is parsed.
         let Ok(is_indented) = entry else { continue };
@@ -202,7 +204,8 @@ mod tests {
 
     fn normalize_text(text: &str, syntax: ZoneSyntax) -> (String, Vec<(String, String)>, usize) {
         let source = Arc::new(SourceFile { path: "zone".into(), text: text.into() });
-        let (zone, mut diagnostics) = (Name::parse("example.com.", None).unwrap(), Vec::new());
+        let zone = Name::parse("example.com.", None).unwrap();
+        let mut diagnostics = Vec::new();
         let NormalizedZoneFile { source, includes } =
             normalize_zone_file(&source, &zone, &zone, syntax, &mut diagnostics);
         let includes = includes.into_iter().map(|(path, origin)| (path, origin.to_string())).collect();
@@ -248,7 +251,8 @@ mod tests {
         fn splitting_long_strings_preserves_their_value(bytes in prop::collection::vec(any::<u8>(), 0..900)) {
             let escaped: String = bytes.iter().map(|byte| format!("\\{byte:03}")).collect();
             let (normalized, ..) = normalize_text(&format!("k TXT \"{escaped}\"\n"), ZoneSyntax::Standard);
-            let (mut lexer, mut tokens) = (ZoneLexer::new(&normalized), Vec::new());
+            let mut lexer = ZoneLexer::new(&normalized);
+            let mut tokens = Vec::new();
             prop_assert!(lexer.next_entry(&mut tokens).unwrap().is_ok());
             let parts: Vec<Vec<u8>> = tokens[2..].iter().map(|token| token.unescaped_bytes(&normalized)).collect();
             prop_assert!(parts.iter().all(|part| part.len() <= STRING_BYTES_MAX));

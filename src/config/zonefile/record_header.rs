@@ -27,7 +27,8 @@ impl RawRecordHeader {
         tokens: &[ZoneToken],
         mut next: usize,
     ) -> Result<RawRecordHeader, ZoneSyntaxError> {
-        let (mut ttl, mut has_class) = (None, false);
+        let mut ttl = None;
+        let mut has_class = false;
         loop {
             let Some(&token) = tokens.get(next) else {
                 let last = tokens[next - 1].range();

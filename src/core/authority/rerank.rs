@@ -425,7 +425,8 @@ fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
 /// Returns whether both plans have the same clusters, groups and lists, so that adjustments for one also
 /// apply to the other.
 pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
-    let (clusters, others) = (&a.inventory.clusters, &b.inventory.clusters);
+    let clusters = &a.inventory.clusters;
+    let others = &b.inventory.clusters;
     let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {
         let kinds = |plan: &Plan, group: &ServiceGroup| plan.pool_kinds[usize::from(group.kind)];
         group_policy(a, group).key == group_policy(b, other_group).key

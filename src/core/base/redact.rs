@@ -13,7 +13,8 @@ const SCHEME_SEPARATOR: &[u8] = b"://";
 /// Returns `text` with the user name and password of each URL replaced by `…`. Credentials that are already
 /// masked with asterisks are left unchanged, so that the columns of a quoted source line stay aligned.
 pub fn redact_url_credentials(text: &str) -> Cow<'_, str> {
-    let (mut redacted, mut copied_to) = (String::new(), 0);
+    let mut redacted = String::new();
+    let mut copied_to = 0;
     for range in find_all_userinfo(text.as_bytes()) {
         if text[range.clone()].bytes().any(|byte| byte != MASK_BYTE) {
             redacted.extend([&text[copied_to..range.start], "…"]);

@@ -45,7 +45,9 @@ pub(crate) fn format_and_others(first: &str, others: usize, noun: &str) -> Strin
 /// `20 days 5 h`.
 pub fn format_time_span(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     let (largest, remainder, unit) = match (days, hours, minutes) {
         (0, 0, 0) => return format!("{seconds} s"),
         (0, 0, _) => (format!("{minutes} min"), seconds % 60, "s"),
@@ -85,7 +87,8 @@ pub fn matches_glob_by<T: Copy + PartialEq + From<u8>>(
     is_match: impl Fn(T, T) -> bool,
 ) -> bool {
     let wildcard = T::from(b'*');
-    let (mut pattern_pos, mut text_pos) = (0, 0);
+    let mut pattern_pos = 0;
+    let mut text_pos = 0;
     // The position of the last `*`, and how far into the text it has matched.
     let mut star: Option<(usize, usize)> = None;
     while text_pos < text.len() {

@@ -13,10 +13,8 @@ pub struct CurrentTime {
 
 impl CurrentTime {
     pub(crate) fn unix_time_at(self, instant: Instant) -> Duration {
-        let (ahead, behind) = (
-            instant.saturating_duration_since(self.instant),
-            self.instant.saturating_duration_since(instant),
-        );
+        let ahead = instant.saturating_duration_since(self.instant);
+        let behind = self.instant.saturating_duration_since(instant);
         self.unix_time.saturating_add(ahead).saturating_sub(behind)
     }
 

@@ -378,7 +378,8 @@ mod tests {
     #[test]
     fn a_client_identity_needs_a_certificate_and_its_key() {
         let [first, second] = [(); 2].map(|()| generate_simple_self_signed(["probe".into()]).unwrap());
-        let (certificate, key) = (first.cert.pem(), first.signing_key.serialize_pem());
+        let certificate = first.cert.pem();
+        let key = first.signing_key.serialize_pem();
         let error = |chain: &str, key: &str| ClientIdentity::parse(chain.as_bytes(), key.as_bytes()).err();
         assert_eq!(error(&certificate, &key), None);
         assert_eq!(error(&key, &key), Some(ClientIdentityError::InvalidCertificate));

@@ -465,7 +465,8 @@ mod tests {
             ("2001:db8::53", timeout(), None, true),
             ("192.0.2.54", SurveyFailure::NoRoute, None, true),
         ] {
-            let (udp, tcp) = (Err(failure.clone()), Err(failure));
+            let udp = Err(failure.clone());
+            let tcp = Err(failure);
             let findings = evaluate(|_, _, survey| {
                 survey
                     .servers

@@ -152,8 +152,11 @@ impl AlertCoordinator {
 
     /// Returns the state to store, if it has changed.
     pub fn take_state_to_store(&mut self, queues: &dyn NotifierQueues) -> Option<Arc<StoredAlerts>> {
-        let (dedup, stored) = (&self.dedup, &self.stored);
-        let (incidents, deferred, shared) = (dedup.incidents(), dedup.deferred(), dedup.shared_incidents());
+        let dedup = &self.dedup;
+        let stored = &self.stored;
+        let incidents = dedup.incidents();
+        let deferred = dedup.deferred();
+        let shared = dedup.shared_incidents();
         let revisions = Some((self.manager.revision(), queues.queue_revisions()));
         if revisions == self.stored_revisions
             && (&incidents, &deferred, &shared) == (&stored.incidents, &stored.deferred, &stored.shared)
@@ -161,7 +164,8 @@ impl AlertCoordinator {
             return None;
         }
         self.stored_revisions = revisions;
-        let (reported, waiting) = (self.manager.alerts_to_store(), queues.undelivered());
+        let reported = self.manager.alerts_to_store();
+        let waiting = queues.undelivered();
         let standalone =
             if self.last_shared.is_some() { dedup.standalone_groups() } else { &stored.standalone };
         let current =

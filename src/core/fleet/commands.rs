@@ -98,7 +98,9 @@ pub enum FleetCommand {
 impl FleetCommand {
     /// Creates the command that clears the override of `target` that starts at `from_ms`, or immediately.
     pub fn clear_override(target: String, from_ms: Option<u64>) -> FleetCommand {
-        let (addresses, verdict, until_ms) = (Vec::new(), "clear".into(), None);
+        let addresses = Vec::new();
+        let verdict = "clear".into();
+        let until_ms = None;
         match from_ms {
             Some(from_ms) => FleetCommand::Scheduled { target, addresses, verdict, from_ms, until_ms },
             None => FleetCommand::Override { target, addresses, verdict, until_ms },
@@ -306,7 +308,8 @@ pub(super) mod tests {
             verdict: verdict.into(),
             until_ms: None,
         };
-        let (subject, author) = (command.subject(), author.into());
+        let subject = command.subject();
+        let author = author.into();
         let seen = seen.iter().map(|(author, clock)| ((*author).into(), *clock)).collect();
         CommandEnvelope {
             subject,
@@ -322,7 +325,8 @@ pub(super) mod tests {
 
     #[test]
     fn override_keeps_its_duration_when_a_clock_is_briefly_hours_ahead() {
-        let (hour, minute) = (3_600_000, 60_000);
+        let hour = 3_600_000;
+        let minute = 60_000;
         let now = 100 * hour;
         let issued_at = |at_ms| CommandEnvelope { at_ms, ..override_envelope("ns1", 1, &[], "drain") };
         let remaining_ms = |at_ms: u64, offset_hours: i64| {

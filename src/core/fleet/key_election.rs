@@ -132,8 +132,8 @@ impl KeyElection<'_> {
     /// Of two equal halves, the one with the member whose name sorts first is the majority.
     fn has_majority(&self, zone: &str, claim: &KeyVote) -> bool {
         let has_voted = |peer: &ElectionPeer| self.has_voted_for(peer, zone, claim);
-        let (vote_count, member_count) =
-            (1 + self.peers.iter().filter(|peer| has_voted(peer)).count(), 1 + self.peers.len());
+        let vote_count = 1 + self.peers.iter().filter(|peer| has_voted(peer)).count();
+        let member_count = 1 + self.peers.len();
         2 * vote_count > member_count
             || 2 * vote_count == member_count && self.first_peer().is_none_or(has_voted)
     }
@@ -198,7 +198,8 @@ mod tests {
             }
             let mut peers = self.views[server].clone();
             let name = peers.remove(server).name;
-            let (wanted_zones, zones_with_keys) = (&BTreeSet::from([ZONE.to_owned()]), &BTreeSet::new());
+            let wanted_zones = &BTreeSet::from([ZONE.to_owned()]);
+            let zones_with_keys = &BTreeSet::new();
             let election = KeyElection { name: &name, peers: &peers, wanted_zones, zones_with_keys };
             self.clock += 1;
             let votes = &mut self.views[server][server].votes;
@@ -260,7 +261,8 @@ mod tests {
             count in 1..6_usize,
             steps in prop::collection::vec((0..5_usize, any::<u8>()), 0..40),
         ) {
-            let (mut fleet, mut winners) = (SimulatedFleet::new(count), BTreeSet::new());
+            let mut fleet = SimulatedFleet::new(count);
+            let mut winners = BTreeSet::new();
             let all: Vec<usize> = (0..count).collect();
             for (server, links) in steps {
                 let reachable: Vec<usize> = (0..count).filter(|other| links & (1 << other) != 0).collect();

@@ -148,7 +148,8 @@ mod tests {
 
     /// Returns the change detected on each day, given the days of validity that remain on that day.
     fn daily_changes(days: &[u32]) -> Vec<Option<CertificateChange>> {
-        let (start, mut previous) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut previous = None;
         let observe_day = |(day, remaining): (u32, &u32)| {
             let observed = CertificateExpiry::detect_change(
                 previous,
@@ -166,7 +167,8 @@ mod tests {
     #[test]
     fn approaching_expiry_and_renewal_are_each_reported_once() {
         let changes = daily_changes(&[16, 15, 14, 13, 12, 90, 89]);
-        let (expiring, renewed) = (Some(CertificateChange::ExpiringSoon), Some(CertificateChange::Renewed));
+        let expiring = Some(CertificateChange::ExpiringSoon);
+        let renewed = Some(CertificateChange::Renewed);
         assert_eq!(changes, [None, None, None, expiring, None, renewed, None]);
     }
 

@@ -291,7 +291,8 @@ impl CheckKind {
 /// check, its components at all levels.
 pub fn leaf_checks(checks: &[Arc<HealthCheck>], check: CheckId) -> Vec<CheckId> {
     let mut found = Vec::new();
-    let (mut stack, mut visited) = (vec![check], vec![false; checks.len()]);
+    let mut stack = vec![check];
+    let mut visited = vec![false; checks.len()];
     while let Some(id) = stack.pop() {
         if std::mem::replace(&mut visited[usize::from(id.0)], true) {
             continue;

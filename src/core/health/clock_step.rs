@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn clock_step_is_reported_once_and_drift_is_not() {
-        let (start, s) = (Instant::now(), Duration::from_secs);
+        let start = Instant::now();
+        let s = Duration::from_secs;
         let mut clock = WallClock::new(start, s(100_000));
         assert_eq!(clock.detect_step(start + s(10), s(100_011)), None);
         assert_eq!(clock.detect_step(start + s(20), s(100_020 - 7200)), Some(ClockStep::Back(s(7200))));

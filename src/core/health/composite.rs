@@ -8,7 +8,9 @@ use super::verdict::Verdict;
 /// The deadline of a suspect result assumes that the suspect checks go down one after another: it is the
 /// first deadline that would leave fewer than `min_up` checks up.
 pub(crate) fn combine_verdicts(min_up: u8, verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
-    let (mut up, mut unknown, mut deadlines) = (0, 0, Vec::new());
+    let mut up = 0;
+    let mut unknown = 0;
+    let mut deadlines = Vec::new();
     for verdict in verdicts {
         match verdict {
             Verdict::Up => up += 1,
@@ -40,7 +42,9 @@ mod tests {
     fn combines_verdicts_for_all_any_and_at_least() {
         let start = Instant::now();
         let suspect = |s| Verdict::Suspect { until: start + Duration::from_secs(s) };
-        let (up, down, unknown) = (Verdict::Up, Verdict::Down, Verdict::Unknown);
+        let up = Verdict::Up;
+        let down = Verdict::Down;
+        let unknown = Verdict::Unknown;
         let combine = |min_up, verdicts: [Verdict; 3]| combine_verdicts(min_up, verdicts);
         assert_eq!(combine(3, [up, up, up]), up);
         assert_eq!(combine(3, [up, down, up]), down);

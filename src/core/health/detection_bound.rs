@@ -84,7 +84,8 @@ mod tests {
     use crate::health::check::CheckKind;
 
     fn make_check(interval_secs: u64, timeout_ms: u64, fall: u32) -> HealthCheck {
-        let (interval, timeout) = (Duration::from_secs(interval_secs), Duration::from_millis(timeout_ms));
+        let interval = Duration::from_secs(interval_secs);
+        let timeout = Duration::from_millis(timeout_ms);
         HealthCheck { interval, timeout, fall, ..HealthCheck::new("c", CheckKind::Tcp, 80) }
     }
 

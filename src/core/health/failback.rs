@@ -186,7 +186,8 @@ impl FailbackTracker {
             let peer_records: Vec<FailbackRecord> =
                 peers.iter().filter_map(|records| records.get(pool)).copied().collect();
             let Some(latest) = peer_records.iter().map(|record| record.round).max() else { continue };
-            let (local, round) = (state.fleet_record(), latest.max(state.round));
+            let local = state.fleet_record();
+            let round = latest.max(state.round);
             let has_failed = majority_has_failed(
                 peer_records.into_iter().chain([local]).filter(|record| record.round == round),
             );
@@ -258,7 +259,9 @@ impl FailbackTracker {
 /// Unsynced records count only if there are no others. In that case one recorded failure is enough, since the
 /// other nameservers may have missed it.
 fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
-    let (mut failed, mut healthy, mut unsynced_failure) = (0, 0, false);
+    let mut failed = 0;
+    let mut healthy = 0;
+    let mut unsynced_failure = false;
     for record in records {
         match (record.is_unsynced, record.has_failed) {
             (true, has_failed) => unsynced_failure |= has_failed,

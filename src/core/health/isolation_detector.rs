@@ -151,7 +151,8 @@ impl IsolationDetector {
         now: Instant,
     ) -> FreezeAction {
         let IsolationSignals { recently_failed, masked_failures, failing_canaries, unsent } = signals;
-        let (is_certain, canaries_down) = (is_majority(unsent), is_majority(failing_canaries));
+        let is_certain = is_majority(unsent);
+        let canaries_down = is_majority(failing_canaries);
         match self.since {
             _ if is_certain => {
                 *self =
@@ -239,7 +240,8 @@ mod tests {
 
     #[test]
     fn isolation_is_certain_when_probes_cannot_be_sent() {
-        let (config, now) = (IsolationConfig::default(), Instant::now());
+        let config = IsolationConfig::default();
+        let now = Instant::now();
         let mut detector = IsolationDetector::default();
         let mut evaluate = |unsent| {
             detector.evaluate(
@@ -286,7 +288,8 @@ mod tests {
     #[test]
     fn isolation_ends_when_targets_recover_even_if_canaries_do_not() {
         let config = IsolationConfig { threshold: 0.5, canaries: Vec::new() };
-        let (mut detector, now) = (IsolationDetector::default(), Instant::now());
+        let mut detector = IsolationDetector::default();
+        let now = Instant::now();
         let mut evaluate = |masked_failures| {
             detector.evaluate(
                 &config,

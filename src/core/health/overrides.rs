@@ -281,7 +281,8 @@ mod tests {
     #[test]
     fn newest_matching_override_applies_and_beats_the_configuration() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         overrides.apply_change(set_override("sin", OverrideKind::Drain, start, None), &mut events);
         overrides.apply_change(set_override("sin/sin-1", OverrideKind::Up, start, None), &mut events);
         assert_eq!(
@@ -329,7 +330,8 @@ mod tests {
     #[test]
     fn a_second_override_of_the_same_target_replaces_the_first() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         overrides.apply_change(set_override("sin", OverrideKind::Drain, start, Some(60)), &mut events);
         overrides.apply_change(set_override("sin", OverrideKind::Down, start, None), &mut events);
         assert_eq!(overrides.active_overrides().count(), 1);
@@ -340,7 +342,8 @@ mod tests {
     #[test]
     fn long_override_is_reported_once_as_expiring_and_once_as_expired() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         overrides.apply_change(set_override("sin", OverrideKind::Drain, start, Some(7200)), &mut events);
         overrides.apply_change(set_override("sin/sin-1", OverrideKind::Drain, start, Some(60)), &mut events);
         let mut seen = Vec::new();
@@ -360,7 +363,8 @@ mod tests {
     fn an_expired_override_is_listed_for_a_while_unless_its_target_has_a_newer_one() {
         let start = Instant::now();
         let at = |s| start + Duration::from_secs(s);
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         for target in ["sin", "fra", "gru"] {
             overrides.apply_change(set_override(target, OverrideKind::Drain, start, Some(60)), &mut events);
         }
@@ -396,7 +400,8 @@ mod tests {
     #[test]
     fn fleet_overrides_are_ordered_by_stamp_and_separate_from_local_ones() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         let fleet = |target: &str, kind, clock| match set_override(target, kind, start, None) {
             OverrideChange::Set(runtime) => OverrideChange::Set(RuntimeOverride {
                 stamp: Some(FleetStamp { clock, author: "ns1".into() }),
@@ -422,7 +427,8 @@ mod tests {
     #[test]
     fn the_number_of_overrides_is_bounded() {
         let start = Instant::now();
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         for number in 0..MAX_OVERRIDES + 10 {
             overrides.apply_change(
                 set_override(&format!("c{number}"), OverrideKind::Drain, start, None),

@@ -77,7 +77,8 @@ impl QualityMonitor {
 
     /// Ignores checks whose duration does not reflect the network path, such as those that run a command.
     pub fn record_result(&mut self, target_result: &TargetResult) {
-        let (spec, timed) = (&target_result.spec, &target_result.timed);
+        let spec = &target_result.spec;
+        let timed = &target_result.timed;
         if !spec.check.kind.measures_path() {
             return;
         }

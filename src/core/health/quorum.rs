@@ -433,7 +433,8 @@ impl QuorumResult {
 pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<QuorumResult> {
     // For each region, how many vantage points see the target as up, held down, and down.
     let mut regions = [[0_u16; 3]; MAX_REGIONS];
-    let (mut has_votes, mut region_count) = (false, 0);
+    let mut has_votes = false;
+    let mut region_count = 0;
     for (region, status) in votes {
         let region = usize::from(region).min(MAX_REGIONS - 1);
         let column = match status {
@@ -449,7 +450,9 @@ pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<Quor
         return None;
     }
     // The number of regions that see the target as down, minus the others. `held` counts held down as down.
-    let (mut down, mut held, mut is_split) = (0_i32, 0_i32, false);
+    let mut down = 0_i32;
+    let mut held = 0_i32;
+    let mut is_split = false;
     let mut down_by_region = [None; MAX_REGIONS];
     for (counts, region_down) in regions[..region_count].iter().zip(&mut down_by_region) {
         let [up, held_down, failing] = *counts;

@@ -521,7 +521,8 @@ impl HealthTable {
             }
             return expiry;
         };
-        let (local, before) = (entry.member_verdict(), previous.map(|previous| previous.member));
+        let local = entry.member_verdict();
+        let before = previous.map(|previous| previous.member);
         if is_down && before.unwrap_or(local).is_passing() {
             entry.failed_at = Some(now);
         }
@@ -644,7 +645,8 @@ impl HealthTable {
     /// Returns the verdicts of all addresses that were ever probed or up.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
         let to_stored = |entry: &HealthTableEntry| {
-            let (spec, has_been_up) = (&entry.target.spec, entry.first_success.has_been_up());
+            let spec = &entry.target.spec;
+            let has_been_up = entry.first_success.has_been_up();
             // The fleet's status is stored if peers probe the target or outvote this server. It then applies after a
             // restart, until their votes arrive.
             let differs = |fleet: &FleetVerdict| {
@@ -752,7 +754,8 @@ impl HealthTableEntry {
         let without_hold_down =
             downgrade_restored(if is_held { tracker.raw_verdict().verdict } else { *effective });
         let recovered_at = tracker.recovered_at().filter(|_| without_hold_down != Verdict::Down);
-        let (is_draining, is_drilled) = (self.self_report.drain, is_drilled(tracker));
+        let is_draining = self.self_report.drain;
+        let is_drilled = is_drilled(tracker);
         let is_mostly_failing = is_held && tracker.is_mostly_failing();
         MemberVerdict {
             verdict: downgrade_restored(*effective),

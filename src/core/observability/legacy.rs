@@ -23,7 +23,8 @@ pub(super) fn parse_event(kind: &str, message: &str) -> Option<EventPayload> {
 fn parse_override_event(message: &str) -> Option<EventPayload> {
     let mut words = message.split(' ').skip(1);
     let stage = if words.next()? == "expired:" { OverrideStage::Expired } else { OverrideStage::Active };
-    let (target, verdict) = (words.next()?.into(), words.next()?.into());
+    let target = words.next()?.into();
+    let verdict = words.next()?.into();
     Some(EventPayload::Override {
         target,
         verdict,

@@ -108,10 +108,12 @@ pub(crate) fn location_starts(
 
 /// Intersects two lists of inclusive `(first, last)` ranges. Each list must be sorted and free of overlaps.
 pub(crate) fn intersect_ranges(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
-    let (mut a, mut b) = (a.iter().peekable(), b.iter().peekable());
+    let mut a = a.iter().peekable();
+    let mut b = b.iter().peekable();
     let mut intersection = Vec::new();
     while let (Some(left), Some(right)) = (a.peek(), b.peek()) {
-        let (first, last) = (left.0.max(right.0), left.1.min(right.1));
+        let first = left.0.max(right.0);
+        let last = left.1.min(right.1);
         if first <= last {
             intersection.push((first, last));
         }
@@ -137,7 +139,8 @@ pub(crate) fn prefix_key_range(address: IpAddr, prefix_len: u8) -> (u64, u64) {
 /// Merges adjacent address ranges that have any location into inclusive ranges. `starts` yields each range's
 /// first address (its leading 64 bits) and whether it has a location, in ascending order.
 fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, u64)> {
-    let (mut ranges, mut open_start) = (Vec::new(), None);
+    let mut ranges = Vec::new();
+    let mut open_start = None;
     for (start, is_located) in starts {
         match open_start {
             None if is_located => open_start = Some(start),
@@ -164,7 +167,8 @@ pub(crate) fn public_ranges(family: IpFamily) -> Vec<(u64, u64)> {
         blocks.push(prefix_key_range(v6(0x2002_u128 << 112), 16));
     }
     blocks.sort_unstable();
-    let (mut ranges, mut next) = (Vec::new(), Some(0));
+    let mut ranges = Vec::new();
+    let mut next = Some(0);
     for (first, last) in blocks {
         let Some(start) = next else { break };
         if first > start {

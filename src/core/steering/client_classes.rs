@@ -187,7 +187,8 @@ impl<'a> ClientProfiles<'a> {
         };
         let (first, second) = self.profiles.split_at(self.profiles.len() / 2);
         let (first, second) = join(classify(first), classify(second));
-        let (mut first, second) = (first?, second?);
+        let mut first = first?;
+        let second = second?;
         first.append(second);
         if first.sums.len() > max_lists {
             return None;
@@ -262,13 +263,15 @@ impl RankedListsBuilder {
             is_rule_used,
             cost_buffer: Vec::new(),
         };
-        let (mut client_costs, mut class) = (ClientCosts::default(), ClientClass::default());
+        let mut client_costs = ClientCosts::default();
+        let mut class = ClientClass::default();
         // Profiles with the same location are adjacent here. They share their costs unless the RTT table has
         // rows for their prefixes.
-        let (mut costed_location, mut weights) = (None, HashMap::default());
+        let mut costed_location = None;
+        let mut weights = HashMap::default();
         for &(location_index, match_id, segment_count) in profiles {
-            let (location, prefix_match) =
-                (&locations[location_index as usize], &prefix_matches.matches[match_id as usize]);
+            let location = &locations[location_index as usize];
+            let prefix_match = &prefix_matches.matches[match_id as usize];
             if costed_location != Some(location_index) || !prefix_match.rtt_rows.is_empty() {
                 builder.flush_costs(ranker, &client_costs, &mut weights);
                 ranker.compute_costs(location, prefix_match, &mut client_costs);
@@ -407,7 +410,9 @@ mod tests {
 
     #[test]
     fn coarser_granularity_is_used_when_there_are_too_many_lists() {
-        let (policy, inventory, locations) = (test_policy(6), test_inventory(), global_grid());
+        let policy = test_policy(6);
+        let inventory = test_inventory();
+        let locations = global_grid();
         let ranker = ClusterRanker::new(&policy, &policy.clusters, &inventory);
         let prefix_matches = PrefixMatchTable::new(&policy);
         let profiles = ClientProfiles::new(&locations, &prefix_matches);
@@ -434,7 +439,9 @@ mod tests {
 
     #[test]
     fn rule_has_one_list_at_coarsest_granularity() {
-        let (mut policy, inventory, locations) = (test_policy(6), test_inventory(), global_grid());
+        let mut policy = test_policy(6);
+        let inventory = test_inventory();
+        let locations = global_grid();
         policy.rules = vec![prefix_rule(vec![], RuleOrder::Prefer(vec![cluster_id("bkk")]))];
         let ranker = ClusterRanker::new(&policy, &policy.clusters, &inventory);
         let prefix_matches = PrefixMatchTable::new(&policy);

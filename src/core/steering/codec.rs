@@ -100,7 +100,9 @@ impl PolicyMap {
             let len = reader.read_u32()?;
             reader.read_bytes(len as usize).map(Arc::<[u8]>::from)
         };
-        let (vantages, shares, split) = (decode_per_list()?, decode_per_list()?, None);
+        let vantages = decode_per_list()?;
+        let shares = decode_per_list()?;
+        let split = None;
         Some(PolicyMap {
             lists,
             vantages,
@@ -122,7 +124,8 @@ fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     let len = reader.read_u16()?;
     let clusters = (0..len).map(|_| reader.read_u16().map(ClusterId)).collect::<Option<_>>()?;
     let mut read_costs = || (0..len).map(|_| reader.read_u32().map(f32::from_bits)).collect::<Option<_>>();
-    let (costs_ms, path_ms) = (read_costs()?, read_costs()?);
+    let costs_ms = read_costs()?;
+    let path_ms = read_costs()?;
     let allowed = match reader.read_u32()? {
         0 => AllowedClusters::Policy,
         1 => AllowedClusters::Listed,

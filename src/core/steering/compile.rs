@@ -106,7 +106,9 @@ impl PolicyMap {
             path_ms: [f32::INFINITY].into(),
             ..RankedList::default()
         };
-        let (v4, v6, exact) = (prefix_map.clone(), prefix_map.clone(), ExactLists::default());
+        let v4 = prefix_map.clone();
+        let v6 = prefix_map.clone();
+        let exact = ExactLists::default();
         let list_weights = IpFamily::ALL.map(|_| [1.0].into());
         PolicyMap {
             lists: vec![list],
@@ -197,10 +199,12 @@ pub(crate) fn compile_policy(
     let ((v4, exact_v4, weights_v4), (v6, exact_v6, weights_v6)) =
         join(|| builder.build::<SUBNET_SHIFT_V4>(), || builder.build::<SUBNET_SHIFT_V6>());
     let exact = ExactLists::new(exact_v4, exact_v6);
-    let (list_weights, spread) = ([weights_v4, weights_v6], policy.spread);
+    let list_weights = [weights_v4, weights_v6];
+    let spread = policy.spread;
     let vantages = if policy.vantages.is_empty() { Arc::default() } else { vantages.into() };
     let shares = if policy.shares.is_empty() { Arc::default() } else { shares.into() };
-    let (runs, placeholder) = ([v4, v6], PrefixMap::new_zeroed());
+    let runs = [v4, v6];
+    let placeholder = PrefixMap::new_zeroed();
     let map = PolicyMap {
         lists,
         vantages,

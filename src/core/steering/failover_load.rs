@@ -93,8 +93,9 @@ mod tests {
     #[test]
     fn share_follows_recent_answers_at_any_rate() {
         for (rate, secs) in [(1, 400), (1000, 120)] {
-            let (mut load, mut totals, mut now) =
-                (FailoverLoad::default(), AnswerTotals::default(), Instant::now());
+            let mut load = FailoverLoad::default();
+            let mut totals = AnswerTotals::default();
+            let mut now = Instant::now();
             assert_eq!(load.is_noticeable(&"sin".into(), &"play".into()), None);
             for (percent, expected) in [(0, false), (20, true), (2, false), (100, true)] {
                 for second in 0..secs {

@@ -114,7 +114,8 @@ impl PolicyMapInput<'_> {
 /// before the next map is taken. Returns `None` if a map is `None`.
 pub(crate) fn share_tries(maps: impl Iterator<Item = Option<PendingMap>>) -> Option<Vec<PolicyMap>> {
     let (mut v4, mut v6) = (PrefixMapMerger::default(), PrefixMapMerger::default());
-    let (placeholder, mut collected) = (PrefixMap::new_zeroed(), Vec::new());
+    let placeholder = PrefixMap::new_zeroed();
+    let mut collected = Vec::new();
     for map in maps {
         let PendingMap { map, runs } = map?;
         collected.push(PolicyMap { v4: placeholder.clone(), v6: placeholder.clone(), ..map });

@@ -139,7 +139,8 @@ impl NodeAssignment {
         let up_masks: Vec<u128> = (0..SLOTS).map(up_mask).collect();
         let limits = up_masks.iter().filter_map(|up| self.binding_limit(size, up & self.all));
         let slot_count = limits.min().map_or(SLOTS.into(), node_slot_count);
-        let (mut sets, mut indices) = (Vec::new(), hashbrown::HashMap::new());
+        let mut sets = Vec::new();
+        let mut indices = hashbrown::HashMap::new();
         let set_indices = (0..slot_count).map(|node_slot| {
             let set = self.select_members(node_slot, size, up_masks[usize::from(slot_of(node_slot))]);
             *indices.entry(set).or_insert_with(|| {
@@ -338,7 +339,8 @@ mod tests {
         fn set_has_requested_size_and_only_up_members(
             nodes in arb_nodes(), up in any::<u128>(), limit in 1..9u8,
         ) {
-            let (assignment, size) = (assignment_for(&nodes), AnswerSize::fixed(limit));
+            let assignment = assignment_for(&nodes);
+            let size = AnswerSize::fixed(limit);
             let up = up & assignment.all;
             for (set, node_slot) in answers(&assignment, size, up).into_iter().zip(0..) {
                 prop_assert_eq!(set & !up, 0);

@@ -165,7 +165,8 @@ impl PoolHealth {
     /// Only the `selected` members count, and at least `min_nodes` of their nodes must be up for the pool to
     /// be up.
     fn compute_state(&self, overrides: &OverrideMasks, selected: u128, min_nodes: usize) -> PoolState {
-        let (results, forced) = (&self.check_results, overrides.forced_up);
+        let results = &self.check_results;
+        let forced = overrides.forced_up;
         let admitted = overrides.eligible_members() & selected;
         let healthy = (results.up | forced) & admitted;
         // Nodes that report themselves as draining get new clients only if the cluster has no others.
@@ -185,7 +186,8 @@ impl PoolHealth {
         let up = if accepting == 0 { working } else { accepting };
         let drained = (results.up | results.held_down) & overrides.drained & selected
             | results.regionally_down & admitted;
-        let (regionally_up, unknown) = (results.regionally_up & admitted, results.unknown & admitted);
+        let regionally_up = results.regionally_up & admitted;
+        let unknown = results.unknown & admitted;
         let (status, answering) = match (admitted, up, unknown) {
             (_, 0, _) if regionally_up != 0 => (PoolStatus::BelowMinNodes, regionally_up),
             (_, 0, 0) if drained != 0 => (PoolStatus::Drained, drained),

@@ -265,7 +265,8 @@ pub(super) mod tests {
     fn longest_rtt_prefix_wins_for_each_cluster() {
         let mut policy = test_policy(2);
         let row = |prefix, to| RttRow::new(RttSource::Prefix(Prefix::parse(prefix).unwrap()), to, 1.0);
-        let (zero, one) = (ClusterId(0), ClusterId(1));
+        let zero = ClusterId(0);
+        let one = ClusterId(1);
         policy.rtt_rows = vec![row("10.0.0.0/8", zero), row("10.0.0.0/8", one), row("10.1.0.0/16", one)];
         assert_eq!(PrefixMatch::for_address(&policy, [10, 1, 2, 3].into()).rtt_rows, [(zero, 0), (one, 2)]);
         assert_eq!(PrefixMatch::for_address(&policy, [10, 2, 2, 3].into()).rtt_rows, [(zero, 0), (one, 1)]);

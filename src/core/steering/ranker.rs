@@ -155,9 +155,13 @@ impl ClientCosts {
 
 impl Default for ClientCosts {
     fn default() -> ClientCosts {
-        let (distance_km, cost_ms, head_ms) = (Vec::new(), Vec::new(), Vec::new());
-        let (rows, cheapest) = (Vec::new(), Vec::new());
-        let (basis, vantage) = (CostBasis::FileOrder, NO_VANTAGE);
+        let distance_km = Vec::new();
+        let cost_ms = Vec::new();
+        let head_ms = Vec::new();
+        let rows = Vec::new();
+        let cheapest = Vec::new();
+        let basis = CostBasis::FileOrder;
+        let vantage = NO_VANTAGE;
         ClientCosts {
             origin: None,
             distance_km,

@@ -284,8 +284,10 @@ mod tests {
     fn flapping_path_is_retried_with_exponential_backoff() {
         // The clients themselves slow the probes down: from 30 s after they arrive, and not while they are
         // away.
-        let (mut penalty, start) = (PathPenalty::default(), Instant::now());
-        let (mut returned_at, mut changes) = (0, Vec::new());
+        let mut penalty = PathPenalty::default();
+        let start = Instant::now();
+        let mut returned_at = 0;
+        let mut changes = Vec::new();
         for second in 0..8 * 3600u64 {
             let before = penalty.ms;
             let rise = if penalty.ms == 0.0 && second - returned_at >= 30 { 50.0 } else { 0.0 };
@@ -311,7 +313,8 @@ mod tests {
 
     #[test]
     fn penalty_is_unchanged_while_path_is_unmeasured() {
-        let (mut penalty, start) = (PathPenalty::default(), Instant::now());
+        let mut penalty = PathPenalty::default();
+        let start = Instant::now();
         simulate_penalty(&mut penalty, start, 0..60, |_| 50.0);
         simulate_penalty(&mut penalty, start, 60..200, |_| 0.0);
         penalty.reset_pending();

@@ -47,7 +47,8 @@ fn merge_into_segments<A: Copy>(
     to_address: impl Fn(A) -> u128,
     mut visit: impl FnMut(AddressSegment),
 ) {
-    let (mut rest, mut location) = (ranges, 0);
+    let mut rest = ranges;
+    let mut location = 0;
     let ends = match_runs.iter().skip(1).map(|run| Some(run.0)).chain([None]);
     for (&(start, run), end) in match_runs.iter().zip(ends) {
         // The previous location range extends into this run.

@@ -108,7 +108,8 @@ impl PolicyMap {
         match &self.split {
             None => list,
             Some(split) => {
-                let (lists, bucket) = (&split.lists[list as usize], bucket());
+                let lists = &split.lists[list as usize];
+                let bucket = bucket();
                 lists
                     .iter()
                     .find(|(buckets, _)| buckets.contains(&bucket))

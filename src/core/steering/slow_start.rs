@@ -68,7 +68,8 @@ mod tests {
         for duration_ms in [1, 10, 999, 60_000, 3_600_000] {
             let slow_start =
                 SlowStart { started_at: Instant::now(), duration: Duration::from_millis(duration_ms) };
-            let (mut now, mut slots) = (slow_start.started_at, slow_start.slots_at(slow_start.started_at));
+            let mut now = slow_start.started_at;
+            let mut slots = slow_start.slots_at(slow_start.started_at);
             while let Some(next) = slow_start.next_step_at(now) {
                 assert!(next > now);
                 now = next;

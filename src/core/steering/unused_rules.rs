@@ -91,7 +91,9 @@ impl UnusedRules {
     pub(super) fn decode(reader: &mut BinaryReader<'_>) -> Option<UnusedRules> {
         let count = reader.read_u32()?;
         let mut decode_entry = || {
-            let (rule, tag, earlier) = (reader.read_u32()?, reader.read_u8()?, reader.read_u32()?);
+            let rule = reader.read_u32()?;
+            let tag = reader.read_u8()?;
+            let earlier = reader.read_u32()?;
             let reason = match tag {
                 0 => UnusedRuleReason::Shadowed(earlier),
                 1 => UnusedRuleReason::NoAsnData,

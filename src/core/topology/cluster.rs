@@ -367,9 +367,14 @@ impl Cluster {
     }
 
     pub fn new(key: &str, location: GeoPoint, nodes: Vec<Node>) -> Cluster {
-        let (region, capacity, check, static_override) = (None, None, None, None);
-        let (location, target) = (Some(location), None);
-        let (slow_start, failback) = (Duration::ZERO, FailbackMode::Auto);
+        let region = None;
+        let capacity = None;
+        let check = None;
+        let static_override = None;
+        let location = Some(location);
+        let target = None;
+        let slow_start = Duration::ZERO;
+        let failback = FailbackMode::Auto;
         Cluster {
             key: key.into(),
             location,
@@ -420,7 +425,8 @@ impl Cluster {
     /// Adds up `value`, which takes a node's index, so that each machine counts once. Of the
     /// [unpaired](Cluster::unpaired_family) nodes, only the family with the larger sum counts.
     pub(crate) fn sum_by_machine(&self, value: impl Fn(usize) -> f64) -> f64 {
-        let (mut paired, mut unpaired) = (0.0, [0.0_f64; 2]);
+        let mut paired = 0.0;
+        let mut unpaired = [0.0_f64; 2];
         for (index, node) in self.nodes.iter().enumerate() {
             match self.unpaired_family(node) {
                 Some(family) => unpaired[family as usize] += value(index),

@@ -116,9 +116,12 @@ impl NodeList {
             cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip).collect();
         let mut nodes: BTreeMap<String, ListedNode> = BTreeMap::new();
         let mut keys: BTreeMap<IpAddr, String> = BTreeMap::new();
-        let (mut ports, mut rejected, mut skipped) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut ports = BTreeSet::new();
+        let mut rejected = BTreeSet::new();
+        let mut skipped = Vec::new();
         let mut add_entry = |entry: &InventoryEntry, ip: IpAddr| {
-            let (key, weight) = (entry.node_key()?, entry.node_weight()?);
+            let key = entry.node_key()?;
+            let weight = entry.node_weight()?;
             if keys.get(&ip).is_some_and(|other| *other != key) {
                 return Err(NodeListError::ConflictingNames(ip));
             }
@@ -162,7 +165,8 @@ impl NodeList {
                 return Err(NodeListError::TooManyAddresses(family));
             }
         }
-        let (nodes, rejected) = (nodes.into_values().collect(), rejected.into_iter().collect());
+        let nodes = nodes.into_values().collect();
+        let rejected = rejected.into_iter().collect();
         Ok(NodeList { nodes, ports, rejected, skipped })
     }
 

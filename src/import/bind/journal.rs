@@ -45,7 +45,8 @@ pub(crate) fn apply_journal(
         .ok()
         .zip(serial)
         .and_then(|((bytes, _), serial)| parse_transactions_since(&bytes, serial));
-    let (path, span) = (format_value(&journal.to_string_lossy()), zone.span.clone());
+    let path = format_value(&journal.to_string_lossy());
+    let span = zone.span.clone();
     let warning = |message: String, hint: &str| Diagnostic::warning(span.clone(), message).with_hint(hint);
     let Some(changes) = changes else {
         let message = format!(
@@ -111,7 +112,8 @@ fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTr
         let len = reader.read_u32()?;
         reader.read_bytes(if has_counts { 4 } else { 0 })?;
         let (old_serial, _) = (reader.read_u32()?, reader.read_u32()?);
-        let (mut body, mut records) = (BindByteReader(reader.read_bytes(len as usize)?), Vec::new());
+        let mut body = BindByteReader(reader.read_bytes(len as usize)?);
+        let mut records = Vec::new();
         while !body.0.is_empty() {
             let len = body.read_u32()?;
             records.push(parse_record(BindByteReader(body.read_bytes(len as usize)?))?);
@@ -128,6 +130,8 @@ fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTr
 
 fn parse_record(mut reader: BindByteReader<'_>) -> Option<Record> {
     let owner = Name::from_wire(reader.read_bytes(wire_len(reader.0)?)?)?;
-    let (rtype, _class, ttl_secs) = (reader.read_u16()?, reader.read_u16()?, reader.read_u32()?);
+    let rtype = reader.read_u16()?;
+    let _class = reader.read_u16()?;
+    let ttl_secs = reader.read_u32()?;
     Some(Record { owner, rtype, ttl_secs, rdata: reader.read_length_prefixed()?.into() })
 }

@@ -118,7 +118,8 @@ pub(super) fn load_zones(
     let view = select_view(&statements, view, diagnostics);
     let options = statements.iter().find(|statement| statement.has_keyword("options"));
     [view, options].into_iter().flatten().for_each(consume_disabled_features);
-    let (mut zones, mut settings) = (Vec::new(), UnsupportedSettings::default());
+    let mut zones = Vec::new();
+    let mut settings = UnsupportedSettings::default();
     for declaration in statements
         .iter()
         .chain(view.iter().flat_map(|view| &view.block))
@@ -265,7 +266,8 @@ fn select_view<'s>(
             .map(|zone| zone.arg(1))
             .collect();
         if !zones.is_empty() {
-            let (name, imported) = (format_value(other.arg(1)), format_value(view.arg(1)));
+            let name = format_value(other.arg(1));
+            let imported = format_value(view.arg(1));
             let message = format!(
                 "view `{name}`, which defines {}, is not imported; all clients get view `{imported}`",
                 format_truncated_list(zones)

@@ -203,7 +203,8 @@ impl NamedConfParser<'_> {
     /// BIND resolves the path against its `directory`. Users may also mean the including file's directory, so
     /// that is tried next.
     fn parse_include(&mut self, include: &BindStatement, depth: usize) -> Vec<BindStatement> {
-        let (pattern, parent) = (include.arg(1), &include.span.source.path);
+        let pattern = include.arg(1);
+        let parent = &include.span.source.path;
         let in_directory = self.directory.join(pattern);
         let paths = match self.loader.exists(&in_directory) {
             true => Ok(vec![in_directory]),

@@ -143,7 +143,8 @@ pub(super) fn parse_zones(
 
 /// `print-ir` omits fields that are 0 or empty. Returns `None` if the record is malformed.
 fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord> {
-    let (record_type, target) = (record.get_str("type")?, record.get_str("target").unwrap_or_default());
+    let record_type = record.get_str("type")?;
+    let target = record.get_str("target").unwrap_or_default();
     let numbers = |keys: &str| {
         keys.split(' ').map(|key| record.get_str(key).unwrap_or("0")).collect::<Vec<_>>().join(" ")
     };

@@ -60,8 +60,9 @@ pub(super) fn import_files(
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportModel {
-    let (mut zones, mut settings, mut route53_refs) =
-        (Vec::new(), UnsupportedSettings::default(), Route53References::default());
+    let mut zones = Vec::new();
+    let mut settings = UnsupportedSettings::default();
+    let mut route53_refs = Route53References::default();
     for file in files {
         let parsed = loader.read_text(file).map_err(Diagnostic::global_error).and_then(|source| {
             if !source.text.trim_start_matches('\u{feff}').trim_start().starts_with('{') {
@@ -127,7 +128,8 @@ fn add_records(
         }
         let is_routed = meta.contains_key("r53_weight") || meta.contains_key("r53_health_check_id");
         if ["A", "AAAA", "R53_ALIAS"].contains(&&*record_type) || is_routed {
-            let (id, is_alias) = (meta.get("r53_set_identifier"), record_type == "R53_ALIAS");
+            let id = meta.get("r53_set_identifier");
+            let is_alias = record_type == "R53_ALIAS";
             let record_type = alias_type.unwrap_or(record_type);
             let set = json!({
                 "Name": route53::decimal_escapes_to_octal(&owner.to_string()), "Type": record_type, "TTL": ttl_secs, "SetIdentifier": id,

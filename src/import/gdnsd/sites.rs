@@ -298,7 +298,8 @@ fn find_parameter_scope<'v>(
 /// then depends on which nodes are up, and not only on how many.
 fn min_healthy_nodes(site: &ImportedSite, threshold: f64, plugin: &str) -> (usize, bool) {
     let required = |total: f64| (threshold.clamp(0.0, 1.0) * total - 1e-9).ceil();
-    let (mut counts, mut is_exact) = (Vec::new(), true);
+    let mut counts = Vec::new();
+    let mut is_exact = true;
     for family in IpFamily::ALL {
         let nodes = site.nodes.iter().filter(|node| node.address_count(family) > 0);
         let mut weights: Vec<f64> =

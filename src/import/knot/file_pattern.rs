@@ -5,7 +5,8 @@
 pub(super) fn expand_file_pattern(pattern: &str, domain: &str) -> String {
     // Knot lowercases the name, and replaces the slash of an RFC 2317 zone.
     let name = domain.trim_end_matches('.').to_ascii_lowercase().replace('/', "_");
-    let (mut path, mut rest) = (String::new(), pattern);
+    let mut path = String::new();
+    let mut rest = pattern;
     while let Some((before, after)) = rest.split_once('%') {
         let (text, remainder) = expand_formatter(after, &name).unwrap_or_else(|| ("%".into(), after));
         path.extend([before, text.as_str()]);
@@ -27,7 +28,8 @@ fn expand_formatter<'t>(text: &'t str, name: &str) -> Option<(String, &'t str)> 
         "c" => {
             let (range, rest) = rest.strip_prefix('[')?.split_once(']')?;
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let (first, last) = (first.parse::<u8>().ok()?, last.parse::<u8>().ok()?);
+            let first = first.parse::<u8>().ok()?;
+            let last = last.parse::<u8>().ok()?;
             let characters = name.chars().chain(['.']).take(usize::from(last) + 1).skip(first.into());
             Some((characters.collect(), rest))
         }

@@ -93,7 +93,8 @@ fn build_weighted_site(
             diagnostics.push(answer.reject(message, SKIPPED_ENTRY_HINT));
             continue;
         };
-        let (name, weight) = (u32::to_string(&number), weight.parse_number::<u32>().unwrap_or(1));
+        let name = u32::to_string(&number);
+        let weight = weight.parse_number::<u32>().unwrap_or(1);
         let nodes = parse_answer_nodes(answer, owner, origin, diagnostics);
         let node = match &nodes[..] {
             [node @ ImportedNode { target: Some(_), .. }] => ImportedNode { name, weight, ..node.clone() },
@@ -166,7 +167,8 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
     if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
         service.rules.push(ImportedRule::from_failover_order(ClientMatch::default(), []));
     }
-    let (sites, rules) = (&service.sites, &mut service.rules);
+    let sites = &service.sites;
+    let rules = &mut service.rules;
     let lacks = |rule: &ImportedRule, static_node: &ImportedNode| {
         !rule.site_indexes().any(|index| sites[index].nodes.iter().any(|node| overrides(node, static_node)))
     };
@@ -207,7 +209,8 @@ fn parse_answer_nodes(
             continue;
         }
         for (number, value) in (1..).zip(entry.value.elements()) {
-            let (name, text) = (u32::to_string(&number), value.as_str().unwrap_or_default());
+            let name = u32::to_string(&number);
+            let text = value.as_str().unwrap_or_default();
             let node = match record_type.as_str() {
                 "CNAME" => Name::parse(text, Some(origin))
                     .ok()

@@ -71,7 +71,8 @@ pub(super) fn import_file(
     section("server").into_iter().for_each(SourceValue::recognize_table);
     let templates = section("template");
     let ecs = section("server").iter().any(|server| server.is_enabled("edns-client-subnet"));
-    let (mut model, mut settings) = (ImportModel::default(), UnsupportedSettings::default());
+    let mut model = ImportModel::default();
+    let mut settings = UnsupportedSettings::default();
     for zone_config in section("zone") {
         let Some(domain) = zone_config.get_str("domain") else { continue };
         let Ok(origin) = Name::parse(domain, Some(&Name::root())) else {
@@ -85,7 +86,8 @@ pub(super) fn import_file(
         }
         // A zone's own setting replaces that of its template.
         let lookup = |key: &str| {
-            let (own, inherited) = (zone_config.get(key), template.and_then(|template| template.get(key)));
+            let own = zone_config.get(key);
+            let inherited = template.and_then(|template| template.get(key));
             own.and(inherited).into_iter().for_each(SourceValue::consume);
             own.or(inherited)
         };

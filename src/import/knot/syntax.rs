@@ -110,7 +110,8 @@ impl<'t> KnotLineCursor<'t> {
     }
 
     fn parse_list(&mut self) -> Result<SourceValue, Diagnostic> {
-        let (span, mut items) = (self.span_of_next(1), Vec::new());
+        let span = self.span_of_next(1);
+        let mut items = Vec::new();
         self.take_text(1);
         while !self.skip_symbol(']') {
             if !items.is_empty() && !self.skip_symbol(',') {

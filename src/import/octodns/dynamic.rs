@@ -145,7 +145,8 @@ fn follow_fallbacks(
     pools: &[SourceEntry],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<usize> {
-    let (mut chain, mut next) = (Vec::new(), Some(first));
+    let mut chain = Vec::new();
+    let mut next = Some(first);
     while let Some(reference) = next {
         let name = reference.as_str();
         let Some(index) = pools.iter().position(|pool| Some(pool.key.as_str()) == name) else {

@@ -93,7 +93,8 @@ impl OctoDnsConfig<'_> {
                 processors.reject(message, "the records are imported as they appear in the YAML files"),
             );
         }
-        let (mut files, mut missing) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut missing = Vec::new();
         let providers = self.yaml_providers(zone, diagnostics);
         for provider in &providers {
             let paths = self.find_zone_files(provider, name, diagnostics);
@@ -280,7 +281,8 @@ impl OctoDnsConfig<'_> {
 }
 
 fn describe_missing_files(providers: &[&OctoDnsYamlProvider<'_>], name: &str) -> String {
-    let (stem, mut tried) = (name.trim_end_matches('.'), Vec::new());
+    let stem = name.trim_end_matches('.');
+    let mut tried = Vec::new();
     for provider in providers {
         for suffix in provider.split_extension.into_iter().chain(provider.has_zone_files.then_some(".yaml")) {
             tried.extend(

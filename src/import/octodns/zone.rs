@@ -305,7 +305,8 @@ fn recognize_provider_settings(octodns: &SourceValue) {
 /// Returns whether the key of `entry` is unquoted text that YAML 1.1 turns into a value with another spelling:
 /// null, a boolean, an octal number such as `010`, or a decimal such as `1.10`.
 fn is_reinterpreted_by_yaml(entry: &SourceEntry) -> bool {
-    let (key, span) = (entry.key.as_str(), &entry.key_span);
+    let key = entry.key.as_str();
+    let span = &entry.key_span;
     let is_quoted =
         span.source.text.get(span.range.start..).is_some_and(|text| text.starts_with(['\'', '"']));
     let is_keyword =

@@ -50,7 +50,8 @@ impl<'v> CustomMapping<'v> {
     /// Reads `custom_mapping` and `mapping_lookup_formats` from `domain`, falling back to `root`.
     pub(super) fn from_config(domain: &'v SourceValue, root: &'v SourceValue) -> CustomMapping<'v> {
         let lookup = |key: &str| {
-            let (own, inherited) = (domain.get(key), root.get(key));
+            let own = domain.get(key);
+            let inherited = root.get(key);
             own.and(inherited).into_iter().for_each(SourceValue::consume);
             own.or(inherited)
         };
@@ -123,8 +124,9 @@ impl<'v> GeoipNames<'v> {
         };
         let is_region_ambiguous = self.is_region_ambiguous(formats);
         let default_name = answer(GeoipClient::default());
-        let (mut specific_rules, mut country_rules, mut continent_rules) =
-            (Vec::new(), Vec::new(), Vec::new());
+        let mut specific_rules = Vec::new();
+        let mut country_rules = Vec::new();
+        let mut continent_rules = Vec::new();
         let all_countries = COUNTRY_CODES.split_whitespace().filter_map(|row| Country::parse(&row[3..]));
         let all_countries: Vec<Country> = all_countries.collect();
         for continent in Continent::ALL {
@@ -318,7 +320,8 @@ pub(super) fn has_placeholder(text: &str) -> bool {
 
 /// Returns the text after each `%`, up to the next. Skips `%%`.
 fn split_at_placeholders(format: &str) -> Vec<&str> {
-    let (mut parts, mut found) = (format.split('%').skip(1), Vec::new());
+    let mut parts = format.split('%').skip(1);
+    let mut found = Vec::new();
     while let Some(part) = parts.next() {
         if part.is_empty() {
             parts.next();

@@ -44,7 +44,8 @@ pub(super) fn import_zone(
         .map_err(|diagnostic| diagnostics.push(diagnostic))
         .ok()?;
     // Blank the Route 53-specific lines, so that all other lines keep their line numbers.
-    let (mut standard, mut records) = (String::new(), Vec::<(Json, _)>::new());
+    let mut standard = String::new();
+    let mut records = Vec::<(Json, _)>::new();
     for (line, span) in zonefile::lines_with_spans(source) {
         let (data, routing) = line.split_once(ROUTING_COMMENT_PREFIX).unwrap_or((line, ""));
         let fields: Vec<&str> = data.split_whitespace().collect();

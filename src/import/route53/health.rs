@@ -117,8 +117,8 @@ impl Route53Converter<'_> {
     ) -> Option<ImportedProbe> {
         let port: Option<u16> = config.get_number("Port");
         let kind = config.get_str("Type").unwrap_or_default();
-        let (host, path) =
-            (config.get_str("FullyQualifiedDomainName"), config.get_str("ResourcePath").unwrap_or("/"));
+        let host = config.get_str("FullyQualifiedDomainName");
+        let path = config.get_str("ResourcePath").unwrap_or("/");
         let (kind, port) = match kind {
             "TCP" if port.is_some() => (CheckKind::Tcp, port?),
             "HTTP" | "HTTPS" | "HTTP_STR_MATCH" | "HTTPS_STR_MATCH" => {

@@ -99,7 +99,8 @@ pub(super) fn import_files(
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportModel {
-    let (mut roots, mut exports) = (Vec::new(), Vec::new());
+    let mut roots = Vec::new();
+    let mut exports = Vec::new();
     for file in files {
         match loader.read_text(file) {
             Ok(source) if cli53::is_export(&source) => exports.push(source),
@@ -123,10 +124,9 @@ pub(super) fn import_files(
     roots.iter().for_each(|root| loader.ledger.track(root, &LEDGER_RULES));
     let collect_all =
         |list_keys| roots.iter().filter_map(|root| find_list(root, list_keys)).flatten().cloned().collect();
-    let (references, mut model) = (
-        Route53References { checks: collect_all(CHECK_LIST), cidr_blocks: collect_all(CIDR_LIST) },
-        ImportModel::default(),
-    );
+    let references =
+        Route53References { checks: collect_all(CHECK_LIST), cidr_blocks: collect_all(CIDR_LIST) };
+    let mut model = ImportModel::default();
     for root in &roots {
         // SDKs list 300 records at a time, and the CLI stops at `--max-items`.
         if root.is_enabled("IsTruncated") || root.get_str("NextToken").is_some() {

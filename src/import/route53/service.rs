@@ -328,8 +328,8 @@ impl Route53Converter<'_> {
         config: &SourceValue,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Option<ClientMatch> {
-        let (location, collection) =
-            (config.get_str("LocationName").unwrap_or("*"), config.get_str("CollectionId"));
+        let location = config.get_str("LocationName").unwrap_or("*");
+        let collection = config.get_str("CollectionId");
         let mut prefixes = Vec::new();
         for block in self.cidr_blocks.iter().filter(|block| block.peek_str("LocationName") == Some(location))
         {

@@ -139,7 +139,8 @@ pub(super) fn account_for_resources(
 ) {
     let mut skipped: BTreeMap<&str, Vec<&TerraformResource>> = BTreeMap::new();
     for resource in &state.resources {
-        let (resource_type, value) = (resource.resource_type.as_str(), &resource.value);
+        let resource_type = resource.resource_type.as_str();
+        let value = &resource.value;
         let is_helper = HELPER_TYPES.iter().any(|types| types.contains(&resource_type));
         let is_used_helper = (is_helper || resource_type == google::HEALTH_CHECK_TYPE)
             && value.any_scalar(&SourceValue::is_read);

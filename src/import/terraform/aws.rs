@@ -77,7 +77,8 @@ fn collect_references(
     state: &TerraformState,
     records: &BTreeMap<Name, Vec<SourceValue>>,
 ) -> Route53References {
-    let (mut check_ids, mut location_names) = (HashSet::<&str>::new(), HashSet::<&str>::new());
+    let mut check_ids = HashSet::<&str>::new();
+    let mut location_names = HashSet::<&str>::new();
     for record in records.values().flatten() {
         check_ids.extend(record.peek_str("HealthCheckId"));
         location_names

@@ -24,8 +24,8 @@ pub(super) fn import_record_set(
 ) {
     let RecordInZone { resource, owner, zone } = record;
     let value = &resource.value;
-    let (record_type, ttl_secs) =
-        (string_attr(value, "type").unwrap_or_default(), value.get_number("ttl").unwrap_or(0));
+    let record_type = string_attr(value, "type").unwrap_or_default();
+    let ttl_secs = value.get_number("ttl").unwrap_or(0);
     let Some(policy) = nested_blocks(value, "routing_policy").first() else {
         let rrdatas = string_list_attr(value, "rrdatas");
         if rrdatas.is_empty() && resource.pending.is_empty() {

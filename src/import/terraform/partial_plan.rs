@@ -34,7 +34,8 @@ pub(super) fn add_unplanned_resources(
         .collect();
     let mut covered: HashSet<String> = planned.iter().map(|instance| instance.address.clone()).collect();
     covered.extend(changes().filter_map(|change| change["previous_address"].as_str().map(String::from)));
-    let (mut restored, mut removed) = (Vec::new(), Vec::new());
+    let mut restored = Vec::new();
+    let mut removed = Vec::new();
     for instance in prior.into_iter().filter(|instance| !covered.contains(&instance.address)) {
         // Data sources that were read during planning are always in the prior state only.
         let listed = (!instance.is_data && is_dns_type(&instance.resource_type)).then_some(&instance.address);

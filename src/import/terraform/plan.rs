@@ -109,7 +109,10 @@ pub(super) fn fill_unknown_values(
 
 /// Splits into (name, index) parts: `a.b["c.d"]` becomes `a` with no index, and `b` with `["c.d"]`.
 fn split_address(address: &str) -> Vec<(&str, &str)> {
-    let (mut parts, mut start, mut is_quoted, mut is_escaped) = (Vec::new(), 0, false, false);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for (offset, character) in address.char_indices().chain([(address.len(), '.')]) {
         is_quoted ^= character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;
@@ -178,7 +181,8 @@ impl<'p> ReferenceResolver<'p> {
         let references: Vec<&str> =
             json_elements(&expression["references"]).iter().filter_map(Json::as_str).collect();
         let is_indexed = references.iter().any(|reference| ["each.key", "count.index"].contains(reference));
-        let (module_parts, mut previous) = (split_address(module), "");
+        let module_parts = split_address(module);
+        let mut previous = "";
         for reference in references {
             // Terraform lists `a.b[0]` and `a.b` after `a.b[0].id`.
             let rest = std::mem::replace(&mut previous, reference).strip_prefix(reference);
@@ -262,7 +266,8 @@ impl UnknownValueFiller<'_> {
             .flatten()
             .filter(|(_, marker)| has_value_known_after_apply(marker))
         {
-            let (expression, path) = (&expressions[key], format!("{path}{key}"));
+            let expression = &expressions[key];
+            let path = format!("{path}{key}");
             let value = values.entry(key).or_insert(Json::Null);
             let is_blocks =
                 json_elements(unknown).iter().any(Json::is_object) && expression.get("references").is_none();
@@ -305,7 +310,8 @@ impl UnknownValueFiller<'_> {
         if is_complete(value) {
             return true;
         }
-        let (mut referenced, address) = (Vec::new(), &self.instance.address);
+        let mut referenced = Vec::new();
+        let address = &self.instance.address;
         self.resolver.collect_references(
             expression,
             &self.instance.module,

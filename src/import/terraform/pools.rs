@@ -71,7 +71,8 @@ pub(super) fn merge_weighted_sites(
     context: &SourceValue,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportedSite {
-    let (mut shares, mut probes) = (Vec::new(), Vec::new());
+    let mut shares = Vec::new();
+    let mut probes = Vec::new();
     let all_zero = sites.iter().all(|(weight, _)| *weight <= 0.0);
     for (weight, site) in sites {
         let weight = if all_zero { 1.0 } else { weight };

@@ -39,8 +39,8 @@ pub(super) fn region_location(region: &str) -> Option<GeoPoint> {
 /// Returns a match for the clients in a space-separated list of country or subdivision codes.
 pub(super) fn parse_area_codes(codes: &str) -> ClientMatch {
     let codes = || codes.split(' ');
-    let (countries, subdivisions) =
-        (codes().filter_map(Country::parse), codes().filter_map(Subdivision::parse));
+    let countries = codes().filter_map(Country::parse);
+    let subdivisions = codes().filter_map(Subdivision::parse);
     ClientMatch {
         countries: countries.collect(),
         subdivisions: subdivisions.collect(),

@@ -107,7 +107,8 @@ impl<'s> ZoneDefinition<'s> {
         if !ZONE_TYPES.contains(&&*resource.resource_type) {
             return None;
         }
-        let (value, provider) = (&resource.value, DnsProvider::from_resource(resource));
+        let value = &resource.value;
+        let provider = DnsProvider::from_resource(resource);
         let (origin_attributes, key_attributes) = match provider {
             DnsProvider::Route53 | DnsProvider::Cloudflare => ("zone name", "id zone_id"),
             DnsProvider::CloudDns => ("dns_name", "id name managed_zone_id"),

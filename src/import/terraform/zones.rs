@@ -143,7 +143,8 @@ impl TerraformZones {
         records: &[&TerraformResource],
         diagnostics: &mut Vec<Diagnostic>,
     ) {
-        let (value, origin) = (&zone.resource.value, &zone.origin);
+        let value = &zone.resource.value;
+        let origin = &zone.origin;
         if zone.visibility != self.view {
             value.consume();
             return diagnostics.push(self.skip_other_view(origin, &value.span, records));
@@ -224,7 +225,8 @@ impl TerraformZones {
         record: &TerraformResource,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Option<(Name, &mut ImportedZoneBuilder)> {
-        let (value, raw) = (&record.value, record_name(record));
+        let value = &record.value;
+        let raw = record_name(record);
         let origin = self.origins.get(&record.index)?.clone();
         // Without these values, the record would be served under the wrong name or to the wrong clients.
         let is_essential = |key: &String| {
@@ -326,7 +328,8 @@ fn choose_candidate(
     let remaining = if is_relative { candidates } else { &enclosing[..] };
     let chosen = *remaining.iter().max_by_key(|index| definitions[**index].origin.label_count())?;
     let is_compatible = |index: &usize| {
-        let (zone, other) = (&definitions[chosen], &definitions[*index]);
+        let zone = &definitions[chosen];
+        let other = &definitions[*index];
         zone.visibility == other.visibility && (!is_relative || zone.origin == other.origin)
     };
     remaining.iter().all(is_compatible).then_some(chosen)

@@ -144,7 +144,8 @@ mod tests {
             }
         };
         let get = |gate| {
-            let (coalescer, build) = (Arc::clone(&coalescer), build(gate));
+            let coalescer = Arc::clone(&coalescer);
+            let build = build(gate);
             tokio::spawn(async move {
                 coalescer.get_or_build("status", build).await.map(|response| response.to_vec()).ok()
             })

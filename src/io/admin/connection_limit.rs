@@ -68,7 +68,8 @@ impl Listener for LimitedListener {
             .acquire_owned()
             .await
             .expect("the connection limit semaphore is never closed");
-        let (deadline, streaming) = (Box::pin(sleep(self.lifetime)), StreamingFlag::default());
+        let deadline = Box::pin(sleep(self.lifetime));
+        let streaming = StreamingFlag::default();
         let (evict, eviction) = oneshot::channel();
         self.connections.push(ConnectionHandle { evict, streaming: streaming.clone() });
         (

@@ -153,7 +153,8 @@ pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str
     if !response.status().is_success() {
         return Err(io::Error::other(read_problem(response).await?.detail));
     }
-    let (mut body, mut buffer) = (response.into_body(), Vec::new());
+    let mut body = response.into_body();
+    let mut buffer = Vec::new();
     while let Some(frame) = body.frame().await {
         buffer.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {

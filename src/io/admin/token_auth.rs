@@ -109,7 +109,8 @@ impl TokenAuthenticator {
         match access.authenticate(token) {
             Some(granted) if granted.role.permits(required_role) => Ok(Some(Arc::clone(&granted.name))),
             Some(granted) => {
-                let (name, role) = (&granted.name, granted.role.as_str());
+                let name = &granted.name;
+                let role = granted.role.as_str();
                 Err(ApiError::new(
                     StatusCode::FORBIDDEN,
                     format!("token `{name}` has role `{role}`, but this request requires role `{role_name}`"),
@@ -196,8 +197,8 @@ mod tests {
             granted("eye", AdminRole::Read),
             granted("srs", AdminRole::Push),
         ];
-        let (access, reports) =
-            (Arc::new(AdminAccess { tokens, requires_read_token: is_closed }), Arc::clone(reports));
+        let access = Arc::new(AdminAccess { tokens, requires_read_token: is_closed });
+        let reports = Arc::clone(reports);
         TokenAuthenticator::new(
             move || Arc::clone(&access),
             move |report| reports.lock().unwrap().push(report),
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_untracked_clients_are_also_limited() {
-        let (mut limiter, now) = (AuthFailureLimiter::default(), Instant::now());
+        let mut limiter = AuthFailureLimiter::default();
+        let now = Instant::now();
         for number in 0..20_000_u32 {
             limiter.record_failure(IpAddr::V4(number.into()), now);
         }

@@ -184,7 +184,8 @@ async fn read_control_frame(
     expected: ControlFrameType,
 ) -> io::Result<Vec<u8>> {
     let protocol_error = || io::Error::new(io::ErrorKind::InvalidData, "invalid Frame Streams control frame");
-    let (escape, len) = (stream.read_u32().await?, stream.read_u32().await? as usize);
+    let escape = stream.read_u32().await?;
+    let len = stream.read_u32().await? as usize;
     if escape != 0 || !(4..=MAX_CONTROL_FRAME_LEN).contains(&len) {
         return Err(protocol_error());
     }
@@ -219,7 +220,8 @@ mod tests {
     #[tokio::test]
     async fn frames_without_a_reader_are_dropped_and_counted() {
         let directory = tempfile::tempdir().unwrap();
-        let (queue, counters) = (Arc::<FrameQueue>::default(), Arc::<DnstapCounters>::default());
+        let queue = Arc::<FrameQueue>::default();
+        let counters = Arc::<DnstapCounters>::default();
         let missing_reader = DnstapEndpoint::Unix(directory.path().join("tap.sock"));
         tokio::spawn(run_writer(missing_reader, Arc::clone(&queue), Arc::clone(&counters)));
         for expected in 1..=3 {

@@ -89,8 +89,8 @@ impl DnstapSender {
     /// Queues messages for a query and for its response, if there was one.
     pub fn send_exchange(&self, exchange: &TappedExchange<'_>, to_unix_time: impl Fn(Instant) -> Duration) {
         let endpoints = &exchange.endpoints;
-        let (query_time, response_time) =
-            (to_unix_time(exchange.received_at), to_unix_time(exchange.answered_at));
+        let query_time = to_unix_time(exchange.received_at);
+        let response_time = to_unix_time(exchange.answered_at);
         // A message has one address family, but a proxy may forward an IPv6 client over IPv4, or vice versa.
         let is_same_family = endpoints.peer.is_ipv4() == endpoints.local.is_ipv4();
         let common = DnstapMessage {
@@ -129,7 +129,8 @@ impl DnstapSender {
     /// Appends `message` to the queue as a length-prefixed frame, or counts it as dropped if the queue is
     /// full.
     fn enqueue_message(&self, message: DnstapMessage) {
-        let (identity, version) = (Some(self.identity.clone()), Some(self.version.clone()));
+        let identity = Some(self.identity.clone());
+        let version = Some(self.version.clone());
         let frame = DnstapFrame { identity, version, message: Some(message), kind: 1 };
         let is_queued = self.queue.try_push(|frames| {
             let len = u32::try_from(frame.encoded_len()).expect("a DNS message is at most 65,535 bytes");

@@ -70,8 +70,8 @@ impl FrameQueue {
                 let mut pending = self.lock_pending();
                 if pending.is_last || !pending.bytes.is_empty() {
                     spare_buf.clear();
-                    let (bytes, count) =
-                        (mem::replace(&mut pending.bytes, spare_buf), mem::take(&mut pending.count));
+                    let bytes = mem::replace(&mut pending.bytes, spare_buf);
+                    let count = mem::take(&mut pending.count);
                     return FrameBatch { bytes, count, is_last: pending.is_last };
                 }
             }

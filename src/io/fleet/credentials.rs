@@ -121,7 +121,8 @@ impl FleetCredentials {
     pub fn issue_credentials(&self, name: &str) -> Result<FleetCredentials, CredentialsError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
         let certificate = self.issue_certificate(name, &key)?;
-        let (authority, key) = (self.authority.clone(), Base64Bytes(key.serialize_der()));
+        let authority = self.authority.clone();
+        let key = Base64Bytes(key.serialize_der());
         Ok(FleetCredentials {
             name: name.into(),
             authority,
@@ -216,8 +217,8 @@ impl FleetCredentials {
     /// If `time` is `None`, expiry is ignored. Unlike [`FleetCredentials::verify_member`], accepts servers
     /// that were removed from the fleet.
     fn verify_member_at(&self, certificate: &Base64Bytes, time: Option<UnixTime>) -> Option<MemberIdentity> {
-        let (authority, der) =
-            (CertificateDer::from(&*self.authority.0), CertificateDer::from(&*certificate.0));
+        let authority = CertificateDer::from(&*self.authority.0);
+        let der = CertificateDer::from(&*certificate.0);
         let time = match time {
             Some(time) => time,
             // One minute before it expires.
@@ -225,9 +226,10 @@ impl FleetCredentials {
                 cert_expiry::expiry_time(&certificate.0)?.saturating_sub(Duration::from_secs(60)),
             ),
         };
-        let (anchor, certificate) =
-            (anchor_from_trusted_cert(&authority).ok()?, EndEntityCert::try_from(&der).ok()?);
-        let (algorithms, usage) = ([webpki::ring::ECDSA_P256_SHA256], KeyUsage::client_auth());
+        let anchor = anchor_from_trusted_cert(&authority).ok()?;
+        let certificate = EndEntityCert::try_from(&der).ok()?;
+        let algorithms = [webpki::ring::ECDSA_P256_SHA256];
+        let usage = KeyUsage::client_auth();
         certificate.verify_for_usage(&algorithms, &[anchor], &[], time, usage, None, None).ok()?;
         let name =
             certificate.valid_dns_names().find_map(|name| name.strip_suffix(SERVER_NAME_SUFFIX))?.into();
@@ -246,7 +248,8 @@ impl FleetCredentials {
         let stringify = |error: rustls::Error| error.to_string();
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from(self.authority.0.clone())).map_err(stringify)?;
-        let (roots, crypto) = (Arc::new(roots), Arc::new(provider::default_provider()));
+        let roots = Arc::new(roots);
+        let crypto = Arc::new(provider::default_provider());
         let chain = || vec![CertificateDer::from(self.certificate.0.clone())];
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&crypto));
         let verifier = verifier.build().map_err(|error| error.to_string())?;
@@ -298,7 +301,8 @@ impl MemberVerifier for FleetCredentials {
     }
 
     fn is_valid_signature(&self, certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
-        let (der, algorithm) = (CertificateDer::from(&*certificate.0), webpki::ring::ECDSA_P256_SHA256);
+        let der = CertificateDer::from(&*certificate.0);
+        let algorithm = webpki::ring::ECDSA_P256_SHA256;
         EndEntityCert::try_from(&der)
             .is_ok_and(|parsed| parsed.verify_signature(algorithm, text.as_bytes(), &signature.0).is_ok())
     }
@@ -409,7 +413,8 @@ mod tests {
     #[test]
     fn servers_with_a_shared_ca_key_accept_each_other() {
         let new_key = || KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
-        let (key, issue) = (new_key(), FleetCredentials::from_shared_ca_key);
+        let key = new_key();
+        let issue = FleetCredentials::from_shared_ca_key;
         let [first, second] = ["ns1", "ns2"].map(|name| issue(name, &key, None).unwrap());
         assert_eq!(first.verify_member(&second.certificate).unwrap().name, "ns2".into());
         assert_eq!(issue("ns1", &key, Some(&first)).unwrap(), first);

@@ -44,7 +44,8 @@ impl PushFrameBuilder {
 /// Stops at the first malformed entry. Returns `None` for any other kind of frame.
 pub(super) fn parse_push_frame(owner: &Arc<str>, frame: &[u8]) -> Option<Vec<GossipEntry>> {
     let mut rest = frame.strip_prefix(PUSH_MAGIC)?;
-    let (mut entries, generation) = (Vec::new(), u64::deserialize(&mut rest).ok()?);
+    let mut entries = Vec::new();
+    let generation = u64::deserialize(&mut rest).ok()?;
     while let (Ok(key), Ok(value)) = (String::deserialize(&mut rest), String::deserialize(&mut rest)) {
         entries.push(GossipEntry { owner: Arc::clone(owner), generation, key, value });
     }

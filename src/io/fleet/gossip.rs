@@ -109,7 +109,8 @@ impl GossipHandle {
     ) -> GossipHandle {
         let (requests, request_rx) = mpsc::unbounded_channel();
         let generation = Arc::new(AtomicU64::new(generation));
-        let (shared, weak) = (Arc::clone(&generation), requests.downgrade());
+        let shared = Arc::clone(&generation);
+        let weak = requests.downgrade();
         tokio::spawn(supervise_engine(name, shared, transport, sinks, weak, request_rx));
         GossipHandle { requests, generation }
     }
@@ -160,7 +161,8 @@ async fn supervise_engine(
     requests: mpsc::WeakUnboundedSender<EngineRequest>,
     mut request_rx: mpsc::UnboundedReceiver<EngineRequest>,
 ) {
-    let (direct, inbox) = (sinks.direct, Mutex::new(inbox));
+    let direct = sinks.direct;
+    let inbox = Mutex::new(inbox);
     let (names, engine, skipper) = Default::default();
     let transport = ChitchatTransport(Arc::new(TransportState {
         send,
@@ -186,11 +188,14 @@ async fn supervise_engine(
         };
         *lock_ignore_poison(&transport.0.engine) = Some(engine.chitchat());
         let listener = {
-            let (gossip_sink, name) = (sinks.gossip.clone(), Arc::clone(&name));
+            let gossip_sink = sinks.gossip.clone();
+            let name = Arc::clone(&name);
             engine.chitchat().lock().await.subscribe_event("", move |event| {
                 if event.node.node_id != name {
-                    let (owner, generation) = (Arc::clone(&event.node.node_id), event.node.generation_id);
-                    let (key, value) = (event.key.to_owned(), event.value.to_owned());
+                    let owner = Arc::clone(&event.node.node_id);
+                    let generation = event.node.generation_id;
+                    let key = event.key.to_owned();
+                    let value = event.value.to_owned();
                     let _ = gossip_sink.send(GossipEntry { owner, generation, key, value });
                 }
             })
@@ -271,9 +276,12 @@ async fn handle_requests(
     shared: &TransportState,
     broadcast: &BroadcastFn,
 ) -> Option<u64> {
-    let (mut requests, mut fanout_start) = (Vec::new(), 0);
+    let mut requests = Vec::new();
+    let mut fanout_start = 0;
     while request_rx.recv_many(&mut requests, 1000).await > 0 {
-        let (mut entries, mut is_any_urgent, mut restart_clock) = (Vec::new(), false, None);
+        let mut entries = Vec::new();
+        let mut is_any_urgent = false;
+        let mut restart_clock = None;
         let mut frames = direct_push::PushFrameBuilder::new(engine.chitchat_id().generation_id);
         for request in requests.drain(..) {
             match request {
@@ -474,7 +482,8 @@ mod tests {
         );
         // Older releases write values of any length.
         let GossipTransport { send, disconnect, inbox, .. } = test_transport("old", to_new, old_inbox);
-        let (direct, inbox) = (mpsc::unbounded_channel().0, Mutex::new(inbox));
+        let direct = mpsc::unbounded_channel().0;
+        let inbox = Mutex::new(inbox);
         let (names, engine, skipper) = Default::default();
         let (requests, _requests) = mpsc::unbounded_channel();
         let requests = requests.downgrade();

@@ -265,10 +265,12 @@ impl FleetMesh {
             Entry::Occupied(_) => return,
             Entry::Vacant(entry) => _ = entry.insert(None),
         }
-        let (mesh, address) = (Arc::downgrade(self), address.to_owned());
+        let mesh = Arc::downgrade(self);
+        let address = address.to_owned();
         tokio::spawn(async move {
             let mut delay = RECONNECT_BACKOFF.0;
-            let (mut last_error, mut resolved_at) = (String::new(), Instant::now());
+            let mut last_error = String::new();
+            let mut resolved_at = Instant::now();
             while let Some(mesh) = mesh.upgrade() {
                 if resolved_at.elapsed() >= RESOLVE_INTERVAL {
                     resolved_at = Instant::now();

@@ -89,7 +89,8 @@ fn parse_sender_version(server: &str, digest: &[u8]) -> Option<(ChitchatId, Vers
 /// server.
 fn skip_version(engine: &mut Chitchat, id: &ChitchatId) -> bool {
     let Some(state) = engine.node_state(id) else { return false };
-    let (max_version, gc_version) = (state.max_version(), state.last_gc_version());
+    let max_version = state.max_version();
+    let gc_version = state.last_gc_version();
     let values = state.key_values_including_deleted().map(|(key, value)| (key.to_owned(), value.clone()));
     let values: Vec<_> = values.collect();
     engine.reset_node_state_if_update(id, values.into_iter(), max_version + 1, gc_version);

@@ -206,8 +206,8 @@ impl Drop for GitProcess {
 
 /// Waits for git to exit and returns its exit status, stdout and stderr.
 fn wait_with_output(mut child: Child) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
-    let (stdout, stderr) =
-        (child.stdout.take().map(OutputCollector::spawn), child.stderr.take().map(OutputCollector::spawn));
+    let stdout = child.stdout.take().map(OutputCollector::spawn);
+    let stderr = child.stderr.take().map(OutputCollector::spawn);
     let status = child.wait()?;
     let collect =
         |collector: Option<OutputCollector>| collector.map(OutputCollector::into_output).unwrap_or_default();
@@ -275,7 +275,8 @@ mod tests {
     #[test]
     fn timeout_kills_git_and_its_children() {
         let directory = tempfile::tempdir().unwrap();
-        let (cancel, pid_file) = (AtomicBool::new(false), directory.path().join("pid"));
+        let cancel = AtomicBool::new(false);
+        let pid_file = directory.path().join("pid");
         let alias = format!("alias.long=!sleep 600 & echo $! >{}; sleep 600", pid_file.display());
         let git = |timeout| {
             let git =

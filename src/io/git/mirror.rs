@@ -230,10 +230,8 @@ impl GitMirror {
             return Ok(tree);
         }
         self.create_directories().map_err(GitError::Io)?;
-        let (temp_path, index) = (
-            self.working_copies_dir().join(format!("{commit_id}.new")),
-            self.working_copies_dir().join(format!("{commit_id}.index")),
-        );
+        let temp_path = self.working_copies_dir().join(format!("{commit_id}.new"));
+        let index = self.working_copies_dir().join(format!("{commit_id}.index"));
         let _ = fs::remove_dir_all(&temp_path);
         let _ = fs::remove_file(&index);
         let _ = fs::remove_file(index.with_extension("index.lock"));
@@ -272,8 +270,8 @@ impl GitMirror {
     /// Marks a commit as the one to serve at the next start, by atomically replacing the `current` symlink.
     /// Its working copy must exist.
     pub fn set_active_commit(&self, commit_id: &str) -> io::Result<()> {
-        let (link, temp_path) =
-            (self.settings.directory.join(CURRENT_LINK), self.settings.directory.join("current.new"));
+        let link = self.settings.directory.join(CURRENT_LINK);
+        let temp_path = self.settings.directory.join("current.new");
         let _ = fs::remove_file(&temp_path);
         symlink(Path::new("trees").join(commit_id), &temp_path)?;
         fs::rename(&temp_path, &link)?;

@@ -201,7 +201,9 @@ async fn complete_targets(
     for batch in queries.chunks(MAX_CONCURRENT_LOOKUPS) {
         let mut lookups = JoinSet::new();
         for (host, rtype) in batch {
-            let (resolver, host, rtype) = (resolver.clone(), host.clone(), *rtype);
+            let resolver = resolver.clone();
+            let host = host.clone();
+            let rtype = *rtype;
             lookups.spawn(async move {
                 let outcome = look_up(&resolver, &host, rtype).await;
                 (host, outcome)

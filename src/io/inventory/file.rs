@@ -18,7 +18,8 @@ static READ_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_READS);
 /// Reads a list of nodes or a token on a blocking thread. Fails if the file is larger than
 /// [`MAX_LIST_BYTES`].
 pub(super) async fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    let (path, permit) = (path.to_owned(), READ_PERMITS.acquire().await);
+    let path = path.to_owned();
+    let permit = READ_PERMITS.acquire().await;
     let read = move || {
         let _permit = permit;
         read_regular_file(&path, MAX_LIST_BYTES + 1)

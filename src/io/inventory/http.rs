@@ -102,7 +102,8 @@ async fn read_response(response: Response<Incoming>) -> Result<Vec<u8>, String> 
         let note = if status.is_redirection() { " (redirects are not followed)" } else { "" };
         return Err(format!("unexpected HTTP status {}{note}", status.as_u16()));
     }
-    let (mut body, mut bytes) = (response.into_body(), Vec::new());
+    let mut body = response.into_body();
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| format!("incomplete response: {}", convert_hyper_error(&error)))?;
         let Some(data) = frame.data_ref() else { continue };

@@ -57,7 +57,8 @@ pub(super) struct ChecksummedFile {
 
 impl ChecksummedFile {
     pub(super) fn open(path: &Path, magic: [u8; 8]) -> io::Result<ChecksummedFile> {
-        let (mut file, mut header) = (open_regular_file(path)?, [0; HEADER_BYTES as usize]);
+        let mut file = open_regular_file(path)?;
+        let mut header = [0; HEADER_BYTES as usize];
         file.read_exact(&mut header)?;
         let [found_magic @ .., a, b, c, d] = header;
         let crc = u32::from_le_bytes([a, b, c, d]);
@@ -98,8 +99,8 @@ pub(super) fn write_checksummed(
     encode: impl FnOnce(ByteSink<'_>),
 ) -> io::Result<()> {
     replace_without_sync(path, |file| {
-        let (mut crc, mut result) =
-            (crc32fast::Hasher::new(), file.write_all(&[&magic[..], &[0; 4]].concat()));
+        let mut crc = crc32fast::Hasher::new();
+        let mut result = file.write_all(&[&magic[..], &[0; 4]].concat());
         encode(&mut |chunk| {
             if result.is_ok() {
                 crc.update(chunk);

@@ -25,7 +25,8 @@ impl DiskDatabase {
     pub(super) fn new(file: File) -> Option<DiskDatabase> {
         let size_bytes = file.metadata().ok()?.len();
         let database = DiskDatabase { file, size_bytes };
-        let (head_len, tail_len) = (size_bytes.min(HEAD_BYTES), size_bytes.min(MMDB_MARKER_WINDOW_BYTES));
+        let head_len = size_bytes.min(HEAD_BYTES);
+        let tail_len = size_bytes.min(MMDB_MARKER_WINDOW_BYTES);
         let mut ends = vec![0; (head_len + tail_len) as usize];
         let (head, tail) = ends.split_at_mut(head_len as usize);
         database.read_exact_at(head, 0).ok()?;
@@ -54,7 +55,9 @@ impl RandomAccessFile for DiskDatabase {
 /// Computes the [`FileChecksum::checksum`] of the bytes from `start` on, without holding them in memory.
 pub(super) fn compute_checksum(mut file: &File, start: u64) -> io::Result<u64> {
     file.seek(SeekFrom::Start(start))?;
-    let (mut hasher, mut len, mut chunk) = (crc32fast::Hasher::new(), 0, vec![0; CHUNK_BYTES]);
+    let mut hasher = crc32fast::Hasher::new();
+    let mut len = 0;
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match file.read(&mut chunk)? {
             0 => return Ok(FileChecksum::pack_checksum(hasher.finalize(), len)),

@@ -320,7 +320,8 @@ impl ActiveGeoSources {
     /// the configuration was loaded.
     fn read_subnet(&self, index: usize, address: IpAddr) -> Result<GeoDatabase, String> {
         let ActiveDatabase { info, last_check } = &self.databases[index];
-        let (path, name) = (&info.read.path, info.read.path.to_string_lossy());
+        let path = &info.read.path;
+        let name = info.read.path.to_string_lossy();
         let read_error = |error: io::Error| format!("cannot read `{name}`: {error}");
         let mut last_check = lock_ignore_poison(last_check);
         // Opened first, so that a file that replaces it afterward is not read unchecked.

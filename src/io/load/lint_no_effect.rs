@@ -232,7 +232,8 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         return;
     }
     let snapshot = Snapshot::all_up(Arc::clone(plan));
-    let (mut reported, mut counts) = (HashSet::new(), HashMap::new());
+    let mut reported = HashSet::new();
+    let mut counts = HashMap::new();
     for route in &plan.routes {
         let service = &plan.services[route.service.0 as usize];
         let lists = &plan.maps[usize::from(route.map)].policy_map.lists;

@@ -338,7 +338,9 @@ impl MapCacheUpdate {
     /// Writes as many maps as fit within the cache's size limit, unless they are on disk. Returns the path of
     /// their file and their approximate size.
     fn persist_maps(&self) -> io::Result<(PathBuf, u64)> {
-        let (mut maps, mut hasher, mut total_bytes) = (distinct_maps(&self.maps), SipHasher13::new(), 0);
+        let mut maps = distinct_maps(&self.maps);
+        let mut hasher = SipHasher13::new();
+        let mut total_bytes = 0;
         maps.retain(|fingerprint, map| {
             let new_total = total_bytes + map.policy_map.memory_bytes() as u64;
             if new_total <= MAX_CACHE_BYTES {

@@ -188,7 +188,8 @@ impl<'a> ConfigLoader<'a> {
     /// Reads all files through `file_system`, and does not look for a working copy of the configured git
     /// repository.
     pub fn from_file_system(file_system: FileSystem<'a>, config_path: &'a Path) -> ConfigLoader<'a> {
-        let (find_active_copy, adjust) = (&|_: &GitConfig| None, &|_: &mut ValidatedConfig| {});
+        let find_active_copy = &|_: &GitConfig| None;
+        let adjust = &|_: &mut ValidatedConfig| {};
         ConfigLoader {
             config_path,
             working_copy: None,
@@ -337,7 +338,9 @@ impl<'a> ConfigLoader<'a> {
         }
         let cache_update = cache.map(|cache| {
             cache.set_active(&plan, &geo_data);
-            let (cache, state_dir, maps) = (Arc::clone(cache), server.state.clone(), plan.maps.clone());
+            let cache = Arc::clone(cache);
+            let state_dir = server.state.clone();
+            let maps = plan.maps.clone();
             MapCacheUpdate {
                 cache,
                 state_dir,

@@ -90,7 +90,8 @@ impl RequestTables {
     }
 
     fn save_table(&self, index: usize) -> io::Result<()> {
-        let (path, table) = (&self.paths[index], self.table(index));
+        let path = &self.paths[index];
+        let table = self.table(index);
         let replace = |table| *lock_ignore_poison(&self.tables[index]) = Arc::new(table);
         let write = |encode: &dyn Fn(ByteSink<'_>)| {
             write_checksummed(path, MAGIC, encode)?;

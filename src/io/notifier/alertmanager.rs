@@ -40,7 +40,8 @@ pub async fn run_alertmanager_sync(
 ) {
     let target = Arc::new((destination.clone(), endpoint));
     let send = |alerts: Vec<AlertWithEndTime>| {
-        let (target, on_attempt) = (Arc::clone(&target), Arc::clone(&on_attempt));
+        let target = Arc::clone(&target);
+        let on_attempt = Arc::clone(&on_attempt);
         async move {
             let result = post_alerts(&target.0, &target.1, alerts.clone()).await;
             on_attempt(DeliveryPayload::AlertList(&alerts), &result);

@@ -82,7 +82,8 @@ async fn run_program(
     };
     let (mut child, pipes) =
         spawn_piped(build_command(program, config)).map_err(|error| to_error("cannot start", error))?;
-    let (exit, input) = (timeout(config.timeout, child.wait()), input + "\n");
+    let exit = timeout(config.timeout, child.wait());
+    let input = input + "\n";
     let status = pipes.exchange_until(exit, input.as_bytes(), OUTPUT_LIMITS, captured).await;
     status.ok().transpose().map_err(|error| to_error("failed to wait for", error))
 }

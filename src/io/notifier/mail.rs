@@ -97,7 +97,8 @@ impl OutgoingEmail {
             })
         };
         let (subject, text) = message::format_email(notification, context);
-        let (from, to) = (parse_mailbox(&config.from)?, parse_mailbox(to)?);
+        let from = parse_mailbox(&config.from)?;
+        let to = parse_mailbox(to)?;
         let mut builder =
             Message::builder().from(from.clone()).subject(sanitize_line(&subject)).message_id(None);
         // The To header lists all recipients.

@@ -466,7 +466,8 @@ mod tests {
             NotifyDestination { receiver: Arc::new(receiver), recipient: None, server_name: "test".into() };
         let [fired, _] = message::test_notifications(Duration::ZERO);
         let long = Notification { summary: "x".repeat(200), ..fired };
-        let (limiter, times) = (DeliveryRateLimiter::default(), RefCell::new(Vec::new()));
+        let limiter = DeliveryRateLimiter::default();
+        let times = RefCell::new(Vec::new());
         let send = |version: Notification| {
             times.borrow_mut().push(Instant::now());
             ready(if version == long { Err(DeliveryError::Permanent("unsafe link".into())) } else { Ok(()) })
@@ -483,7 +484,8 @@ mod tests {
     #[test]
     fn ambiguous_rejection_is_retried_until_it_blocks_another_alert() {
         let [first, second] = message::test_notifications(Duration::ZERO).map(Arc::new);
-        let (queue, mut rejections) = (DeliveryQueue::default(), AmbiguousRejections::default());
+        let queue = DeliveryQueue::default();
+        let mut rejections = AmbiguousRejections::default();
         let mut is_dropped = |rejected| {
             matches!(
                 rejections.escalate(DeliveryError::Ambiguous("no".into()), rejected, &queue),

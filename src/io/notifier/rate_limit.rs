@@ -53,7 +53,8 @@ mod tests {
         for (platform, limit, window_secs) in rates {
             let bot = ChatBotConfig { platform, secret: None, mentions: Vec::new() };
             let method = DeliveryMethod::ChatBot(WebhookEndpoint::localhost(), bot);
-            let (limiter, mut times) = (DeliveryRateLimiter::default(), Vec::new());
+            let limiter = DeliveryRateLimiter::default();
+            let mut times = Vec::new();
             for _ in 0..300 {
                 limiter.acquire(&method).await;
                 times.push(Instant::now());

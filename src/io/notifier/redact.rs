@@ -58,7 +58,8 @@ impl SecretRedactor {
     pub(super) fn redact(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for secret in &self.0 {
-            let (mut redacted, mut copied_to) = (String::new(), 0);
+            let mut redacted = String::new();
+            let mut copied_to = 0;
             for (start, _) in text.match_indices(secret.as_str()) {
                 let end = start + secret.len();
                 let is_in_word = text[..start].ends_with(char::is_alphanumeric)

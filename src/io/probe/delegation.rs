@@ -57,7 +57,8 @@ pub async fn survey_delegation(
     survey.hosts = hosts;
     let has_ds = survey.referrals().any(|referral| !referral.ds.is_empty());
     survey.servers = query_each(list_addresses(&survey.hosts), |ip| {
-        let (server, origin) = (SocketAddr::new(ip, port), origin.clone());
+        let server = SocketAddr::new(ip, port);
+        let origin = origin.clone();
         async move {
             let keys =
                 async { if has_ds { query_keys(server, &origin).await } else { Ok(ServedKeys::default()) } };

@@ -13,7 +13,8 @@ use steerdns_core::health::check::{DnsCheck, DnsCheckTransport, RCODES};
 const LAYER: &str = "answer";
 
 pub(super) async fn probe_dns(probe: &ProbeContext<'_>, check: &DnsCheck) -> Result<(), ProbeError> {
-    let (address, deadline) = (probe.spec.probe_addr, &probe.deadline);
+    let address = probe.spec.probe_addr;
+    let deadline = &probe.deadline;
     let id = super::random_bytes()?;
     let mut question = OutgoingQuery::new(&check.name, check.rtype, None);
     let query = question.encode_with_id(id).to_vec();
@@ -76,7 +77,8 @@ fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<
     if check.authoritative && !response.authoritative {
         return Err(ProbeError::at_layer(LAYER, "response is not authoritative"));
     }
-    let (records, expected) = (response.records.len(), usize::from(check.min_answers));
+    let records = response.records.len();
+    let expected = usize::from(check.min_answers);
     match records >= expected {
         true => Ok(()),
         false if response.truncated => Err(ProbeError::at_layer(

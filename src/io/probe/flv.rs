@@ -31,7 +31,8 @@ pub(super) async fn probe_flv(
             format!("{} for `{}`", status.as_u16(), check.resource.path),
         ));
     }
-    let (mut body, mut counter) = (response.into_body(), FlvTagCounter::new());
+    let mut body = response.into_body();
+    let mut counter = FlvTagCounter::new();
     while counter.media_count() < check.min_tags {
         let missing_media_error = |when: &str| {
             let received = match (counter.header_progress(), counter.media_count()) {

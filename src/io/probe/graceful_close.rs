@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn connections_over_the_rate_limit_are_reset() {
-        let (closer, now) = (GracefulCloser::default(), Instant::now());
+        let closer = GracefulCloser::default();
+        let now = Instant::now();
         let count = (0..MAX_GRACEFUL_CLOSES_PER_SEC + 5).filter(|_| closer.try_acquire(now)).count();
         assert_eq!(count, MAX_GRACEFUL_CLOSES_PER_SEC as usize);
         assert!(closer.try_acquire(now + Duration::from_secs(1)));

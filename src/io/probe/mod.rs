@@ -233,7 +233,8 @@ async fn probe_rtmp(
     scheme: rtmp::RtmpScheme,
     probe: &ProbeContext<'_>,
 ) -> Result<(), ProbeError> {
-    let (secrets, deadline) = (&probe.spec.check.secrets, &probe.deadline);
+    let secrets = &probe.spec.check.secrets;
+    let deadline = &probe.deadline;
     if rtmp.app.is_empty() {
         return deadline.run_step("handshake", rtmp::handshake_only(stream)).await;
     }

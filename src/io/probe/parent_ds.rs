@@ -22,7 +22,8 @@ pub async fn lookup_parent_ds(
     nameservers: &[SocketAddr],
     resolvers: &[SocketAddr],
 ) -> Result<ParentDs, String> {
-    let (mut parent, mut is_first) = (ParentDs::default(), true);
+    let mut parent = ParentDs::default();
+    let mut is_first = true;
     let server_groups: Vec<&[SocketAddr]> =
         if nameservers.is_empty() { vec![resolvers] } else { nameservers.chunks(1).collect() };
     for servers in server_groups {

@@ -104,7 +104,9 @@ impl TargetResolver {
                 .clone()
                 .filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
         };
-        let (shared, host, cache) = (self.clone(), hostname.clone(), Arc::clone(&target_state.last_lookup));
+        let shared = self.clone();
+        let host = hostname.clone();
+        let cache = Arc::clone(&target_state.last_lookup);
         // The lookup continues even if this probe stops waiting, so the next probe can use its result.
         let lookup = tokio::spawn(async move {
             let result = refresh_lookup(resolver, &host, &cache).await;
@@ -146,7 +148,9 @@ async fn refresh_lookup(
     // `lookup_ip` would hide the failure of one family behind the other's empty answer.
     let lookups =
         tokio::join!(resolver.lookup(&name, RecordType::A), resolver.lookup(&name, RecordType::AAAA));
-    let (mut ips, mut rcode, mut failure) = (Vec::new(), ResponseCode::NoError, None);
+    let mut ips = Vec::new();
+    let mut rcode = ResponseCode::NoError;
+    let mut failure = None;
     for lookup in <[_; 2]>::from(lookups) {
         match lookup {
             Ok(lookup) => ips.extend(lookup.answers().iter().filter_map(|record| record.data.ip_addr())),

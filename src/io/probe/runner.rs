@@ -182,7 +182,8 @@ impl ProbeRunner {
                 self.check_states.insert(key.clone(), (spec.check.clone(), check_state));
             }
         }
-        let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
+        let mut work = PendingWork::default();
+        let now = self.record_heartbeat();
         self.scheduler.set_targets(list, now, &mut work.actions);
         self.target_states.retain(|target, _| self.scheduler.has_target(*target));
         work
@@ -219,7 +220,8 @@ impl ProbeRunner {
 
     /// Advances the scheduler to the current time. Also records how late the timer fired.
     fn handle_timer(&mut self) -> PendingWork {
-        let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
+        let mut work = PendingWork::default();
+        let now = self.record_heartbeat();
         let due = self.scheduler.next_wakeup().unwrap_or(now);
         self.max_lag = self.max_lag.max(now.saturating_duration_since(due));
         self.scheduler.tick_at_most(MAX_STARTS_PER_BATCH.into(), now, &mut work.actions);
@@ -228,7 +230,8 @@ impl ProbeRunner {
 
     /// Passes `first` and any other ready results to the scheduler, up to [`MAX_RESULTS_PER_BATCH`] in total.
     fn collect_finished(&mut self, first: Result<(Id, FinishedProbe), JoinError>) -> PendingWork {
-        let (mut work, now) = (PendingWork::default(), self.record_heartbeat());
+        let mut work = PendingWork::default();
+        let now = self.record_heartbeat();
         self.record_finished(first, now, &mut work);
         for _ in 1..MAX_RESULTS_PER_BATCH {
             let Some(joined) = self.tasks.try_join_next_with_id() else { break };

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn loss_is_computed_once_the_window_is_full() {
-        let (state, four) = (TargetProbeState::default(), icmp_check(4));
+        let state = TargetProbeState::default();
+        let four = icmp_check(4);
         for has_reply in [false, false, true] {
             simulate_echo(&state, &four, has_reply);
             assert_eq!(state.echo_loss_ratio(&four), None);
@@ -175,7 +176,8 @@ mod tests {
 
     #[test]
     fn nothing_is_recorded_without_a_window() {
-        let (state, no_window) = (TargetProbeState::default(), IcmpCheck { loss: None });
+        let state = TargetProbeState::default();
+        let no_window = IcmpCheck { loss: None };
         simulate_echo(&state, &no_window, false);
         assert_eq!(state.echo_loss_ratio(&no_window), None);
         assert!(state.lock_echo_results().is_empty());
@@ -183,7 +185,8 @@ mod tests {
 
     #[test]
     fn an_echo_that_failed_on_our_side_is_not_counted() {
-        let (state, one) = (TargetProbeState::default(), icmp_check(1));
+        let state = TargetProbeState::default();
+        let one = icmp_check(1);
         state.track_echo(&one).discard();
         assert_eq!(state.echo_loss_ratio(&one), None);
     }

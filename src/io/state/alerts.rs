@@ -47,7 +47,8 @@ struct WrittenAlerts<'s> {
 
 /// Also fails if the state is too large to be read back.
 pub fn write_alerts(directory: &Path, stored: &StoredAlerts) -> io::Result<()> {
-    let (mut notifications, mut indices) = (Vec::new(), HashMap::new());
+    let mut notifications = Vec::new();
+    let mut indices = HashMap::new();
     let mut intern = |notification: &Arc<Notification>| {
         *indices.entry(Arc::as_ptr(notification)).or_insert_with(|| {
             notifications.push(Arc::clone(notification));

@@ -78,7 +78,8 @@ pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) ->
         .iter()
         .filter(is_done)
         .rfind(|entry| ["rollback", "commit"].iter().any(|action| entry["what"] == *action))?;
-    let (params, text) = (&last["asked"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+    let params = &last["asked"];
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     // For a rollback made on another fleet member, `params` has the full commit ID, or no ID if the rollback
     // removed a pin.
     let is_from_peer = params["what"] == "commit";

@@ -71,7 +71,8 @@ pub fn read_listed_zone_keys(
     origin: &Name,
     listed: &[PrivateKeyFile],
 ) -> Result<Vec<ZoneKey>, String> {
-    let (directory, prefix) = (state_dir.join(KEYS_DIR), file_prefix(origin));
+    let directory = state_dir.join(KEYS_DIR);
+    let prefix = file_prefix(origin);
     let is_for_zone =
         |name: &str| name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(&prefix));
     let mut keys = Vec::new();
@@ -139,7 +140,8 @@ pub fn revoke_group_access_to_keys(state_dir: &Path) {
 }
 
 pub fn write_key(state_dir: &Path, origin: &Name, key: &DnssecKey, times: &KeyTiming) -> io::Result<()> {
-    let (directory, stem) = (state_dir.join(KEYS_DIR), file_stem(origin, key.public_key()));
+    let directory = state_dir.join(KEYS_DIR);
+    let stem = file_stem(origin, key.public_key());
     // Write the private file last, because a key takes effect once that file exists.
     write_atomically(
         &directory,
@@ -256,7 +258,8 @@ mod tests {
     #[test]
     fn keys_round_trip_and_are_rejected_if_readable_by_others() {
         let directory = tempfile::tempdir().unwrap();
-        let (state_dir, origin) = (directory.path(), Name::parse("live.example.com.", None).unwrap());
+        let state_dir = directory.path();
+        let origin = Name::parse("live.example.com.", None).unwrap();
         assert!(read_zone_keys(state_dir, &origin).unwrap().is_empty());
         let key = DnssecKey::generate(DnssecAlgorithm::EcdsaP256, KSK, &[]).unwrap();
         let times = KeyTiming { created: Some(1_790_000_000), ..KeyTiming::default() };

@@ -126,7 +126,8 @@ pub fn read_history_page(
         }
         _ => read_error(directory, &error),
     })?;
-    let (mut page, mut ms) = (HistoryPage::default(), 0);
+    let mut page = HistoryPage::default();
+    let mut ms = 0;
     for HistorySegment { number, path, .. } in
         segments.iter().filter(|segment| u64::from(segment.number) >= cursor >> 32)
     {

@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn each_complete_line_is_read_once_and_a_call_is_bounded() {
-        let (directory, mut tail) = (tempfile::tempdir().unwrap(), HistoryTail::default());
+        let directory = tempfile::tempdir().unwrap();
+        let mut tail = HistoryTail::default();
         let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
         let mut read = |max_bytes| {
             let mut text = String::new();

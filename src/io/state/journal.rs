@@ -79,7 +79,8 @@ pub struct StoredJournal {
 
 /// Replays all valid lines. The journal is empty if the file does not exist.
 pub fn read_journal(directory: &Path) -> StoredJournal {
-    let (path, mut stored) = (directory.join(JOURNAL_FILE), StoredJournal::default());
+    let path = directory.join(JOURNAL_FILE);
+    let mut stored = StoredJournal::default();
     if let Err(reason) = replay_file(&path, &mut stored) {
         stored.corruption = Some(format!("error reading {}: {reason}", path.display()));
     }
@@ -100,9 +101,13 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
         return Err("not a regular file".into());
     }
     let mut file = BufReader::new(File::open(path).map_err(|error| error.to_string())?);
-    let (mut line, mut corrupt_lines, mut replay) = (Vec::new(), Vec::new(), JournalReplay::default());
+    let mut line = Vec::new();
+    let mut corrupt_lines = Vec::new();
+    let mut replay = JournalReplay::default();
     // `actual` describes the lines so far, and `at_mark` those up to the length in `mark`.
-    let (mut mark, mut actual, mut at_mark) = (None, JournalMark::default(), JournalMark::default());
+    let mut mark = None;
+    let mut actual = JournalMark::default();
+    let mut at_mark = JournalMark::default();
     let mut outcome = Ok(());
     for line_number in 1.. {
         line.clear();
@@ -208,8 +213,8 @@ impl JournalReplay {
         }
         let mut writes: Vec<(u64, RrsetWrite)> = self.legacy_writes.into_values().collect();
         writes.sort_unstable_by_key(|(position, _)| *position);
-        let (mut writes, mut replica) =
-            (writes.into_iter().map(|(_, write)| write), DotIssuer::new(random_replica_seed()));
+        let mut writes = writes.into_iter().map(|(_, write)| write);
+        let mut replica = DotIssuer::new(random_replica_seed());
         while writes.len() > 0 {
             let batch = writes.by_ref().take(1024).collect();
             let delta = JournalDraft::default().stage_legacy_writes(&stored.journal, &mut replica, batch);
@@ -251,7 +256,8 @@ pub fn append_to_journal(
     deltas: &[&JournalDelta],
 ) -> io::Result<()> {
     let (mut file, mut mark) = open_with_mark(directory)?;
-    let (size, lines) = (file.seek(SeekFrom::End(0))?, encode_lines(replica, deltas)?);
+    let size = file.seek(SeekFrom::End(0))?;
+    let lines = encode_lines(replica, deltas)?;
     if size != mark.length {
         return Err(io::ErrorKind::InvalidData.into());
     }
@@ -299,7 +305,8 @@ pub fn rewrite_journal(
         };
         let header =
             format!("{},{}\n", JournalMark::default().encode(), &serde_json::to_string(&header)?[1..]);
-        let (mut file, mut mark) = (BufWriter::new(file), JournalMark::after_header(header.len()));
+        let mut file = BufWriter::new(file);
+        let mut mark = JournalMark::after_header(header.len());
         file.write_all(header.as_bytes())?;
         for line in encode_snapshot(snapshot).chain(encode_lines(replica, deltas)?) {
             mark.add_line(line.as_bytes());

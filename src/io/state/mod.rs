@@ -179,7 +179,8 @@ pub fn write_cookie_secret(directory: &Path, secret: &[u8; COOKIE_SECRET_LEN]) -
 /// Atomically replaces the state file `name` and syncs it to disk. Only the server's user can read the file.
 fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
-    let (path, temp_path) = (directory.join(name), directory.join(format!("{name}.new")));
+    let path = directory.join(name);
+    let temp_path = directory.join(format!("{name}.new"));
     let mut file = create_private_file(&temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
@@ -251,7 +252,8 @@ fn time_until(unix_ms: u64, now: SystemTime) -> Duration {
 /// Returns the time from `unix_ms` until `now`. If the clock was set back slightly, returns zero. If it was
 /// set back far, the timestamp cannot be trusted, so returns the maximum duration.
 fn time_since(unix_ms: u64, now: SystemTime) -> Duration {
-    let (then, now) = (Duration::from_millis(unix_ms), now.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let then = Duration::from_millis(unix_ms);
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     match now.checked_sub(then) {
         Some(age) => age,
         None if then - now <= MAX_VERDICT_AGE => Duration::ZERO,

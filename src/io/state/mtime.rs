@@ -54,7 +54,8 @@ mod tests {
     #[test]
     fn latest_mtime_tracks_the_clock_and_future_mtimes_are_reset() {
         let directory = tempfile::tempdir().unwrap();
-        let (state_dir, day) = (directory.path(), Duration::from_secs(86_400));
+        let state_dir = directory.path();
+        let day = Duration::from_secs(86_400);
         assert_eq!(latest_mtime(state_dir), None);
         record_current_time(state_dir, day * 20_000).unwrap();
         assert_eq!(latest_mtime(state_dir), Some(day * 20_000));

@@ -102,7 +102,8 @@ pub fn read_overrides(
     instant: Instant,
 ) -> (Vec<OverrideEntry>, Vec<String>) {
     let path = directory.join(OVERRIDES_FILE);
-    let (mut overrides, mut errors) = (Vec::new(), Vec::new());
+    let mut overrides = Vec::new();
+    let mut errors = Vec::new();
     let consequence = "all runtime overrides are lost";
     let rows: Vec<Value> = read_json(directory, OVERRIDES_FILE, consequence, Ok).unwrap_or_else(|error| {
         errors.push(error);
@@ -179,7 +180,9 @@ mod tests {
         until: Option<Instant>,
         stamp: Option<FleetStamp>,
     ) -> OverrideEntry {
-        let (target, why, who) = (NodeSelector::parse(target).unwrap(), "disk \"0\"".into(), "ana".into());
+        let target = NodeSelector::parse(target).unwrap();
+        let why = "disk \"0\"".into();
+        let who = "ana".into();
         let entry = RuntimeOverride {
             target,
             addresses: vec![IpAddr::from([192, 0, 2, 11])],
@@ -191,7 +194,8 @@ mod tests {
             until,
             stamp,
         };
-        let (stage, clock_rollback) = (OverrideStage::Active, Some(Duration::ZERO));
+        let stage = OverrideStage::Active;
+        let clock_rollback = Some(Duration::ZERO);
         OverrideEntry {
             runtime: Arc::new(entry),
             stage,
@@ -202,7 +206,8 @@ mod tests {
 
     #[test]
     fn overrides_round_trip_with_their_expiry() {
-        let (directory, start) = (tempfile::tempdir().unwrap(), Instant::now());
+        let directory = tempfile::tempdir().unwrap();
+        let start = Instant::now();
         assert_eq!(read_overrides(directory.path(), time_at(0), start), (vec![], vec![]));
         let second = |second| start + Duration::from_secs(second);
         let stamp = Some(FleetStamp { clock: 7, author: "ns1".into() });
@@ -242,7 +247,8 @@ mod tests {
 
     #[test]
     fn setting_the_clock_back_does_not_extend_an_override() {
-        let (directory, now) = (tempfile::tempdir().unwrap(), Instant::now());
+        let directory = tempfile::tempdir().unwrap();
+        let now = Instant::now();
         let hours = |hours: u64| Duration::from_secs(hours * 3600);
         let stored = sample_override("sin", OverrideKind::Drain, now - hours(1), Some(now + hours(1)), None);
         write_overrides(directory.path(), &[stored], time_at(0), now).unwrap();

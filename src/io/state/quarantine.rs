@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn corrupt_files_are_quarantined_and_reported_and_valid_files_remain() {
         let directory = tempfile::tempdir().unwrap();
-        let (state_dir, now) = (directory.path(), SystemTime::UNIX_EPOCH);
+        let state_dir = directory.path();
+        let now = SystemTime::UNIX_EPOCH;
         assert_eq!(quarantine_corrupt_files(state_dir, now), [], "a new state directory is not corrupt");
         write_commits(state_dir, &StoredCommits::default()).unwrap();
         let others = || CHECKED_FILES.iter().map(|(file, ..)| *file).filter(|file| *file != COMMITS_FILE);

@@ -70,7 +70,8 @@ impl SeriesFile {
     /// Returns the writer for later saves, the series (empty if there is no file), and a warning if the file
     /// is damaged. The records before the damage are still used.
     pub fn load(directory: &Path) -> (SeriesFile, SeriesStore, Option<String>) {
-        let (path, mut store) = (directory.join(SERIES_FILE), SeriesStore::default());
+        let path = directory.join(SERIES_FILE);
+        let mut store = SeriesStore::default();
         let reject = |reason: &str| {
             let (Ok(outcome) | Err(outcome)) = preserve_corrupt_file(&path);
             format!("cannot load {}: {reason}; the dashboard's graphs start empty; {outcome}", path.display())
@@ -104,7 +105,8 @@ impl SeriesFile {
         if store.revision() == self.saved_revision {
             return Ok(0);
         }
-        let (path, changes) = (self.directory.join(SERIES_FILE), encode_records(store, self.saved_revision));
+        let path = self.directory.join(SERIES_FILE);
+        let changes = encode_records(store, self.saved_revision);
         // The length differs if the file was deleted or damaged, or if the last append failed halfway.
         let is_intact = self.valid_len > 0
             && fs::metadata(&path).is_ok_and(|metadata| metadata.len() == self.valid_len as u64);
@@ -174,7 +176,8 @@ fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u
 fn replay_records(records: &[u8], store: &mut SeriesStore) -> usize {
     // Each save repeats the names, which must not be in memory once per save.
     let mut known_names: HashMap<&[u8], Arc<[Arc<str>]>> = HashMap::new();
-    let (mut rest, mut names) = (records, Arc::<[Arc<str>]>::default());
+    let mut rest = records;
+    let mut names = Arc::<[Arc<str>]>::default();
     while let Some(([tag, payload @ ..], after)) = split_record(rest) {
         if *tag == NAMES_TAG {
             let parse = || -> Arc<[Arc<str>]> {
@@ -194,7 +197,8 @@ fn replay_records(records: &[u8], store: &mut SeriesStore) -> usize {
 /// Returns the first record's contents and the bytes after it, or `None` if it is incomplete or its checksum
 /// is wrong.
 fn split_record(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, checksum) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
+    let length = bytes.try_get_u32().ok()?;
+    let checksum = bytes.try_get_u32().ok()?;
     bytes.split_at_checked(length as usize).filter(|(payload, _)| crc32fast::hash(payload) == checksum)
 }
 
@@ -204,18 +208,24 @@ fn decode_bucket(
     mut bytes: &[u8],
     names: &Arc<[Arc<str>]>,
 ) -> Result<SeriesBucket, TryGetError> {
-    let (number, measured_ms) = (bytes.try_get_u64()?, bytes.try_get_u32()?);
+    let number = bytes.try_get_u64()?;
+    let measured_ms = bytes.try_get_u32()?;
     let mut sample = SeriesSample { measured_ms, names: Arc::clone(names), ..SeriesSample::default() };
     for count in &mut sample.responses {
         *count = bytes.try_get_u64()?;
     }
-    let (has_nodes, healthy, total) = (bytes.try_get_u8()? != 0, bytes.try_get_u32()?, bytes.try_get_u32()?);
+    let has_nodes = bytes.try_get_u8()? != 0;
+    let healthy = bytes.try_get_u32()?;
+    let total = bytes.try_get_u32()?;
     sample.nodes = has_nodes.then_some(HealthyNodeCount { healthy, total });
     sample.clusters.reserve_exact(names.len());
     for _ in 0..names.len() {
-        let (answers, probes, probe_sum_ms) =
-            (bytes.try_get_f32()?, bytes.try_get_u32()?, bytes.try_get_f32()?);
-        let (state, healthy, total) = (bytes.try_get_u8()?, bytes.try_get_u16()?, bytes.try_get_u16()?);
+        let answers = bytes.try_get_f32()?;
+        let probes = bytes.try_get_u32()?;
+        let probe_sum_ms = bytes.try_get_f32()?;
+        let state = bytes.try_get_u8()?;
+        let healthy = bytes.try_get_u16()?;
+        let total = bytes.try_get_u16()?;
         let health = STORED_STATES.get(usize::from(state)).map(|&state| SampledClusterHealth {
             state,
             healthy,
@@ -289,10 +299,12 @@ mod tests {
     #[test]
     fn damage_loses_only_the_records_after_it_and_is_repaired_by_the_next_save() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, sample) = (directory.path().join(SERIES_FILE), create_sample(2));
+        let path = directory.path().join(SERIES_FILE);
+        let sample = create_sample(2);
         let (mut file, mut store, _) = SeriesFile::load(directory.path());
         record_at(&mut store, &sample, 0);
-        let (first_len, first) = (file.save(&store).unwrap(), store.clone());
+        let first_len = file.save(&store).unwrap();
+        let first = store.clone();
         record_at(&mut store, &sample, 10);
         file.save(&store).unwrap();
         let bytes = fs::read(&path).unwrap();
@@ -340,7 +352,8 @@ mod tests {
     /// Checks the figures in docs/limits.md.
     #[test]
     fn memory_file_size_and_writes_stay_within_their_bounds_with_500_clusters() {
-        let (mut store, sample) = (SeriesStore::default(), create_sample(500));
+        let mut store = SeriesStore::default();
+        let sample = create_sample(500);
         for range in SeriesRange::ALL {
             for number in 0..range.point_count() as u64 + 5 {
                 store.insert_bucket(SeriesBucket { range, number, sample: sample.clone() });

@@ -30,7 +30,8 @@ impl RequestClient {
         // A cross-site page sends requests from its visitor's address. This server hosts no pages.
         let is_from_web_page = headers.contains_key(header::ORIGIN)
             || headers.get("sec-fetch-site").is_some_and(|config| config.as_bytes() != b"none");
-        let (endpoints, config) = (context.endpoints, &context.config);
+        let endpoints = context.endpoints;
+        let config = &context.config;
         if !is_in_networks(endpoints.peer.ip(), &config.proxies) {
             return RequestClient { endpoints, is_address_trusted: !is_from_web_page, is_identified: true };
         }

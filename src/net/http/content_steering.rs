@@ -79,7 +79,8 @@ pub(super) async fn handle_get(
         }
         sleep(WARMUP_POLL_INTERVAL).await;
     }
-    let (now, snapshot) = (CachedClock::start().now(), snapshot_cell.load());
+    let now = CachedClock::start().now();
+    let snapshot = snapshot_cell.load();
     let inventory = &snapshot.plan.inventory;
     let base_param = request.non_empty_param("base");
     let assumed_last_request = now.unix_secs.saturating_sub(2 * u64::from(context.config.max_ttl_secs));
@@ -294,7 +295,8 @@ mod tests {
             30,
             "a slightly early reload causes no backoff"
         );
-        let (mut ttl_secs, mut ttls) = (30, Vec::new());
+        let mut ttl_secs = 30;
+        let mut ttls = Vec::new();
         for _ in 0..12 {
             ttl_secs = apply_polling_backoff(30, Some(1000 + u64::from(ttl_secs)), 1001);
             ttls.push(ttl_secs);

@@ -33,7 +33,8 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
     if !families.split(',').any(|part| matches!(part.trim(), "4" | "6")) {
         return forbidden("InvalidQuery");
     }
-    let (mut body, mut ttl_secs) = (json!({ "host": host }), u32::MAX);
+    let mut body = json!({ "host": host });
+    let mut ttl_secs = u32::MAX;
     for (digit, key, family) in [("4", "ips", IpFamily::V4), ("6", "ipsv6", IpFamily::V6)] {
         if !families.split(',').any(|part| part.trim() == digit) {
             continue;

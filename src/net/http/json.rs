@@ -98,7 +98,8 @@ fn response_to_json(question: Value, client_subnet: Option<&str>, message: &Mess
         };
         records.iter().map(record).collect()
     };
-    let (metadata, code) = (&message.metadata, message.metadata.response_code);
+    let metadata = &message.metadata;
+    let code = message.metadata.response_code;
     let mut body = json!({
         "Status": u16::from(code),
         "TC": metadata.truncation,

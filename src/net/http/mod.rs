@@ -112,7 +112,8 @@ pub(crate) async fn serve_http_connection(
     limits: &ConnectionLimits,
     mut draining: watch::Receiver<bool>,
 ) -> CloseReason {
-    let (context, idle_timeout) = (Rc::new(context), limits.idle_timeout);
+    let context = Rc::new(context);
+    let idle_timeout = limits.idle_timeout;
     let mut builder = Builder::new(LocalExecutor);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(idle_timeout).max_buf_size(MAX_HEADER_BYTES);
     let mut http2 = builder.http2();
@@ -158,7 +159,8 @@ pub(crate) async fn serve_http_connection(
 impl HttpConnectionContext {
     /// Routes `request` to its endpoint and adds CORS headers to the response.
     async fn handle_request(&self, request: Request<Incoming>) -> HttpResponse {
-        let (method, headers) = (request.method().clone(), request.headers());
+        let method = request.method().clone();
+        let headers = request.headers();
         if request.version() == Version::HTTP_11 && !has_valid_host(headers) {
             // RFC 9112 §3.2.
             return text_response(
@@ -212,7 +214,8 @@ impl HttpConnectionContext {
 
     /// Extracts the query parameters, public URL and client of `request`.
     fn parse_request_info<B>(&self, request: &Request<B>) -> HttpRequestInfo {
-        let (uri, headers) = (request.uri(), request.headers());
+        let uri = request.uri();
+        let headers = request.headers();
         let query = uri.query().unwrap_or_default().to_owned();
         let params = form_urlencoded::parse(query.as_bytes()).into_owned().take(MAX_QUERY_PARAMS).collect();
         let host = || headers.get(header::HOST)?.to_str().ok();

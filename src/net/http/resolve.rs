@@ -73,7 +73,8 @@ fn parse_client_subnet(text: &str) -> Option<Prefix> {
         Ok(address) => Some(default_client_subnet(address)),
         Err(_) => {
             let (address, prefix_len) = text.split_once('/')?;
-            let (address, prefix_len) = (address.parse::<IpAddr>().ok()?, prefix_len.parse().ok()?);
+            let address = address.parse::<IpAddr>().ok()?;
+            let prefix_len = prefix_len.parse().ok()?;
             (prefix_len <= if address.is_ipv4() { 32 } else { 128 })
                 .then(|| Prefix::new_masked(address, prefix_len))
         }
@@ -172,7 +173,8 @@ mod tests {
                 client_subnet: parse_client_subnet(client)?,
             }
             .to_wire_query();
-            let (mut name, mut query) = (QueryName::default(), Query::default());
+            let mut name = QueryName::default();
+            let mut query = Query::default();
             let mut buf = bytes.clone();
             buf.resize(query::BUFFER_LEN_MIN, 0);
             query::parse_query_into(&buf, bytes.len(), &mut name, &mut query).unwrap();

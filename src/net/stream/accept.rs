@@ -64,7 +64,8 @@ pub(super) async fn serve_connection(
     state: &AcceptorState,
     slot: &ConnectionSlot,
 ) -> CloseReason {
-    let (limits, draining) = (&state.limits, state.draining.clone());
+    let limits = &state.limits;
+    let draining = state.draining.clone();
     let deadline = slot.last_active.get() + HANDSHAKE_TIMEOUT.min(limits.idle_timeout);
     let mut client = None;
     if is_proxy {

@@ -113,7 +113,8 @@ impl ActiveTransfer {
     fn record_completion(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
         let (peer, ActiveTransfer { transfer, messages_sent: messages, bytes_sent: octets, .. }) =
             (peer.ip(), self);
-        let (zone, serial) = (transfer.zone_version().origin(), transfer.zone_version().serial());
+        let zone = transfer.zone_version().origin();
+        let serial = transfer.zone_version().serial();
         let is_old_tls = transport == Transport::LegacyTls;
         transfer.zone_version().transfers().record_transfer(
             peer,
@@ -194,9 +195,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         counters: Arc<QueryCounters>,
         responder: Rc<RefCell<ThreadResponder>>,
     ) -> DnsConnection<S> {
-        let (pending_input, pending_output, transfers) =
-            (Vec::new(), PendingOutput::default(), VecDeque::new());
-        let (deferred_count, deferred_responses, is_eof) = (0, None, false);
+        let pending_input = Vec::new();
+        let pending_output = PendingOutput::default();
+        let transfers = VecDeque::new();
+        let deferred_count = 0;
+        let deferred_responses = None;
+        let is_eof = false;
         DnsConnection {
             stream,
             endpoints,
@@ -324,7 +328,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
     fn poll_read_and_respond(&mut self, cx: &mut Context) -> Poll<io::Result<IoEvent>> {
         let responder = Rc::clone(&self.responder);
         let responder = &mut *responder.borrow_mut();
-        let (mut input_len, mut filled_chunk) = (self.pending_input.len(), false);
+        let mut input_len = self.pending_input.len();
+        let mut filled_chunk = false;
         responder.input[..input_len].copy_from_slice(&self.pending_input);
         if first_complete_message(&responder.input[..input_len]).is_none() {
             let mut read_buf = ReadBuf::new(&mut responder.input[input_len..input_len + READ_CHUNK_LEN]);
@@ -356,7 +361,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         let ThreadResponder { handler, worker, clock, input, output, transfer_permits } = responder;
         let now = clock.now();
         let snapshot = handler.snapshot_cell.load();
-        let (mut consumed, mut written) = (0, 0);
+        let mut consumed = 0;
+        let mut written = 0;
         while let Some(query) = first_complete_message(&input[consumed..input_len])
             && written < FLUSH_THRESHOLD
             && self.can_defer()
@@ -410,7 +416,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         if self.transfers.len() < MAX_TRANSFERS_PER_CONNECTION
             && Rc::strong_count(transfer_permits) <= MAX_TRANSFERS_PER_THREAD
         {
-            let (messages, bytes) = (0, 0);
+            let messages = 0;
+            let bytes = 0;
             self.transfers.push_back(ActiveTransfer {
                 transfer,
                 messages_sent: messages,

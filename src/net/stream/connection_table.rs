@@ -162,7 +162,8 @@ mod tests {
     /// The evicted connection must always match the result of a linear search.
     #[tokio::test]
     async fn longest_idle_connection_is_evicted_despite_intervening_activity() {
-        let (mut table, start) = (ConnectionTable::default(), crate::stream::monotonic_now());
+        let mut table = ConnectionTable::default();
+        let start = crate::stream::monotonic_now();
         let after_secs = |s: u64| start + Duration::from_secs(s);
         let peer_ip = |number: u64| IpAddr::from([192, 0, 2, (number % 7) as u8]);
         let last_active: Vec<_> = (0..100).map(|number| Rc::new(Cell::new(after_secs(number)))).collect();

@@ -216,7 +216,8 @@ async fn accept_connections(
     protocol: StreamProtocol,
     state: Rc<AcceptorState>,
 ) {
-    let (table, connection_counters) = (&state.connections, &state.counters);
+    let table = &state.connections;
+    let connection_counters = &state.counters;
     let transport = match protocol {
         StreamProtocol::Tcp => Transport::Tcp,
         StreamProtocol::Tls(..) => Transport::Tls,
@@ -251,8 +252,9 @@ async fn accept_connections(
         evict_connection(victim, connection_counters).await;
         // Read once per connection. This fails only if the connection is already gone.
         let endpoints = ExchangeEndpoints { peer, local: socket.local_addr().unwrap_or(peer), transport };
-        let (query_counters, protocol, task_state) =
-            (Arc::clone(&query_counters), protocol.clone(), Rc::clone(&state));
+        let query_counters = Arc::clone(&query_counters);
+        let protocol = protocol.clone();
+        let task_state = Rc::clone(&state);
         connection_table::spawn_connection(
             table,
             peer.ip(),

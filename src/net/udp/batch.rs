@@ -91,7 +91,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         unsafe {
             memory.write_bytes(0, 1);
             for i in 0..BATCH_SIZE {
-                let (header, slot) = (&raw mut (*memory).headers[i], &raw mut (*memory).slots[i]);
+                let header = &raw mut (*memory).headers[i];
+                let slot = &raw mut (*memory).slots[i];
                 (*slot).iov.iov_base = (&raw mut (*slot).buffer).cast();
                 (*slot).iov.iov_len = BUFFER;
                 (*header).msg_hdr.msg_iov = &raw mut (*slot).iov;
@@ -157,7 +158,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
             // SAFETY: we own the first `response_count` headers, and they point to what they declare.
             // `response_count` is at most BATCH_SIZE.
             let result = unsafe {
-                let (first, remaining) = (self.header_ptr(sent), (self.response_count - sent) as c_uint);
+                let first = self.header_ptr(sent);
+                let remaining = (self.response_count - sent) as c_uint;
                 libc::sendmmsg(socket.as_raw_fd(), first, remaining, libc::MSG_DONTWAIT as _)
             };
             match usize::try_from(result) {

@@ -183,7 +183,8 @@ fn answer_batch_untapped(
     if catch_unwind(prefetch_all).is_err() {
         prefetch.discard_parsed(); // the query panics again when it is answered, and is handled there
     }
-    let (mut index, mut saved) = (0, SavedPacket::EMPTY);
+    let mut index = 0;
+    let mut saved = SavedPacket::EMPTY;
     while index < received {
         // Catch panics once for the whole batch, and again only after one has occurred. The worker holds only
         // counters and the batch only bytes, so both are valid after a panic.
@@ -302,7 +303,8 @@ pub(crate) fn send_datagram(
     control: &[u8],
     message: &[u8],
 ) -> io::Result<()> {
-    let (peer, parts) = (peer.into(), [IoSlice::new(message)]);
+    let peer = peer.into();
+    let parts = [IoSlice::new(message)];
     let header = MsgHdr::new().with_addr(&peer).with_buffers(&parts).with_control(control);
     SockRef::from(socket).sendmsg(&header, libc::MSG_DONTWAIT).map(drop)
 }

@@ -100,7 +100,8 @@ impl XdpAttachment {
         let zero_copy = (options.zero_copy && interface.mtu <= ZERO_COPY_MAX_MTU)
             .then(|| Some((bind(FrameTransfer::ZeroCopy).ok()?, link(XdpMode::Native).ok()?)))
             .flatten();
-        let (is_zero_copy, mut native_mode_error) = (zero_copy.is_some(), None);
+        let is_zero_copy = zero_copy.is_some();
+        let mut native_mode_error = None;
         let (sockets, bpf_link) = match zero_copy {
             Some(attached) => attached,
             None => (

@@ -85,10 +85,8 @@ impl UdpFrame {
         {
             return None;
         }
-        let (peer, local) = (
-            SocketAddr::new(source, read_u16_be(udp, 0)?),
-            SocketAddr::new(destination, read_u16_be(udp, 2)?),
-        );
+        let peer = SocketAddr::new(source, read_u16_be(udp, 0)?);
+        let local = SocketAddr::new(destination, read_u16_be(udp, 2)?);
         Some(UdpFrame { peer, local, payload_offset: ip_offset + header.len() + UDP_HEADER_LEN, payload_len })
     }
 
@@ -120,7 +118,8 @@ impl UdpFrame {
     /// Panics if `frame` is too short for the response, or for a 60-byte frame.
     #[inline]
     pub fn rewrite_as_response(&self, frame: &mut [u8], payload_len: usize, id: u16) -> usize {
-        let (end, ip_len) = (self.payload_offset + payload_len, self.ip_header_len());
+        let end = self.payload_offset + payload_len;
+        let ip_len = self.ip_header_len();
         swap_halves(&mut frame[..12]);
         let (header, udp) = frame[self.payload_offset - UDP_HEADER_LEN - ip_len..end].split_at_mut(ip_len);
         let [udp_high, udp_low] = (udp.len() as u16).to_be_bytes();
@@ -220,7 +219,8 @@ fn is_martian(source: IpAddr) -> bool {
 /// Returns whether the checksum of the datagram `udp` is acceptable, given its IP `header`.
 #[inline]
 fn has_valid_udp_checksum(header: &[u8], udp: &[u8]) -> bool {
-    let (checksum, pseudo) = (u16::from_ne_bytes([udp[6], udp[7]]), pseudo_header_sum(header, udp));
+    let checksum = u16::from_ne_bytes([udp[6], udp[7]]);
+    let pseudo = pseudo_header_sum(header, udp);
     if checksum == 0 {
         return header.len() == IPV4_HEADER_LEN; // RFC 768; RFC 8200 §8.1
     }

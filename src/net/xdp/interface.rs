@@ -46,7 +46,8 @@ impl XdpInterface {
         if carries_vlans(&directory) && device.strips_vlan_tags() {
             return Err(XdpError::StripsVlanTags);
         }
-        let (index, mtu) = (device.ifindex().map_err(to_xdp_error)?, device.mtu().map_err(to_xdp_error)?);
+        let index = device.ifindex().map_err(to_xdp_error)?;
+        let mtu = device.mtu().map_err(to_xdp_error)?;
         let ((rx_queue_count, tx_queue_count), is_running) =
             (device.queue_counts(), device.is_running().map_err(to_xdp_error)?);
         let queue_count = rx_queue_count.min(tx_queue_count);

@@ -133,13 +133,17 @@ impl XdpQueue {
         self.rng_state = seed;
         self.large_buffers =
             vec![[0; LARGE_BUFFER_LEN]; if max_message_len > DEFAULT_BUFFER_LEN { BATCH_SIZE } else { 0 }];
-        let (mut clock, mut prefetch, mut frames) =
-            (CachedClock::start(), BatchPrefetcher::new(BATCH_SIZE), Vec::with_capacity(BATCH_SIZE));
-        let (mut last_check, mut frames_since_wait) = (clock.now().instant, 0);
+        let mut clock = CachedClock::start();
+        let mut prefetch = BatchPrefetcher::new(BATCH_SIZE);
+        let mut frames = Vec::with_capacity(BATCH_SIZE);
+        let mut last_check = clock.now().instant;
+        let mut frames_since_wait = 0;
         // When the ring became empty, if it still is, and how long it stayed empty the last time.
-        let (mut empty_since, mut last_gap) = (None, Duration::ZERO);
+        let mut empty_since = None;
+        let mut last_gap = Duration::ZERO;
         while !handler.is_stopping() {
-            let (is_detached, now) = (self.link_state.is_detached.load(Ordering::Acquire), clock.now());
+            let is_detached = self.link_state.is_detached.load(Ordering::Acquire);
+            let now = clock.now();
             if now.instant.saturating_duration_since(last_check) >= STOP_POLL_INTERVAL {
                 last_check = now.instant;
                 self.check_socket(now.instant)?;
@@ -245,7 +249,8 @@ impl XdpQueue {
                 self.socket.discard(frame);
                 continue;
             };
-            let (bytes, large_buf) = (self.socket.frame_buffer_mut(&frame), self.large_buffers.get(index));
+            let bytes = self.socket.frame_buffer_mut(&frame);
+            let large_buf = self.large_buffers.get(index);
             let sender = datagram.read_sender(bytes);
             let payload = &mut bytes[datagram.payload_offset..];
             let to_sender = ResponseDelivery::Direct { mac: sender.mac, mtu: link_mtu };

@@ -49,7 +49,8 @@ mod tests {
     /// Returns the first second at which a stall is detected. `state` returns, for each second, the delivered
     /// and dropped frames and whether there is a backlog.
     fn first_stall(state: impl Fn(u32) -> Option<(u32, u32, bool)>) -> Option<u32> {
-        let (mut watchdog, start) = (TransmitWatchdog::default(), Instant::now());
+        let mut watchdog = TransmitWatchdog::default();
+        let start = Instant::now();
         (0..20).find(|second| {
             let progress = state(*second).map(|(delivered, dropped, is_backlogged)| TransmitProgress {
                 delivered,

@@ -69,7 +69,8 @@ impl ServerBackend {
         let names = config.admin.iter().flat_map(|admin| admin.allowed_hosts.iter().cloned());
         let nsid = config.nsid.iter().map(|nsid| nsid.to_ascii_lowercase());
         let context = handle.context.clone();
-        let (snapshot_cell, audit_log) = (Arc::clone(&context.snapshot_cell), Arc::clone(&context.audit_log));
+        let snapshot_cell = Arc::clone(&context.snapshot_cell);
+        let audit_log = Arc::clone(&context.audit_log);
         let authenticator = TokenAuthenticator::new(
             move || Arc::clone(&snapshot_cell.load().plan.settings.access),
             move |failures| audit_log.record_invalid_tokens(failures),

@@ -63,7 +63,8 @@ pub(crate) fn start_admin_listener(
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) });
     let listener = listener.map_err(start_error)?;
     let (stop, stopped) = oneshot::channel();
-    let (mut shutdown, backend) = (shutdown.clone(), backend.clone());
+    let mut shutdown = shutdown.clone();
+    let backend = backend.clone();
     runtime.spawn(async move {
         let _ = shutdown.wait_for(|shutdown| *shutdown).await;
         let _ = stop.send(());
@@ -90,7 +91,8 @@ pub(crate) fn start_control_socket(
     inherited: Option<OwnedFd>,
 ) -> Result<JoinHandle<()>, StartError> {
     let ServerContext { stats, shutdown, .. } = &handle.context;
-    let (path, handover) = (control::socket_path(&config.state), Arc::clone(&handle.handover));
+    let path = control::socket_path(&config.state);
+    let handover = Arc::clone(&handle.handover);
     let opened = runtime.block_on(async {
         match inherited {
             Some(listener) => tokio::net::UnixListener::from_std(listener.into()).map_err(|error| {
@@ -112,7 +114,9 @@ pub(crate) fn start_control_socket(
             None
         }
     };
-    let (mut shutdown, backend, stats) = (shutdown.clone(), backend.clone(), Arc::clone(stats));
+    let mut shutdown = shutdown.clone();
+    let backend = backend.clone();
+    let stats = Arc::clone(stats);
     Ok(runtime.spawn(async move {
         let mut bound = initial;
         let listener = loop {

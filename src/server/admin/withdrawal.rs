@@ -22,7 +22,8 @@ pub(super) async fn withdraw_server(
     request: &WithdrawalRequest,
     audit: AuditContext,
 ) -> Result<String, AdminError> {
-    let (who, why) = (sanitize_line(&request.who), sanitize_line(&request.why));
+    let who = sanitize_line(&request.who);
+    let why = sanitize_line(&request.why);
     let result = if why.is_empty() {
         Err(AdminError::invalid("a reason is required (for example, `--reason \"kernel upgrade\"`)"))
     } else {
@@ -55,7 +56,8 @@ pub(super) async fn announce_server(
 /// Waits for the first write attempt. Returns `outcome`, the message for the operator, or an error that
 /// includes it.
 async fn save_withdrawal(context: &ServerContext, outcome: &str) -> Result<String, AdminError> {
-    let (stats, state_dir) = (Arc::clone(&context.stats), context.state_dir.clone());
+    let stats = Arc::clone(&context.stats);
+    let state_dir = context.state_dir.clone();
     // Read the state at the time of writing, so that concurrent requests cannot leave an outdated file.
     let write = move || {
         let withdrawal = stats.state.readiness.withdrawal();

@@ -92,7 +92,8 @@ impl WorldMapBuilder {
             let sources = self.stats.state.geo_sources();
             let is_country_level = sources.uses_country_table();
             let locations = sources.client_locations().map(Arc::new);
-            let (plan, clients_by_map) = (Arc::clone(plan), HashMap::new());
+            let plan = Arc::clone(plan);
+            let clients_by_map = HashMap::new();
             *cache = Some(ClientLocationCache {
                 plan,
                 locations,

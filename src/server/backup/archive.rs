@@ -275,7 +275,9 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
 
 /// Reads to the end, and returns the number of bytes and their SHA-256 in hex.
 fn hash_stream(reader: &mut impl Read) -> io::Result<(u64, String)> {
-    let (mut hash, mut total_bytes, mut buffer) = (Sha256::new(), 0, vec![0; 64 << 10]);
+    let mut hash = Sha256::new();
+    let mut total_bytes = 0;
+    let mut buffer = vec![0; 64 << 10];
     loop {
         match reader.read(&mut buffer)? {
             0 => return Ok((total_bytes, encode_hex(hash.finalize()))),

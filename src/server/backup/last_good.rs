@@ -135,7 +135,8 @@ pub(crate) fn search_hint(config: &Path) -> Option<String> {
         return None;
     }
     let [_, default_dir, packaged] = candidate_state_dirs(config, String::new());
-    let (default_dir, packaged) = (default_dir.display(), packaged.display());
+    let default_dir = default_dir.display();
+    let packaged = packaged.display();
     Some(format!(
         "no last known good configuration found in `{default_dir}` or `{packaged}`; if you use a different \
          state directory, restore the `state = …` line in steerdns.toml"
@@ -245,7 +246,8 @@ impl LastGoodConfig {
     /// If a GeoIP database is missing or corrupt, the cached maps that were compiled from it are still used.
     /// The configuration can be invalid, for example after an upgrade or because its repository is gone.
     pub(crate) fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
-        let (archive_fs, server) = (ArchiveFs::new(&self.archive, &self.paths), &self.server);
+        let archive_fs = ArchiveFs::new(&self.archive, &self.paths);
+        let server = &self.server;
         let file = |path: &Path| match is_geoip_database(server, path) || is_in_repository(server, path) {
             true => read_file(path),
             false => archive_fs.read_file(path),
@@ -255,7 +257,8 @@ impl LastGoodConfig {
             false => archive_fs.list_dir(directory),
         };
         let disk = FileSystem { read_file: &file, list_dir: &list_dir };
-        let (config, cache) = (config_path(server), Arc::default());
+        let config = config_path(server);
+        let cache = Arc::default();
         let loader =
             ConfigLoader { file_system: disk, map_cache: Some(&cache), ..ConfigLoader::new(&config) };
         let retry_trusting = |diagnostics| {

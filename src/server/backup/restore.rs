@@ -113,7 +113,8 @@ fn resolve_destinations(
 ) -> Result<(Vec<PathBuf>, bool), String> {
     let default_dirs = [&*roots.config_dir, Path::new(PACKAGED_STATE_DIR)];
     let allowed_dirs: Vec<PathBuf> = allowed_dirs.iter().map(|directory| normalize_path(directory)).collect();
-    let (mut paths, mut is_certificate_outside) = (Vec::new(), false);
+    let mut paths = Vec::new();
+    let mut is_certificate_outside = false;
     for (entry_path, _) in &archive.files {
         let path = roots.local_path(entry_path).ok_or_else(|| {
             format!("`{entry_path}` belongs to a Git repository that is not configured in steerdns.toml")
@@ -154,8 +155,8 @@ fn load_and_validate(
     tree: Option<&Path>,
 ) -> Result<ServerConfig, String> {
     let archive_fs = ArchiveFs::new(archive, paths);
-    let (file, names) =
-        (|path: &Path| archive_fs.read_file(path), |directory: &Path| archive_fs.list_dir(directory));
+    let file = |path: &Path| archive_fs.read_file(path);
+    let names = |directory: &Path| archive_fs.list_dir(directory);
     let disk = FileSystem { read_file: &file, list_dir: &names };
     let referenced =
         ConfigLoader { working_copy: tree, ..ConfigLoader::from_file_system(disk, &roots.config) }
@@ -476,7 +477,8 @@ mod tests {
         fs::write(path("zones/live.example.com.zone"), zone).unwrap();
         fs::write(path("steerdns.toml"), "listen = [\"127.0.0.1:0\"]\n").unwrap();
         fs::write(path("state/audit.jsonl"), "{\"number\": 1}\n{\"numb").unwrap();
-        let (config, backup) = (path("steerdns.toml"), path("backup.tar"));
+        let config = path("steerdns.toml");
+        let backup = path("backup.tar");
         create_backup(&config, Some(&backup), false).unwrap();
         [config, backup]
     }

@@ -152,7 +152,8 @@ impl FileCollector {
 /// Lists the files under `directory` recursively, or none if it does not exist. Follows symlinks to files,
 /// but not to directories.
 fn list_files_recursively(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let (mut found, mut pending) = (Vec::new(), vec![directory.to_owned()]);
+    let mut found = Vec::new();
+    let mut pending = vec![directory.to_owned()];
     while let Some(directory) = pending.pop() {
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

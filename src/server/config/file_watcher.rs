@@ -36,7 +36,8 @@ pub(crate) fn start_file_watcher(
     audit_log: &Arc<AuditLog>,
 ) -> Result<std_mpsc::Sender<WatchedFiles>, StartError> {
     let (sender, loads) = std_mpsc::channel();
-    let (requests, audit_log) = (requests.clone(), Arc::clone(audit_log));
+    let requests = requests.clone();
+    let audit_log = Arc::clone(audit_log);
     spawn_background("watch", move || watch_files(initial, &loads, &requests, &audit_log))
         .map_err(|error| StartError(format!("cannot start the file watcher thread: {error}")))?;
     Ok(sender)
@@ -138,7 +139,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let config_path = directory.path().join("steerdns.toml");
         fs::write(&config_path, "listen = [\"127.0.0.1:0\"]\n").unwrap();
-        let (start, settle) = (Instant::now(), Duration::from_secs(2));
+        let start = Instant::now();
+        let settle = Duration::from_secs(2);
         let mut debouncer = ChangeDebouncer::default();
         let mut is_due = |loaded: &FileStamps, on_disk: &FileStamps, second: u64| {
             debouncer.has_settled(loaded, on_disk, settle, start + Duration::from_secs(second))

@@ -43,7 +43,8 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
 /// Uses the last pin command sent to any server in the fleet. `None` means that there was none, and
 /// `Some(None)` that the pin was removed.
 fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
-    let (credentials, now) = (read_credentials(state_dir).ok()?, unix_now());
+    let credentials = read_credentials(state_dir).ok()?;
+    let now = unix_now();
     let commands = state::read_fleet_commands(state_dir).ok()?;
     let commands = commands
         .iter()

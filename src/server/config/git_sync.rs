@@ -126,9 +126,12 @@ impl GitSync {
             pin: stored.pin,
             ..GitSyncState::default()
         };
-        let (state_dir, interrupt, poll_pending) = (config.state.clone(), Arc::default(), Arc::default());
-        let (stats, state_writer, audit_log) =
-            (Arc::clone(stats), Arc::clone(state_writer), Arc::clone(audit_log));
+        let state_dir = config.state.clone();
+        let interrupt = Arc::default();
+        let poll_pending = Arc::default();
+        let stats = Arc::clone(stats);
+        let state_writer = Arc::clone(state_writer);
+        let audit_log = Arc::clone(audit_log);
         let git_sync = GitSync {
             mirror,
             confirmation: OperatorConfirmation::Unconfirmed,
@@ -149,7 +152,8 @@ impl GitSync {
 
     pub(crate) fn command_channel(&self) -> (GitSyncHandle, std_mpsc::Receiver<GitSyncCommand>) {
         let (commands, receiver) = std_mpsc::channel();
-        let (interrupt, poll_pending) = (Arc::clone(&self.interrupt), Arc::clone(&self.poll_pending));
+        let interrupt = Arc::clone(&self.interrupt);
+        let poll_pending = Arc::clone(&self.poll_pending);
         (GitSyncHandle { commands, interrupt, poll_pending }, receiver)
     }
 
@@ -405,8 +409,8 @@ impl GitSync {
     /// Waits for the first write attempt.
     pub(crate) fn persist_commits(&self) -> Result<(), String> {
         let GitSyncState { good_commits: good, pin, .. } = &self.status;
-        let (state_dir, stored) =
-            (self.state_dir.clone(), StoredCommits { known_good: good.clone(), pin: pin.clone() });
+        let state_dir = self.state_dir.clone();
+        let stored = StoredCommits { known_good: good.clone(), pin: pin.clone() };
         self.state_writer.write_blocking(COMMITS_FILE, move || {
             state::write_commits(&state_dir, &stored).map_err(|error| error.to_string())
         })
@@ -447,7 +451,8 @@ pub(crate) fn check_ancestry(
     if !mirror.settings().require_signature || mirror.is_descendant(newest, active, limit)? {
         return Ok(());
     }
-    let (old, new) = (short_commit_id(active), short_commit_id(newest));
+    let old = short_commit_id(active);
+    let new = short_commit_id(newest);
     let message = format!(
         "not a descendant of the active commit {old} (run `steerdns rollback {new}` to apply the new commit \
          anyway)"

@@ -137,7 +137,8 @@ pub(crate) fn load_without_fallback(
     loader: &ConfigLoadFn,
 ) -> Result<InitialConfig, StartError> {
     tune_allocator();
-    let (path, loader) = (config_path.to_owned(), Arc::clone(loader));
+    let path = config_path.to_owned();
+    let loader = Arc::clone(loader);
     // A first commit that fails these checks must not become active, or the next attempt would not fetch its fix.
     let strict_loader: ConfigLoadFn = Arc::new(move |tree: Option<&Path>| {
         let TrackedLoad { result, stamps } = loader(tree);

@@ -32,7 +32,8 @@ const COMMIT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns a function that loads the configuration from the steerdns.toml at `config_path`. The first load of
 /// the active working copy sends `early_plans` a plan as soon as its zones are compiled.
 pub fn make_loader(config_path: PathBuf, early_plans: Option<Sender<(ServerConfig, Plan)>>) -> ConfigLoadFn {
-    let (map_cache, early_plans) = (Arc::<MapCache>::default(), Mutex::new(early_plans));
+    let map_cache = Arc::<MapCache>::default();
+    let early_plans = Mutex::new(early_plans);
     Arc::new(move |tree| {
         let early_plans = lock_ignore_poison(&early_plans).take_if(|_| tree.is_none());
         let send_early_plan = early_plans

@@ -160,14 +160,16 @@ impl ConfigReloader {
         reload: &ReloadJob,
         request_rx: std_mpsc::Receiver<ReloadJob>,
     ) -> impl FnOnce() + Send + use<> {
-        let (loader, requests) = (Arc::clone(&self.loader), self.context.requests.clone());
-        let (cookie_secret, key_manager, serial_store) =
-            (self.cookie_secret, self.key_manager.clone(), Arc::clone(&self.serial_store));
+        let loader = Arc::clone(&self.loader);
+        let requests = self.context.requests.clone();
+        let cookie_secret = self.cookie_secret;
+        let key_manager = self.key_manager.clone();
+        let serial_store = Arc::clone(&self.serial_store);
         let current = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let tree: Option<PathBuf> =
             reload.working_copy.clone().or_else(|| self.active_config.working_copy.clone());
-        let (non_empty_files, baseline) =
-            (Arc::clone(&self.non_empty_files), Arc::clone(&self.removal_guard.baseline));
+        let non_empty_files = Arc::clone(&self.non_empty_files);
+        let baseline = Arc::clone(&self.removal_guard.baseline);
         let config = Arc::clone(&self.active_config);
         let write_permit = Arc::clone(&self.last_good_writer.permit);
         // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
@@ -264,7 +266,8 @@ impl ConfigReloader {
         if let Ok(loaded) = &loaded {
             self.active_config = Arc::new(loaded.server.clone());
         }
-        let (config, is_accepted) = (Arc::clone(&self.active_config), loaded.is_ok());
+        let config = Arc::clone(&self.active_config);
+        let is_accepted = loaded.is_ok();
         if is_from_disk {
             let _ = self.watcher_tx.send(WatchedFiles {
                 file_versions: file_versions.clone(),
@@ -333,7 +336,8 @@ impl ConfigReloader {
             loaded.cache_update.take().filter(|_| confirmation != OperatorConfirmation::LastGood);
         loaded.unusable_files =
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
-        let (old, new) = (&publisher.plan().inventory, &loaded.plan.inventory);
+        let old = &publisher.plan().inventory;
+        let new = &loaded.plan.inventory;
         // The configuration never contains the addresses that clusters added dynamically, or that an
         // inventory listed.
         let is_dynamic = |target: &NodeSelector| {

@@ -17,7 +17,8 @@ impl GitSync {
     /// Activates and pins the requested commit, or the previous good one if none is given. Returns the reply
     /// for the operator.
     pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
-        let (why, who) = (sanitize_line(&request.why), sanitize_line(&request.who));
+        let why = sanitize_line(&request.why);
+        let who = sanitize_line(&request.who);
         if why.is_empty() {
             return Err(AdminError::invalid(
                 "a reason is required (for example, `--reason \"c0ffee routes Asia to Europe\"`)",
@@ -31,8 +32,8 @@ impl GitSync {
         let warnings = self.apply_commit(&id, ExpectationMode::ReportOnly).map_err(
             |CommitError { kind, message: error, other_errors, .. }| {
                 let more = format_and_more(other_errors);
-                let (rejected_id, active_id) =
-                    (short_commit_id(&id), short_commit_id(&self.status.active_commit));
+                let rejected_id = short_commit_id(&id);
+                let active_id = short_commit_id(&self.status.active_commit);
                 let message = format!(
                     "commit {rejected_id} was rejected: {error}{more}; commit {active_id} is still \
                         active"

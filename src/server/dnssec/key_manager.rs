@@ -63,7 +63,8 @@ struct KeyFileCache {
 impl KeyManager {
     /// Loads the stored status of the parents' DS records. Keys are read on first use.
     pub(crate) fn new(config: &ServerConfig) -> KeyManager {
-        let (state_dir, is_in_fleet) = (config.state.clone(), config.fleet.is_some());
+        let state_dir = config.state.clone();
+        let is_in_fleet = config.fleet.is_some();
         KeyManager {
             parent_ds: Arc::new(ParentDsTracker::new(state_dir.clone())),
             state_dir,
@@ -238,7 +239,8 @@ impl KeyManager {
     /// clock must then be behind, and validators may see new signatures as expired. Returns `None` if the
     /// signature lifetime already compensates for that.
     fn check_future_keys(&self, origin: &Name, stats: &ServerStats) -> Option<String> {
-        let (now, keys) = (unix_now().as_secs(), self.zone_keys(origin).ok()?);
+        let now = unix_now().as_secs();
+        let keys = self.zone_keys(origin).ok()?;
         let created_at = keys.iter().filter_map(|keys| keys.times.created).max()?;
         let is_plausible = || {
             stats.state.clock_monitor().is_plausible_time(
@@ -276,7 +278,8 @@ impl KeyManager {
 
     /// Advances the key rollovers of a zone, persists changed key timing, and deletes retired keys.
     fn advance_rollovers(&self, origin: &Name) -> Result<(), String> {
-        let (now, mut keys) = (unix_now().as_secs(), self.zone_keys(origin)?);
+        let now = unix_now().as_secs();
+        let mut keys = self.zone_keys(origin)?;
         let before: Vec<KeyTiming> = keys.iter().map(|keys| keys.times).collect();
         if let Some(parent) = self.parent_ds.last_response(origin) {
             rollover::advance_rollovers(&mut keys, origin, &parent, now);
@@ -347,7 +350,8 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
     let ServerContext { snapshot_cell, stats, requests, .. } = context;
     let mut tick = tokio::time::interval(KEY_CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut last_queried, mut keyless_since) = (HashMap::new(), HashMap::new());
+    let mut last_queried = HashMap::new();
+    let mut keyless_since = HashMap::new();
     loop {
         tick.tick().await;
         manager.update_clock_skew(&stats);
@@ -363,8 +367,9 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             continue;
         }
         manager.parent_ds.spawn_due_queries(&snapshot, &mut last_queried);
-        let (job_manager, job_snapshot, job_stats) =
-            (manager.clone(), Arc::clone(&snapshot), Arc::clone(&stats));
+        let job_manager = manager.clone();
+        let job_snapshot = Arc::clone(&snapshot);
+        let job_stats = Arc::clone(&stats);
         let job_fleet = fleet.clone();
         let check_keys = move || {
             job_manager.parent_ds.persist_if_changed();
@@ -419,8 +424,10 @@ mod tests {
 
     #[test]
     fn zone_that_waits_too_long_for_keys_is_reported_with_the_cause() {
-        let (zone, start) = (Name::parse("example.com.", None).unwrap(), Instant::now());
-        let (fleet, mut since) = (FleetHandle::default(), HashMap::new());
+        let zone = Name::parse("example.com.", None).unwrap();
+        let start = Instant::now();
+        let fleet = FleetHandle::default();
+        let mut since = HashMap::new();
         let mut report = |zones: &[&Name], secs| {
             report_overdue_keys(zones.iter().copied(), &mut since, &fleet, start + Duration::from_secs(secs))
         };

@@ -160,8 +160,10 @@ impl ParentDsTracker {
         runtime.block_on(async {
             let mut queries = JoinSet::new();
             for zone in zones {
-                let (tracker, resolvers) = (Arc::clone(self), Arc::clone(resolvers));
-                let (origin, policy) = (zone.origin.clone(), zone.dnssec.clone().unwrap_or_default());
+                let tracker = Arc::clone(self);
+                let resolvers = Arc::clone(resolvers);
+                let origin = zone.origin.clone();
+                let policy = zone.dnssec.clone().unwrap_or_default();
                 queries.spawn(async move {
                     // Right after boot, the network and the resolver may need a few seconds.
                     while !tracker.query_parent(&origin, &policy, &resolvers).await {
@@ -252,7 +254,9 @@ impl ParentDsTracker {
             }
             last_queried.insert(zone.origin.clone(), now);
             let resolvers = Arc::clone(&snapshot.plan.settings.resolvers);
-            let (tracker, origin, policy) = (Arc::clone(self), zone.origin.clone(), policy.clone());
+            let tracker = Arc::clone(self);
+            let origin = zone.origin.clone();
+            let policy = policy.clone();
             tokio::spawn(async move { tracker.query_parent(&origin, &policy, &resolvers).await });
         }
     }

@@ -40,7 +40,8 @@ pub(crate) fn start_presigner(
     stats: &Arc<ServerStats>,
 ) -> Result<PresignTrigger, StartError> {
     let (trigger, changes) = sync_channel(1);
-    let (snapshot_cell, stats) = (Arc::clone(snapshot_cell), Arc::clone(stats));
+    let snapshot_cell = Arc::clone(snapshot_cell);
+    let stats = Arc::clone(stats);
     spawn_background("signing", move || run_presigner(&snapshot_cell, &stats, &changes))
         .map_err(|error| StartError(format!("cannot start the DNSSEC signing thread: {error}")))?;
     let _ = trigger.try_send(());
@@ -118,7 +119,8 @@ fn presign_addresses(
     changed: &[Vec<bool>],
     is_outdated: &dyn Fn() -> bool,
 ) -> ControlFlow<()> {
-    let (plan, signature_counter) = (&snapshot.plan, &snapshot.signing.cache.generated);
+    let plan = &snapshot.plan;
+    let signature_counter = &snapshot.signing.cache.generated;
     let before = signature_counter.count();
     for route in routes.iter().map(|index| &plan.routes[*index]).filter(|route| {
         route.role != RouteRole::Passive
@@ -181,6 +183,7 @@ fn presign_rrset(
     ttl_secs: u32,
     rdatas: &[&[u8]],
 ) {
-    let (covered, now) = (CoveredRrset::new(owner, rtype, ttl_secs), unix_now().as_secs());
+    let covered = CoveredRrset::new(owner, rtype, ttl_secs);
+    let now = unix_now().as_secs();
     let _ = signer.sign_rrset(&snapshot.signing.cache, &covered, rdatas, now, true);
 }

@@ -117,7 +117,8 @@ fn writer_name(writer: &RrsetWriter) -> &str {
 
 impl UpdateService {
     pub(crate) fn list_records(&self, query: &RecordQuery) -> Result<Vec<ListedRecord>, AdminError> {
-        let (filter, snapshot) = (RecordFilter::parse(query)?, self.context.snapshot_cell.load());
+        let filter = RecordFilter::parse(query)?;
+        let snapshot = self.context.snapshot_cell.load();
         let writes: Vec<Arc<RrsetWrite>> =
             lock_ignore_poison(&self.context.committer.journal).rrsets().cloned().collect();
         Ok(filter.matching_records(&writes, &snapshot.dynamic, &snapshot.plan))

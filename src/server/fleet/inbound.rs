@@ -26,8 +26,8 @@ impl Fleet {
             Vec::new()
         });
         let stored: Vec<Arc<str>> = stored.into_iter().map(Arc::from).collect();
-        let (snapshot, credentials) =
-            (arc_swap::Guard::into_inner(self.shared.snapshot_cell.load()), self.credentials());
+        let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
+        let credentials = self.credentials();
         let envelopes = self.update(|member, time| {
             member.restore_commands(&stored, &snapshot, &self.signer, &*credentials, time)
         });
@@ -61,7 +61,8 @@ impl Fleet {
     }
 
     async fn handle_command(&self, ReceivedCommand { signed, wins, conflict }: ReceivedCommand) {
-        let (envelope, audit_log) = (&signed.envelope, &self.shared.audit_log);
+        let envelope = &signed.envelope;
+        let audit_log = &self.shared.audit_log;
         if let Some(message) = conflict {
             tracing::warn!(target: "steerdns::server::fleet::heard", "{message}");
             let actor = AuditActor::system("fleet");
@@ -94,8 +95,10 @@ impl Fleet {
                 let follower =
                     self.shared.git_sync.as_ref().ok_or("`[git]` is not configured in steerdns.toml")?;
                 let (reply, outcome) = oneshot::channel();
-                let (commit, resume) = (pin.clone().unwrap_or_default(), pin.is_none());
-                let (reason, who) = (envelope.why.clone(), envelope.who.clone());
+                let commit = pin.clone().unwrap_or_default();
+                let resume = pin.is_none();
+                let reason = envelope.why.clone();
+                let who = envelope.who.clone();
                 follower
                     // An operator has already confirmed this on another server.
                     .send(GitSyncCommand::Rollback(

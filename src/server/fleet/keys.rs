@@ -58,8 +58,9 @@ impl Fleet {
             self.member().peers().iter().filter_map(parse_copy).collect()
         };
         for (owner, copy) in copies {
-            let (state, corrupt_name, write_lock) =
-                (self.shared.state_dir.clone(), name.to_owned(), Arc::clone(&self.key_write_lock));
+            let state = self.shared.state_dir.clone();
+            let corrupt_name = name.to_owned();
+            let write_lock = Arc::clone(&self.key_write_lock);
             let repair = move || {
                 let _guard = lock_ignore_poison(&write_lock);
                 state::repair_key(&state, &corrupt_name, &copy)
@@ -83,7 +84,8 @@ impl Fleet {
     /// Saves the key that `owner` gossiped as the JSON `value`, unless the stored one is at least as new.
     /// Retries a failed write in the background.
     pub(super) fn store_peer_key(&self, owner: Arc<str>, value: Arc<str>) {
-        let (state, write_lock) = (self.shared.state_dir.clone(), Arc::clone(&self.key_write_lock));
+        let state = self.shared.state_dir.clone();
+        let write_lock = Arc::clone(&self.key_write_lock);
         let member = Arc::clone(&self.member);
         tokio::spawn(async move {
             let finish_import = || lock_ignore_poison(&member).finish_key_import();
@@ -92,8 +94,11 @@ impl Fleet {
             // Peers publish a key only once, so retry in case the disk was full. A newer version that arrives
             // in the meantime is preserved.
             for attempt in 0..MAX_STORE_ATTEMPTS {
-                let (state, write_lock, key) = (state.clone(), Arc::clone(&write_lock), Arc::clone(&key));
-                let (name, owner) = (key.name.clone(), &owner);
+                let state = state.clone();
+                let write_lock = Arc::clone(&write_lock);
+                let key = Arc::clone(&key);
+                let name = key.name.clone();
+                let owner = &owner;
                 let store = move || {
                     // Of two versions of a key, the newer one must be written last.
                     let _guard = lock_ignore_poison(&write_lock);

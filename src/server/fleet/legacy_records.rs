@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn diverged_journal_is_resent_with_exponential_backoff() {
-        let (start, mut progress) = (Instant::now(), LegacyProgress::default());
+        let start = Instant::now();
+        let mut progress = LegacyProgress::default();
         let reply = LegacyReply { run_id: 1, digest: 7, is_durable: true };
         let mut resent_at = Vec::new();
         for second in 0..100 {

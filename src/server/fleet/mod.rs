@@ -172,8 +172,9 @@ async fn run_event_loop(
     let JoinContext { credentials, signer, mesh, inbox, gossip: gossip_cell } = context;
     let ((urgent_tx, mut urgent_rx), (gossip_tx, mut gossip_rx)) =
         (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-    let (send_mesh, broadcast_mesh, disconnect_mesh) =
-        (Arc::clone(&mesh), Arc::clone(&mesh), Arc::clone(&mesh));
+    let send_mesh = Arc::clone(&mesh);
+    let broadcast_mesh = Arc::clone(&mesh);
+    let disconnect_mesh = Arc::clone(&mesh);
     let wires = GossipTransport {
         send: Box::new(move |to, message| send_mesh.send_to(to, message)),
         broadcast: Box::new(move |message| broadcast_mesh.broadcast_push(message)),
@@ -195,7 +196,8 @@ async fn run_event_loop(
         retention: RetentionPeriods::default(),
     };
     let member = LocalMember::new(member_settings, saved_state, stored_sync, read_clocks());
-    let (run_id, sinks) = (member.clock(), GossipSinks { direct: urgent_tx, gossip: gossip_tx });
+    let run_id = member.clock();
+    let sinks = GossipSinks { direct: urgent_tx, gossip: gossip_tx };
     let gossip = GossipHandle::start(Arc::clone(&signer.name), run_id, wires, sinks);
     let _ = gossip_cell.set(gossip.clone());
     let fleet = Arc::new(Fleet {
@@ -235,8 +237,9 @@ async fn run_event_loop(
         fleet.mesh.start_dialer(peer, None);
     }
     let mut tick = tokio::time::interval(POLL_INTERVAL);
-    let (mut cache, mut last_heartbeat, mut entries) =
-        (HeartbeatCache::default(), None::<Instant>, Vec::new());
+    let mut cache = HeartbeatCache::default();
+    let mut last_heartbeat = None::<Instant>;
+    let mut entries = Vec::new();
     // A peer that receives the first heartbeat assumes that it has this server's keys too.
     fleet.publish_dnssec_keys(&mut cache).await;
     loop {
@@ -433,7 +436,8 @@ impl Fleet {
         file: &'static str,
         write: impl Fn(&Path) -> io::Result<()> + Send + 'static,
     ) -> bool {
-        let (state, state_writer) = (self.shared.state_dir.clone(), Arc::clone(&self.shared.state_writer));
+        let state = self.shared.state_dir.clone();
+        let state_writer = Arc::clone(&self.shared.state_writer);
         let write = move || write(&state).map_err(|error| error.to_string());
         matches!(
             tokio::task::spawn_blocking(move || state_writer.write_blocking(file, write)).await,
@@ -446,7 +450,8 @@ impl Fleet {
         if !updated.adopt_renewed_certificate(renewed) {
             return;
         }
-        let (updated, readiness) = (Arc::new(updated), &self.shared.stats.state.readiness);
+        let updated = Arc::new(updated);
+        let readiness = &self.shared.stats.state.readiness;
         if let Err(reason) = self.mesh.update_credentials(Arc::clone(&updated)) {
             return readiness.raise_fault(FleetFault::UnusableCertificate, &reason);
         }
@@ -469,10 +474,8 @@ impl Fleet {
             .collect();
         for (name, certificate) in certificates {
             if let Some(renewed) = credentials.renew_certificate(&certificate) {
-                let (key, value) = (
-                    format!("{RENEWED_CERT_PREFIX}{name}"),
-                    serde_json::to_string(&renewed).unwrap_or_default(),
-                );
+                let key = format!("{RENEWED_CERT_PREFIX}{name}");
+                let value = serde_json::to_string(&renewed).unwrap_or_default();
                 self.update(|member, time| member.publish(&key, &value, GossipPriority::Normal, time));
             }
         }

@@ -48,7 +48,8 @@ impl Fleet {
         }
         let guard = self.lock_commands().await;
         let (name, key) = {
-            let (credentials, member) = (self.credentials(), self.member());
+            let credentials = self.credentials();
+            let member = self.member();
             let names: Vec<_> = member.peers().iter().map(|(name, _)| name).collect();
             let found = member.peers().iter().find(|(name, _)| ***name == *server);
             let (name, peer) = found.ok_or_else(|| {
@@ -79,7 +80,8 @@ impl Fleet {
     /// Waits up to `timeout` until all reachable peers have the latest commands for `subjects`. Returns the peers
     /// that still lack one.
     async fn wait_for_propagation(&self, subjects: &[String], timeout: Duration) -> Vec<Arc<str>> {
-        let (mut gossip_received, deadline) = (self.gossip_received.subscribe(), Instant::now() + timeout);
+        let mut gossip_received = self.gossip_received.subscribe();
+        let deadline = Instant::now() + timeout;
         loop {
             let now = Instant::now();
             let lagging = self.member().lagging_peers(subjects, now);
@@ -158,7 +160,8 @@ impl<'f> CommandGuard<'f> {
         reason: &str,
         issue: impl FnOnce(&mut LocalMember, CommandIssuer<'_>, CurrentTime) -> Vec<String>,
     ) -> (&'f Fleet, Vec<String>) {
-        let (fleet, credentials) = (self.fleet, self.fleet.credentials());
+        let fleet = self.fleet;
+        let credentials = self.fleet.credentials();
         let (subjects, commands) = fleet.update(|member, time| {
             let issuer = CommandIssuer { who, reason, signer: &fleet.signer, verifier: &*credentials };
             (issue(member, issuer, time), member.commands_to_store(time))

@@ -226,7 +226,8 @@ impl Fleet {
         if committed.delta.is_empty() {
             return Vec::new();
         }
-        let (pushed_at, peers) = (Instant::now(), self.connected_peers());
+        let pushed_at = Instant::now();
+        let peers = self.connected_peers();
         let (applied_tx, mut applied_rx) = mpsc::unbounded_channel();
         peers.iter().for_each(|peer| _ = peer.pushes.send((committed.clone(), applied_tx.clone())));
         let challenge_names: BTreeSet<&Name> = committed
@@ -264,7 +265,8 @@ impl Fleet {
     /// Returns whether replication cannot reach every server: one runs an old release without a journal, or
     /// is reachable but not in `peers`.
     fn needs_challenge_gossip(&self, peers: &[Arc<ReplicationPeer>]) -> bool {
-        let (local, now) = (self.member(), Instant::now());
+        let local = self.member();
+        let now = Instant::now();
         local.peers().iter().any(|(name, member)| {
             member.raw_value(PROTOCOL_KEY).is_none()
                 || local.is_reachable(name, member, now) && peers.iter().all(|peer| peer.name != *name)
@@ -278,8 +280,9 @@ impl Fleet {
         peer: Arc<ReplicationPeer>,
         mut pending: mpsc::UnboundedReceiver<PendingPush>,
     ) {
-        let (mut changes, mut legacy, mut pause) =
-            (Vec::<PendingPush>::new(), LegacyStream::default(), POLL_INTERVAL);
+        let mut changes = Vec::<PendingPush>::new();
+        let mut legacy = LegacyStream::default();
+        let mut pause = POLL_INTERVAL;
         loop {
             let _ = tokio::time::timeout(pause, pending.recv_many(&mut changes, MAX_PUSH_CHANGES)).await;
             let is_applied = if peer.is_legacy() {
@@ -329,7 +332,8 @@ impl Fleet {
     /// Periodically fetches from a peer the changes to dynamic records that this server is missing. This also
     /// detects when a peer on a legacy release is upgraded.
     async fn run_pull_loop(self: Arc<Fleet>, peer: Arc<ReplicationPeer>) {
-        let (mut due, mut last_connected) = (Instant::now(), Instant::now());
+        let mut due = Instant::now();
+        let mut last_connected = Instant::now();
         loop {
             if self.mesh.connected_peers().iter().all(|(name, _)| *name != peer.name) {
                 peer.reset_connection();
@@ -402,7 +406,8 @@ impl Fleet {
         let (reply, body) = match request {
             SyncRequest::Pull { context, digest } => {
                 peer.record_digest(digest);
-                let (context, journal) = (context.decode()?, Arc::clone(&self.shared.committer.journal));
+                let context = context.decode()?;
+                let journal = Arc::clone(&self.shared.committer.journal);
                 let authorship = Arc::new(ChangeAuthor {
                     server: self.name(),
                     who: "replication".into(),
@@ -410,8 +415,8 @@ impl Fleet {
                 });
                 let transfer = spawn_blocking(move || {
                     let journal = lock_ignore_poison(&journal);
-                    let (mut delta, own_digest) =
-                        (journal.delta_for_peer(&context, digest), journal.digest());
+                    let mut delta = journal.delta_for_peer(&context, digest);
+                    let own_digest = journal.digest();
                     drop(journal);
                     delta.author = authorship;
                     DeltaTransfer::new([&delta], own_digest, duration_to_millis(unix_now()))

@@ -19,8 +19,8 @@ impl Fleet {
 
     /// `key_names` are the DNSSEC keys on disk, which must have been published already.
     pub(super) async fn publish_sync_state(&self, key_names: &[String]) {
-        let (readiness, unreached) =
-            (&self.shared.stats.state.readiness, self.member().unreached_peers(Instant::now()));
+        let readiness = &self.shared.stats.state.readiness;
+        let unreached = self.member().unreached_peers(Instant::now());
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
         let last_stage = readiness.lifecycle().first_sync.clone();
         let is_holding_reload = self.alert_inputs.borrow().pending_removals.is_some();

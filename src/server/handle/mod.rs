@@ -108,7 +108,8 @@ impl ServerHandle {
         let (reply, result) = oneshot::channel();
         let local_only = request.here;
         let fleet = self.fleet.wait_for_join().await.filter(|_| !local_only);
-        let (operator, reason) = (sanitize_line(&request.who), sanitize_line(&request.why));
+        let operator = sanitize_line(&request.who);
+        let reason = sanitize_line(&request.why);
         git_sync.send(GitSyncCommand::Rollback(request, reply));
         let message = result.await.unwrap_or_else(|_| Err(shutting_down()))?;
         let pin = self.context.stats.state.repository_state().and_then(|git_status| git_status.pin.clone());
@@ -134,8 +135,9 @@ impl ServerHandle {
         audit: AuditContext,
     ) -> Result<String, AdminError> {
         let result = async {
-            let (server, operator, reason) =
-                (sanitize_line(&request.server), sanitize_line(&request.who), sanitize_line(&request.why));
+            let server = sanitize_line(&request.server);
+            let operator = sanitize_line(&request.who);
+            let reason = sanitize_line(&request.why);
             let not_in_fleet = || match self.fleet.join_error() {
                 Some(reason) => {
                     AdminError::conflict(format!("this nameserver is not connected to its fleet: {reason}"))

@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn descriptors_arrive_between_messages_in_the_released_format() {
         let (old, new) = UnixStream::pair().unwrap();
-        let (old, new) = (HandoverChannel::new(old), HandoverChannel::new(new));
+        let old = HandoverChannel::new(old);
+        let new = HandoverChannel::new(new);
         let (passed, mut peer) = UnixStream::pair().unwrap();
         let start = HandoverMessage::Start { socket_count: 1 };
         assert_eq!(serde_json::to_string(&start).unwrap(), r#"{"step":"start","socket_count":1}"#);

@@ -79,7 +79,8 @@ impl PredecessorProcess {
         let outcome =
             format!("replaced process {pid} ({version}) with process {} ({VERSION})", std::process::id());
         let audit = AuditContext { actor: AuditActor::new(who, from), params };
-        let (tracker, channel) = (Arc::clone(&server.handle.handover), self.channel);
+        let tracker = Arc::clone(&server.handle.handover);
+        let channel = self.channel;
         let finish = finish_takeover(server.handle.clone());
         server.runtime.spawn(async move {
             // The old process closes the channel once it has stopped answering.
@@ -134,7 +135,8 @@ pub(super) fn configured_user(config: &ServerConfig) -> Option<(String, Option<S
 /// Returns the address and protocol of every listener in `config`: plain and encrypted DNS, the admin
 /// listener and the fleet's.
 pub(super) fn configured_listeners(config: &ServerConfig) -> Vec<(SocketAddr, ListenerProtocol)> {
-    let (mut udp, mut tcp) = (config.listen.clone(), config.listen.clone());
+    let mut udp = config.listen.clone();
+    let mut tcp = config.listen.clone();
     if let Some(https) = &config.https {
         udp.extend(&https.value.doq);
         tcp.extend(https.value.listen.iter().chain(&https.value.dot));

@@ -82,7 +82,8 @@ impl Server {
             fleet.update(LocalMember::announce_handover);
             self.block_on(async { tokio::time::sleep(ANNOUNCEMENT_TIME).await });
         }
-        let (sockets, tracker) = (Arc::clone(self.sockets()), Arc::clone(&self.handle.handover));
+        let sockets = Arc::clone(self.sockets());
+        let tracker = Arc::clone(&self.handle.handover);
         let (queries, state_lock) = self.release_state_dir();
         SuspendedServer { queries, sockets, tracker, _state_lock: state_lock }
     }

@@ -31,7 +31,8 @@ pub(super) struct MoveLocator(mpsc::SyncSender<(TrafficShiftState, ShiftedClient
 impl MoveLocator {
     pub(super) fn start(history: &Arc<HistoryWriter>, stats: &Arc<ServerStats>) -> MoveLocator {
         let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(MAX_QUEUED_MOVES);
-        let (history, stats) = (Arc::clone(history), Arc::clone(stats));
+        let history = Arc::clone(history);
+        let stats = Arc::clone(stats);
         // If the thread cannot start, moves are recorded without countries.
         let _ = spawn_background("countries", move || {
             let mut cache: Vec<(Weak<RoutingMap>, CountryShares)> = Vec::new();

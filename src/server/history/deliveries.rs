@@ -21,8 +21,9 @@ pub(crate) fn delivery_callback(
     history: &Arc<HistoryWriter>,
     notifier: &NotifyDestination,
 ) -> DeliveryCallback {
-    let (history, receiver, tracker) =
-        (Arc::clone(history), notifier.name(), Mutex::<DeliveryTracker>::default());
+    let history = Arc::clone(history);
+    let receiver = notifier.name();
+    let tracker = Mutex::<DeliveryTracker>::default();
     Arc::new(move |attempt: DeliveryPayload<'_>, outcome: &Result<(), DeliveryError>| {
         let mut tracker = lock_ignore_poison(&tracker);
         let (delivery_outcome, reason) = match outcome {
@@ -68,7 +69,8 @@ pub(crate) fn record_dropped(history: &HistoryWriter, receiver: &str, notificati
 
 /// Also returns when the alert's condition started, in Unix milliseconds.
 fn summarize_notification(notification: &Notification) -> (AlertRecord, u64) {
-    let (alert, summary) = (notification.kind.name().into(), sanitize_line(&notification.summary));
+    let alert = notification.kind.name().into();
+    let summary = sanitize_line(&notification.summary);
     let subject = Some(AlertSubject::from_notification(notification));
     (
         AlertRecord { alert, event: notification.event, summary, subject },

@@ -102,7 +102,8 @@ impl HistoryWriter {
                 body();
             }))
         });
-        let (directory, server_name) = (server.state.join(HISTORY_DIR), history_server_name(server));
+        let directory = server.state.join(HISTORY_DIR);
+        let server_name = history_server_name(server);
         let _ = self.sink.set(HistorySink {
             state_writer,
             files: Arc::new(HistoryFiles { directory, server_name, buffer: Mutex::default() }),
@@ -165,7 +166,8 @@ impl HistoryWriter {
     /// Schedules a background write of all queued entries.
     fn flush(&self) {
         let Some(HistorySink { state_writer, files }) = self.sink.get() else { return };
-        let (files, queue) = (Arc::clone(files), Arc::clone(&self.queue));
+        let files = Arc::clone(files);
+        let queue = Arc::clone(&self.queue);
         state_writer
             .enqueue(HISTORY_DIR, move || files.write_queued(&queue).map_err(|error| error.to_string()));
     }

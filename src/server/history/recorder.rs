@@ -162,7 +162,8 @@ impl HistoryRecorder {
             let is_idle = |queue: &mut RecorderQueue| queue.updates.is_empty() && !queue.is_stopping;
             let waited = inbox.changed.wait_timeout_while(lock_ignore_poison(&inbox.queue), timeout, is_idle);
             let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
-            let (update, is_stopping) = (queue.updates.pop_front(), queue.is_stopping);
+            let update = queue.updates.pop_front();
+            let is_stopping = queue.is_stopping;
             drop(queue);
             match update {
                 Some(update) => self.process_update(update),

@@ -107,7 +107,8 @@ impl UpdateAuditor {
         let count = updates.entry(actor.name.clone()).or_default();
         *count += 1;
         if *count == 1 {
-            let (auditor, actor) = (Arc::clone(self), actor.clone());
+            let auditor = Arc::clone(self);
+            let actor = actor.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(LOG_INTERVAL).await;
                 let count = lock_ignore_poison(&auditor.updates).remove(&actor.name).unwrap_or_default();
@@ -193,12 +194,11 @@ pub(crate) fn format_rejection(UpdateRejection { response: updated, record }: &U
 
 /// Formats a line such as `set www.example.com. A to 192.0.2.1 and 2 more`.
 fn format_write(RrsetWrite { key: subject, rdatas, .. }: &RrsetWrite) -> String {
-    let (owner, rtype) = (&subject.owner, subject.rtype);
+    let owner = &subject.owner;
+    let rtype = subject.rtype;
     if let RrsetWriter::AcmeChallenge(rdata) = &subject.writer {
-        let (text, verb) = (
-            rdata.get(1..).unwrap_or_default().escape_ascii(),
-            if rdatas.is_empty() { "removed" } else { "added" },
-        );
+        let text = rdata.get(1..).unwrap_or_default().escape_ascii();
+        let verb = if rdatas.is_empty() { "removed" } else { "added" };
         return format!("{verb} ACME challenge `{text}` at {owner}");
     }
     match &rdatas[..] {
@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn repeated_rejections_are_logged_once_per_interval() {
-        let (mut limiter, start) = (RejectionLogLimiter::default(), Instant::now());
+        let mut limiter = RejectionLogLimiter::default();
+        let start = Instant::now();
         let mut count = |key: &str, second| limiter.count_rejection(key, start + Duration::from_secs(second));
         assert_eq!(
             [count("key a", 0), count("key a", 1), count("key b", 2), count("key a", 599)],

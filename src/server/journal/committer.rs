@@ -176,7 +176,8 @@ async fn run_commit_loop(
         // `commit_batch` needs the changes from peers first.
         jobs.sort_by_key(|(source, _)| matches!(source, ChangeSource::Local(_)));
         let (sources, replies): (Vec<ChangeSource>, Vec<CommitReplySender>) = jobs.into_iter().unzip();
-        let (snapshot, shared_store) = (Snapshot::clone(&snapshot_cell.load()), Arc::clone(&store));
+        let snapshot = Snapshot::clone(&snapshot_cell.load());
+        let shared_store = Arc::clone(&store);
         // After a panic, the clients of this batch get SERVFAIL, and the next batch proceeds.
         let Ok((outcomes, head)) = tokio::task::spawn_blocking(move || {
             commit_batch(sources, snapshot, &mut lock_ignore_poison(&shared_store))
@@ -208,7 +209,9 @@ fn commit_batch(
 ) -> (Vec<Result<CommittedChange, UpdateRejection>>, u64) {
     let (journal, rules) = (Arc::clone(&store.journal), lock_ignore_poison(&store.policy).rules);
     let has_local = sources.iter().any(|source| matches!(source, ChangeSource::Local(_)));
-    let (mut draft, mut remote, mut outcomes) = (JournalDraft::default(), Vec::new(), Vec::new());
+    let mut draft = JournalDraft::default();
+    let mut remote = Vec::new();
+    let mut outcomes = Vec::new();
     for source in sources {
         let deltas = match source {
             ChangeSource::Remote(deltas) => deltas,
@@ -262,7 +265,8 @@ fn commit_batch(
 /// Applies uncommitted `writes`, under `head`, to the scratch snapshot that the next change in the batch is
 /// validated against.
 fn stage_writes(snapshot: &mut Snapshot, writes: impl Iterator<Item = Arc<RrsetWrite>>, head: u64) {
-    let (now, now_ms) = (Instant::now(), duration_to_millis(unix_now()));
+    let now = Instant::now();
+    let now_ms = duration_to_millis(unix_now());
     for write in writes {
         match acme_journal::write_to_change(&write, now, now_ms) {
             Some((owner, step)) => {

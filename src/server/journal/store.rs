@@ -82,7 +82,8 @@ impl JournalStore {
             creator,
             replica,
         } = state::read_journal(directory);
-        let (server, head_limit) = (fleet_name.unwrap_or_default(), state::read_head_limit(directory));
+        let server = fleet_name.unwrap_or_default();
+        let head_limit = state::read_head_limit(directory);
         let is_missing = !exists && (head_limit.is_some() || has_audited_update(directory));
         if let Some(message) = &damage {
             let (Ok(preserved) | Err(preserved)) =
@@ -112,7 +113,8 @@ impl JournalStore {
             // The file may be older than serials that were served from this directory.
             journal.raise_head(head_limit.unwrap_or_default());
         }
-        let (has_imported, now) = (import_legacy_challenges(directory, &mut journal), Instant::now());
+        let has_imported = import_legacy_challenges(directory, &mut journal);
+        let now = Instant::now();
         let needs_rewrite =
             needs_rewrite || is_missing || has_imported || (exists || damage.is_some()) && !is_intact;
         let mut store = JournalStore {
@@ -307,8 +309,8 @@ fn has_audited_update(directory: &Path) -> bool {
 /// Returns whether any challenges were new. Their logical timestamp is 0, so every other write supersedes
 /// them.
 fn import_legacy_challenges(directory: &Path, journal: &mut RecordJournal) -> bool {
-    let (now_ms, stored) =
-        (duration_to_millis(unix_now()), state::read_legacy_challenges(directory, SystemTime::now()));
+    let now_ms = duration_to_millis(unix_now());
+    let stored = state::read_legacy_challenges(directory, SystemTime::now());
     let authorship =
         Arc::new(ChangeAuthor { at_ms: now_ms, who: "an earlier release".into(), ..ChangeAuthor::default() });
     let stored = stored

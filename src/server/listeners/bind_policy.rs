@@ -41,7 +41,8 @@ pub(super) fn bind_dns_addresses(
             format_nat_hint(find_source_address(*address))
         )));
     }
-    let (mut bound, mut errors) = (Vec::new(), Vec::<Arc<str>>::new());
+    let mut bound = Vec::new();
+    let mut errors = Vec::<Arc<str>>::new();
     for address in &config.listen {
         match sockets.bind(*address, udp_count, 1) {
             Ok(listeners) => bound.push(listeners),

@@ -77,7 +77,8 @@ impl BoundListeners {
         let addresses = plain.iter().map(|bound| bound.address).collect();
         let encrypted =
             config.https.as_ref().map(|https| Box::new(EncryptedListeners::bind(&https.value, sockets)));
-        let (sockets, gate) = (Arc::clone(sockets), StartGate::default());
+        let sockets = Arc::clone(sockets);
+        let gate = StartGate::default();
         let mut result =
             BoundListeners { addresses, plain, bind_errors, sockets, encrypted, xdp: None, gate };
         result.xdp = config
@@ -111,7 +112,8 @@ impl BoundListeners {
         let mut threads = Vec::new();
         let threads_per_address = udp_thread_count(config);
         let xdp_threads = self.xdp.iter().flatten().map(|xdp| xdp.queue_count()).sum::<usize>();
-        let (mut streams, mut addresses) = (Vec::new(), Vec::new());
+        let mut streams = Vec::new();
+        let mut addresses = Vec::new();
         let max_len = usize::from(config.edns_size);
         stats.metrics.udp.set_socket_engine(config.udp.engine.effective_name());
         for message in self.bind_errors {
@@ -119,7 +121,8 @@ impl BoundListeners {
         }
         let surplus_context = HandlerContext { stop: Arc::default(), ..handler_context.clone() };
         if self.plain.iter().any(|listeners| !listeners.surplus_udp.is_empty()) {
-            let (stop, surplus_stop) = (Arc::clone(&handler_context.stop), Arc::clone(&surplus_context.stop));
+            let stop = Arc::clone(&handler_context.stop);
+            let surplus_stop = Arc::clone(&surplus_context.stop);
             threads.push(surplus::spawn_surplus_timer(self.sockets, stop, surplus_stop));
         }
         for listeners in self.plain {
@@ -187,7 +190,8 @@ impl BoundListeners {
             };
             let counts = Arc::<ConnectionCounters>::default();
             stats.metrics.register_tcp_counters(&counts);
-            let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
+            let handler_context = handler_context.clone();
+            let worker = taps.attach_tap(Worker::default())?;
             threads.push(self.gate.spawn("dns-tcp", move || {
                 log_thread_error(stream::serve(streams, &handler_context, worker, limits, counts));
             }));

@@ -138,7 +138,8 @@ impl QueryLogger {
                 tap.sender.queue().close();
             }
             self.dnstap = config.dnstap.clone().map(|settings| {
-                let (outbox, counts) = (Arc::<FrameQueue>::default(), Arc::clone(&self.stats.metrics.dnstap));
+                let outbox = Arc::<FrameQueue>::default();
+                let counts = Arc::clone(&self.stats.metrics.dnstap);
                 let sender = DnstapSender::new(&name, VERSION, Arc::clone(&outbox), Arc::clone(&counts));
                 let task = tokio::spawn(dnstap::run_writer(settings.endpoint.clone(), outbox, counts));
                 DnstapConnection { settings, server_name: name, sender, task }
@@ -156,7 +157,8 @@ impl QueryLogger {
     /// Forwards the queued exchanges to dnstap and the query log, then refills the log's rate limit.
     fn drain_queues(&mut self) {
         let QueryLogger { taps, stats, buf, dnstap: tap, log_limiter: limiter } = self;
-        let (now, unix_time) = (Instant::now(), unix_now());
+        let now = Instant::now();
+        let unix_time = unix_now();
         let to_unix_time =
             |instant: Instant| unix_time.saturating_sub(now.saturating_duration_since(instant));
         for queue in &mut taps.queues {

@@ -130,7 +130,8 @@ struct SlowJobSpawner {
 impl SlowJobSpawner {
     /// Processes an UPDATE in a new task, or rejects it if too many are in progress.
     fn spawn_update(&self, deferred: SlowPathJob, snapshot: Arc<Snapshot>) {
-        let (updates, completed_tx) = (self.updates.clone(), self.completed_tx.clone());
+        let updates = self.updates.clone();
+        let completed_tx = self.completed_tx.clone();
         let Ok(permit) =
             Arc::clone(&self.update_permits[usize::from(is_datagram(&deferred))]).try_acquire_owned()
         else {
@@ -142,10 +143,8 @@ impl SlowJobSpawner {
             return;
         };
         tokio::spawn(async move {
-            let (key, client_ip) = (
-                deferred.query.key.clone().unwrap_or_else(Name::root),
-                deferred.endpoints.peer.ip().to_canonical(),
-            );
+            let key = deferred.query.key.clone().unwrap_or_else(Name::root);
+            let client_ip = deferred.endpoints.peer.ip().to_canonical();
             let result = updates.handle_update(deferred.query.query.clone(), key, client_ip).await;
             let _ = completed_tx
                 .send(CompletedJob { deferred, snapshot, output: SlowJobOutput::Update(result) })
@@ -164,10 +163,11 @@ impl SlowJobSpawner {
         permit: OwnedSemaphorePermit,
     ) {
         let completed_tx = self.completed_tx.clone();
-        let (paths, sources) =
-            (self.stats.state.cluster_paths(&snapshot.plan), self.stats.state.geo_sources());
+        let paths = self.stats.state.cluster_paths(&snapshot.plan);
+        let sources = self.stats.state.geo_sources();
         tokio::task::spawn_blocking(move || {
-            let (query, peer) = (&deferred.query.query, deferred.endpoints.peer.ip());
+            let query = &deferred.query.query;
+            let peer = deferred.endpoints.peer.ip();
             if let Some(explanation) =
                 answer_why_query(&snapshot, query, peer, now.instant, &paths, |address| {
                     sources.lookup_vicinity(address)
@@ -222,9 +222,11 @@ impl SlowPathResponder {
         now: QueryTime,
     ) -> Option<SlowPathJob> {
         let SlowPathResponder { worker, buf, counters: all_counters } = self;
-        let (query, endpoints) = (&deferred.query.query, deferred.endpoints);
+        let query = &deferred.query.query;
+        let endpoints = deferred.endpoints;
         buf[..query.len()].copy_from_slice(query);
-        let (peer, transport) = (endpoints.peer.ip(), endpoints.transport);
+        let peer = endpoints.peer.ip();
+        let transport = endpoints.transport;
         let counters = all_counters.get_or_create(transport, peer);
         let is_tapped = worker.tap.as_mut().is_some_and(|tap| tap.capture_query(query));
         let build_response = || respond(snapshot, worker, now, buf, query.len(), peer, transport);

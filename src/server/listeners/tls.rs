@@ -78,7 +78,8 @@ impl EncryptedListeners {
             let bound = addresses.iter().filter_map(|address| bind(address, 0, thread_count));
             bound.map(|bound| (bound.address, bound.tcp)).collect()
         };
-        let (https, dot) = (bind_streams(&settings.listen), bind_streams(&settings.dot));
+        let https = bind_streams(&settings.listen);
+        let dot = bind_streams(&settings.dot);
         let doq = settings.doq.iter().filter_map(|address| bind(address, 1, 0));
         let doq = doq.map(|bound| (bound.address, bound.udp)).collect();
         EncryptedListeners { settings: settings.clone(), identity, https, dot, doq, bind_errors }
@@ -114,7 +115,9 @@ impl EncryptedListeners {
                 .transpose()
                 .map_err(StartError)
         };
-        let (proxies, ttl_secs, drain) = (settings.proxies.clone(), settings.ttl_secs, settings.drain);
+        let proxies = settings.proxies.clone();
+        let ttl_secs = settings.ttl_secs;
+        let drain = settings.drain;
         let client_header = settings.client_header;
         let site = HttpListenerConfig {
             proxies,
@@ -171,7 +174,8 @@ impl EncryptedListeners {
         for listeners in per_thread {
             let counts = Arc::<stream::ConnectionCounters>::default();
             listener_stats.tls_counters.push(Arc::clone(&counts));
-            let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
+            let handler_context = handler_context.clone();
+            let worker = taps.attach_tap(Worker::default())?;
             threads.push(gate.spawn("dns-tls", move || {
                 lower_thread_priority();
                 log_thread_error(stream::serve(listeners, &handler_context, worker, thread_limits, counts));
@@ -188,7 +192,8 @@ impl EncryptedListeners {
                 sockets.into_iter().map(move |socket| (socket, Arc::clone(&counters)))
             });
             let sockets: Vec<_> = sockets.collect();
-            let (handler_context, worker) = (handler_context.clone(), taps.attach_tap(Worker::default())?);
+            let handler_context = handler_context.clone();
+            let worker = taps.attach_tap(Worker::default())?;
             threads.push(gate.spawn("dns-quic", move || {
                 lower_thread_priority();
                 log_thread_error(quic::serve(sockets, tls_config, &handler_context, worker, limits, counts));

@@ -65,7 +65,8 @@ impl XdpEngine {
         taps: &mut QueryTapSet,
     ) -> Result<JoinHandle<()>, StartError> {
         let XdpEngine { filter, queues } = self;
-        let (queue_count, mut threads) = (queues.len(), Vec::new());
+        let queue_count = queues.len();
+        let mut threads = Vec::new();
         for queue in queues {
             let mut listeners = Vec::new();
             for ServedUdpAddress { address, socket, rate_counts } in
@@ -83,7 +84,8 @@ impl XdpEngine {
                 });
             }
             stats.metrics.udp.add_queue(&queue.counters);
-            let (handler_context, seed) = (handler_context.clone(), random_u64()?);
+            let handler_context = handler_context.clone();
+            let seed = random_u64()?;
             threads.push(spawn_named("dns-xdp", move || {
                 queue.serve(listeners, &handler_context, max_len, seed)
             }));
@@ -99,7 +101,8 @@ impl XdpEngine {
         tracing::info!(target: "steerdns::server::xdp", "serving UDP with XDP {description}");
         stats.metrics.udp.set_xdp_active(description);
         report_restrictions(filter.list_restrictions(), &stats.metrics.udp);
-        let (stop, stats) = (Arc::clone(&handler_context.stop), Arc::clone(&stats.metrics.udp));
+        let stop = Arc::clone(&handler_context.stop);
+        let stats = Arc::clone(&stats.metrics.udp);
         Ok(spawn_named("xdp", move || monitor_interface(filter, threads, &stop, &stats)))
     }
 }
@@ -138,7 +141,8 @@ fn monitor_interface(
     stats: &UdpStats,
 ) {
     let interface = filter.interface.name.clone();
-    let (mut rerouted, mut unrouted) = (RecentIncrease::default(), RecentIncrease::default());
+    let mut rerouted = RecentIncrease::default();
+    let mut unrouted = RecentIncrease::default();
     let (mut rounds, mut failure) = (0, None);
     while failure.is_none() && !queues.iter().any(JoinHandle::is_finished) {
         thread::park_timeout(STOP_POLL_INTERVAL);

@@ -40,8 +40,9 @@ pub(crate) fn describe_failbacks(
 
 /// Queues a write of the failback state, so that a restart does not return clients early.
 pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, publisher: &Publisher) {
-    let (state_dir, stored, now) =
-        (state_dir.to_owned(), publisher.failbacks().to_stored(Instant::now()), SystemTime::now());
+    let state_dir = state_dir.to_owned();
+    let stored = publisher.failbacks().to_stored(Instant::now());
+    let now = SystemTime::now();
     state_writer.enqueue(FAILBACKS_FILE, move || {
         state::write_failbacks(&state_dir, &stored, now).map_err(|error| error.to_string())
     });

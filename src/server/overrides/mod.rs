@@ -186,7 +186,8 @@ pub(crate) fn prepare_change(
         OverrideChange::Set(entry) => {
             let target = resolve_selector(&entry.target, inventory)
                 .map_err(|error| AdminError::not_found(error.to_string()))?;
-            let (count, overrides) = (target.count_matching_nodes(inventory), publisher.overrides());
+            let count = target.count_matching_nodes(inventory);
+            let overrides = publisher.overrides();
             let entry = overrides.bind_new_override(RuntimeOverride { target, ..entry }, inventory);
             let existing = overrides.active_overrides().chain(overrides.scheduled_overrides());
             let replaces = |other: &RuntimeOverride| other.identity() == entry.identity();
@@ -395,14 +396,16 @@ fn describe_shortfalls(
     let mut warnings = String::new();
     for id in below_minimum {
         let cluster = plan.inventory.cluster(id);
-        let (key, min_nodes) = (&cluster.key, cluster.min_nodes);
+        let key = &cluster.key;
+        let min_nodes = cluster.min_nodes;
         let _ = write!(
             warnings,
             "\n{key} falls below `min_nodes` ({min_nodes}), so its clients move to other clusters"
         );
     }
     let format_group = |group: &ServiceGroup| {
-        let (family, services) = (plan.pool_kinds[usize::from(group.kind)].family, &group.services);
+        let family = plan.pool_kinds[usize::from(group.kind)].family;
+        let services = &group.services;
         let first = &plan.services[services[0].0 as usize].owner;
         let others = format_other_services(services.len());
         format!("{first} {}{others}", family.rtype())
@@ -431,7 +434,9 @@ pub(crate) fn persist_overrides(
     publisher: &Publisher,
     pending_reply: Option<(ReplySender<OverrideEffect>, OverrideEffect)>,
 ) {
-    let (state_dir, wall_time, instant) = (state_dir.to_owned(), SystemTime::now(), Instant::now());
+    let state_dir = state_dir.to_owned();
+    let wall_time = SystemTime::now();
+    let instant = Instant::now();
     let overrides = publisher.overrides().to_stored(instant);
     let write = move || {
         state::write_overrides(&state_dir, &overrides, wall_time, instant).map_err(|error| error.to_string())

@@ -138,7 +138,8 @@ fn predict_moves(
     after: &Snapshot,
     shares: &ClusterShares,
 ) -> (Vec<PreviewedMove>, ClusterShareBasis) {
-    let (inventory, estimate) = (&before.plan.inventory, estimate_failover(before, after));
+    let inventory = &before.plan.inventory;
+    let estimate = estimate_failover(before, after);
     let (fractions, basis) = match convert_to_query_shares(&estimate.moves, inventory, shares) {
         Some(fractions) => (fractions, ClusterShareBasis::Queries),
         None => (estimate.moves.iter().map(|moved| moved.share).collect(), ClusterShareBasis::AddressSpace),

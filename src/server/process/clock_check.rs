@@ -38,7 +38,8 @@ pub(crate) fn check_clock_at_startup(state_dir: &Path, stats: &ServerStats) {
 pub(crate) async fn record_time_periodically(state_dir: PathBuf, stats: Arc<ServerStats>) {
     loop {
         tokio::time::sleep(TIMESTAMP_INTERVAL).await;
-        let (now, state_dir) = (unix_now(), state_dir.clone());
+        let now = unix_now();
+        let state_dir = state_dir.clone();
         if stats.state.clock_monitor().lag_behind_files(Instant::now(), now).is_zero() {
             // If this fails, other state files fail too and raise the `StateUnwritten` alert.
             let _ = tokio::task::spawn_blocking(move || state::record_current_time(&state_dir, now)).await;

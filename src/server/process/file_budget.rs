@@ -41,7 +41,8 @@ impl FileBudget {
     /// Raises the soft limit on open files as far as `config` needs and the OS allows, and divides it. Every
     /// call with the same listeners returns the same budget.
     pub(crate) fn acquire(config: &ServerConfig) -> FileBudget {
-        let (wanted, reserve) = (FileBudget::from_config(config), count_reserved_files(config));
+        let wanted = FileBudget::from_config(config);
+        let reserve = count_reserved_files(config);
         raise_file_limit(wanted.total() + reserve)
             .map_or(wanted, |limit| wanted.shrink_to_fit(limit, reserve))
     }
@@ -83,8 +84,10 @@ impl FileBudget {
 /// Raises the process's soft limit on open files for `config`. Logs a warning with the reduced limits on
 /// probes and connections if the OS does not allow enough, and returns those limits.
 pub(crate) fn raise_open_file_limit(config: &ServerConfig) -> FileBudget {
-    let (full, reserve) = (FileBudget::from_config(config), count_reserved_files(config));
-    let (wanted, budget) = (full.total() + reserve, FileBudget::acquire(config));
+    let full = FileBudget::from_config(config);
+    let reserve = count_reserved_files(config);
+    let wanted = full.total() + reserve;
+    let budget = FileBudget::acquire(config);
     match raise_file_limit(wanted) {
         Ok(limit) if limit < wanted => {
             let FileBudget { probes, tcp_connections, tls_connections } = budget;

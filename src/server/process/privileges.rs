@@ -28,7 +28,9 @@ pub(crate) fn drop_privileges(
     switch_user(user, &config.state)?;
     let unreadable = find_unreadable_files(file_versions.readable_files());
     if let Some(first) = unreadable.first() {
-        let (user, first, count) = (&user.value.user, first.display(), unreadable.len());
+        let user = &user.value.user;
+        let first = first.display();
+        let count = unreadable.len();
         tracing::warn!(
             target: "steerdns::server::user",
             "user `{user}` cannot read {count} of the configuration files, including `{first}`, so reloads \
@@ -144,7 +146,8 @@ pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, S
     }
     // If the state directory does not exist yet, root creates it.
     let Ok(metadata) = std::fs::metadata(state_dir) else { return Ok(state_dir.clone()) };
-    let (uid, gid) = (Uid::from_raw(metadata.uid()), Gid::from_raw(metadata.gid()));
+    let uid = Uid::from_raw(metadata.uid());
+    let gid = Gid::from_raw(metadata.gid());
     if uid.is_root() {
         return Ok(state_dir.clone());
     }

@@ -15,7 +15,8 @@ pub(crate) fn format_status_line(snapshot: &Arc<Snapshot>, stats: &ServerStats) 
         || snapshot.pools.iter().flat_map(|pools| &pools.targets).filter(|target| !target.is_starting);
     let is_up = |verdict: Verdict| matches!(verdict, Verdict::Up | Verdict::Suspect { .. });
     let up_count = all_targets().filter(|target| is_up(target.effective_verdict)).count();
-    let (zones, targets) = (format_count(snapshot.plan.served_zones.len(), "zone"), all_targets().count());
+    let zones = format_count(snapshot.plan.served_zones.len(), "zone");
+    let targets = all_targets().count();
     let mut line = format!("serving {zones}");
     if targets > 0 {
         line += &format!("; {up_count} of {} up", format_count(targets, "target"));

@@ -91,7 +91,8 @@ impl LocalFailureLogger {
         let (ProbeResult::Local(message) | ProbeResult::Unsent(message)) = &observation.timed.result else {
             return;
         };
-        let (key, address) = (&observation.spec.key, observation.spec.format_address());
+        let key = &observation.spec.key;
+        let address = observation.spec.format_address();
         let (last_logged, suppressed) = self.by_check.entry(Arc::clone(&key.check)).or_default();
         *suppressed += 1;
         if last_logged.is_none_or(|last_logged| {

@@ -94,8 +94,11 @@ impl PublishingTask {
         answer_count.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut saver, mut saved_at, mut is_dirty) = (VerdictsSaver::default(), Instant::now(), false);
-        let (mut local_failures, mut reports) = (LocalFailureLogger::default(), Vec::new());
+        let mut saver = VerdictsSaver::default();
+        let mut saved_at = Instant::now();
+        let mut is_dirty = false;
+        let mut local_failures = LocalFailureLogger::default();
+        let mut reports = Vec::new();
         self.notify_sender.notify_at_startup(&self.context.snapshot_cell.load());
         report_state_changes(&changes, &self.context.stats, Instant::now());
         if !changes.overrides.is_empty() {

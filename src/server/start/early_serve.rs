@@ -63,13 +63,15 @@ impl DnsThreads {
         snapshot_cell: &Arc<SnapshotCell>,
         stats: &ServerStats,
     ) -> Result<DnsThreads, StartError> {
-        let (stop, mut taps) =
-            (Arc::new(AtomicBool::new(false)), QueryTapSet::new(&stats.metrics.auth_failures));
+        let stop = Arc::new(AtomicBool::new(false));
+        let mut taps = QueryTapSet::new(&stats.metrics.auth_failures);
         let (slow_path, slow_path_queue) = slow_path_channel(slow_path::QUEUE_CAPACITY);
-        let (snapshot_cell, panics) = (Arc::clone(snapshot_cell), Arc::default());
+        let snapshot_cell = Arc::clone(snapshot_cell);
+        let panics = Arc::default();
         let handler_context =
             HandlerContext { snapshot_cell, respond, slow_path, panic_log: panics, stop: Arc::clone(&stop) };
-        let (addresses, description) = (listeners.addresses.clone(), listeners.describe());
+        let addresses = listeners.addresses.clone();
+        let description = listeners.describe();
         let threads = listeners.spawn_threads(config, &handler_context, stats, &mut taps)?;
         let slow_path_worker = taps.attach_tap(Worker::new(random_u64()?))?;
         Ok(DnsThreads { addresses, description, threads, stop, slow_path_queue, taps, slow_path_worker })
@@ -182,7 +184,8 @@ impl EarlyServeTimer {
     pub fn start(sockets: &Arc<SocketPool>) -> (EarlyServeTimer, Sender<(ServerConfig, Plan)>) {
         let ((loading_tx, load_done), (plans_tx, plans)) = (channel(), channel());
         let early_server = Arc::new(Mutex::new(Ok(None)));
-        let (slot, sockets) = (Arc::clone(&early_server), Arc::clone(sockets));
+        let slot = Arc::clone(&early_server);
+        let sockets = Arc::clone(sockets);
         drop(spawn_named("front", move || serve_early_if_slow(&plans, &sockets, &load_done, &slot)));
         (EarlyServeTimer { loading_tx, early_server }, plans_tx)
     }

@@ -103,15 +103,16 @@ pub(super) fn spawn_tasks(
     let history_writer = HistoryWriter::new(&stats);
     emit_start_events(&snapshot_cell, &stats, &listener_state.describe(), watched_files.is_accepted);
 
-    let (control, probe_runtime) = (build_runtime("control")?, build_runtime("probes")?);
+    let control = build_runtime("control")?;
+    let probe_runtime = build_runtime("probes")?;
     let (shutdown_tx, shutdown) = watch::channel(false);
     let (requests, request_rx) = PublisherSender::channel();
     let audit_log =
         Arc::new(AuditLog::new(config.state.clone(), Arc::clone(&state_writer), Arc::clone(&history_writer)));
     let git_sync = GitSync::new(&config, requests.clone(), &stats, &state_writer, &audit_log);
     let (git_sync, git_sync_done) = start_git_sync(git_sync)?;
-    let (state_dir, quality) =
-        (config.state.clone(), balancer::restore_quality(&config.state, publisher.plan(), now));
+    let state_dir = config.state.clone();
+    let quality = balancer::restore_quality(&config.state, publisher.plan(), now);
     let committer = UpdateCommitter::start(&control, store, &snapshot_cell, &requests, &audit_log);
     let context = ServerContext {
         snapshot_cell,
@@ -169,7 +170,8 @@ pub(super) fn spawn_tasks(
         stage: ReloadStage::Idle,
         queue: VecDeque::new(),
     };
-    let (config_rx, export_trigger) = (reloader.config_tx.subscribe(), Arc::default());
+    let config_rx = reloader.config_tx.subscribe();
+    let export_trigger = Arc::default();
     let [eviction_task, alerting_task, balancer_task] =
         spawn_background_tasks(&control, &handle, &reloader, &export_trigger, &addresses);
     let (drill_runner, drill) = DrillRunner::new(Arc::clone(stats));
@@ -291,7 +293,8 @@ fn spawn_background_tasks(
         context.clone(),
         fleet.clone(),
     ));
-    let (export_trigger, serial_store) = (Arc::clone(export_trigger), Arc::clone(&reloader.serial_store));
+    let export_trigger = Arc::clone(export_trigger);
+    let serial_store = Arc::clone(&reloader.serial_store);
     control.spawn(zone_export::run_zone_export(
         Arc::clone(snapshot_cell),
         export_trigger,

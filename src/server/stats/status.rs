@@ -212,7 +212,8 @@ fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
 }
 
 fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
-    let (plan, down) = (&snapshot.plan, all_down_services(snapshot));
+    let plan = &snapshot.plan;
+    let down = all_down_services(snapshot);
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {
         service: service.owner.to_string(),
         policy: Arc::clone(&plan.policies[usize::from(service.policy.0)].key),

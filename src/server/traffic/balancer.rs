@@ -52,8 +52,10 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
         Vec::new()
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
-    let (mut latencies_saved_at, mut loads_saved_at) = (Instant::now(), Instant::now());
-    let (mut latency_save_interval, mut learned_loads) = (FIRST_LATENCY_SAVE_INTERVAL, Vec::new());
+    let mut latencies_saved_at = Instant::now();
+    let mut loads_saved_at = Instant::now();
+    let mut latency_save_interval = FIRST_LATENCY_SAVE_INTERVAL;
+    let mut learned_loads = Vec::new();
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -70,7 +72,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
         }
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         let plan = Arc::clone(&snapshot.plan);
-        let (step_quality, fleet) = (Arc::clone(&quality), fleet.get().cloned());
+        let step_quality = Arc::clone(&quality);
+        let fleet = fleet.get().cloned();
         // Run on a blocking thread, because a step is slow with many ranked lists.
         let step = tokio::task::spawn_blocking(move || {
             let now = Instant::now();
@@ -118,7 +121,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
 /// Queues a write of the learned demand. Does nothing if no node reports its load.
 fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<str>, LearnedDemand)>) {
     if !loads.is_empty() {
-        let (state_dir, now) = (state_dir.to_owned(), SystemTime::now());
+        let state_dir = state_dir.to_owned();
+        let now = SystemTime::now();
         state_writer.enqueue(demand::FILE, move || {
             demand::write_demand(&state_dir, &loads, now).map_err(|error| error.to_string())
         });
@@ -150,7 +154,8 @@ fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Insta
 
 /// Queues a write of the baseline latencies, so that the next run can recognize latency increases right away.
 fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &SharedQuality) {
-    let (state_dir, quality) = (state_dir.to_owned(), Arc::clone(quality));
+    let state_dir = state_dir.to_owned();
+    let quality = Arc::clone(quality);
     state_writer.enqueue(path_baselines::FILE, move || {
         let stored = lock_quality(&quality).stored_baselines(Instant::now());
         path_baselines::write_path_baselines(&state_dir, &stored, SystemTime::now())
@@ -212,8 +217,8 @@ mod tests {
         let snapshot_cell =
             Arc::new(SnapshotCell::new(Snapshot { plan: Arc::clone(&plan), ..Snapshot::default() }));
         let now = Instant::now();
-        let (quality, stats) =
-            (Arc::new(Mutex::new(QualityMonitor::new(now))), Arc::new(ServerStats::new(now)));
+        let quality = Arc::new(Mutex::new(QualityMonitor::new(now)));
+        let stats = Arc::new(ServerStats::new(now));
         let (requests, mut received) = PublisherSender::channel();
         let (shutdown_tx, shutdown) = watch::channel(false);
         let directory = tempfile::tempdir().unwrap();

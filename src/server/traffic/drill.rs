@@ -140,8 +140,8 @@ impl DrillRunner {
             ))
         })?;
         if let Some(run) = self.active_drill() {
-            let (kill, remaining_secs) =
-                (run.kill.join(", "), run.expires_at.saturating_duration_since(now).as_secs());
+            let kill = run.kill.join(", ");
+            let remaining_secs = run.expires_at.saturating_duration_since(now).as_secs();
             return Err(AdminError::conflict(format!(
                 "a drill started by {} is already running on {kill} ({remaining_secs}s remaining)",
                 run.operator
@@ -246,8 +246,9 @@ impl DrillRunner {
             addresses: in_rotation.iter().map(new_timeline).collect(),
             operator: who,
         };
-        let (kill, who, drill_duration) =
-            (run.kill.join(", "), &run.operator, duration::format_duration(drill_duration));
+        let kill = run.kill.join(", ");
+        let who = &run.operator;
+        let drill_duration = duration::format_duration(drill_duration);
         self.log_event(
             &kill,
             who,
@@ -272,7 +273,8 @@ impl DrillRunner {
     fn stop_drill(&mut self, reason: &'static str, now: Instant) {
         let Some(run) = self.active_drill() else { return };
         run.ended = Some((now, reason));
-        let (kill, who) = (run.kill.join(", "), run.operator.clone());
+        let kill = run.kill.join(", ");
+        let who = run.operator.clone();
         self.drilled_nodes.send_replace(None);
         self.log_event(&kill, &who, &format!("drill on {kill} ended: {reason}"));
     }

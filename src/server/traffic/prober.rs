@@ -74,7 +74,8 @@ fn spawn_prober(
     let prober = || {
         let prober =
             runner::run_prober(targets.subscribe(), drill.clone(), reports_tx.clone(), max_in_flight);
-        let (lists, two_threads) = (targets.subscribe(), two_threads.clone());
+        let lists = targets.subscribe();
+        let two_threads = two_threads.clone();
         async move {
             tokio::select! {
                 () = run_on_enough_threads(prober, lists, &two_threads) => {}

@@ -34,11 +34,13 @@ pub(crate) async fn monitor_secondaries(
 ) {
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut last_poll, mut poll_task) = (Instant::now(), None::<JoinHandle<()>>);
+    let mut last_poll = Instant::now();
+    let mut poll_task = None::<JoinHandle<()>>;
     let sources: Arc<[IpAddr]> = sources.into();
     loop {
         tick.tick().await;
-        let (snapshot, now) = (arc_swap::Guard::into_inner(snapshot_cell.load()), Instant::now());
+        let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
+        let now = Instant::now();
         let lagging = {
             let mut secondaries = stats.state.secondaries();
             secondaries.sync_with_snapshot(&snapshot, now);
@@ -50,7 +52,8 @@ pub(crate) async fn monitor_secondaries(
             && poll_task.as_ref().is_none_or(JoinHandle::is_finished)
         {
             last_poll = now;
-            let (stats, sources) = (Arc::clone(&stats), Arc::clone(&sources));
+            let stats = Arc::clone(&stats);
+            let sources = Arc::clone(&sources);
             poll_task = Some(tokio::spawn(poll_secondaries(snapshot, stats, sources, is_in_fleet)));
         }
     }
@@ -64,18 +67,23 @@ async fn poll_secondaries(
     sources: Arc<[IpAddr]>,
     is_in_fleet: bool,
 ) {
-    let (permits, mut queries) = (Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)), JoinSet::new());
+    let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES));
+    let mut queries = JoinSet::new();
     for (zone_index, zone) in (0..).zip(&snapshot.plan.served_zones) {
         let Some(version) = snapshot.zone_version(zone_index) else { continue };
         for secondary in &zone.secondaries.notify {
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-            let (version, secondary) = (Arc::clone(version), secondary.clone());
-            let (stats, sources) = (Arc::clone(&stats), sources_for_destination(secondary.address, &sources));
+            let version = Arc::clone(version);
+            let secondary = secondary.clone();
+            let stats = Arc::clone(&stats);
+            let sources = sources_for_destination(secondary.address, &sources);
             queries.spawn(async move {
-                let (origin, address) = (version.origin(), secondary.address);
+                let origin = version.origin();
+                let address = secondary.address;
                 let response = query_soa(origin, &secondary, &sources).await;
                 let needs_notify = {
-                    let (mut secondaries, now) = (stats.state.secondaries(), Instant::now());
+                    let mut secondaries = stats.state.secondaries();
+                    let now = Instant::now();
                     secondaries.record_soa_result(origin, address, response, now);
                     secondaries.needs_notify(origin, address, is_in_fleet, now)
                 };

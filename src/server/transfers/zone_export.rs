@@ -86,10 +86,8 @@ impl SerialStore {
         let mut changed = false;
         for (version, has_generated_serials) in versions {
             let given_unix_secs = has_generated_serials.then(unix_secs);
-            let (checkpoint, last) = (
-                ZoneCheckpoint { assigned_unix_secs: given_unix_secs, ..version.checkpoint() },
-                checkpoints.get(version.origin()),
-            );
+            let checkpoint = ZoneCheckpoint { assigned_unix_secs: given_unix_secs, ..version.checkpoint() };
+            let last = checkpoints.get(version.origin());
             let needs_update = last.is_none_or(|last| {
                 if has_generated_serials {
                     is_newer_serial(checkpoint.serial, last.serial)
@@ -103,7 +101,8 @@ impl SerialStore {
             }
         }
         if changed {
-            let (state_dir, checkpoints) = (self.state_dir.clone(), checkpoints.clone());
+            let state_dir = self.state_dir.clone();
+            let checkpoints = checkpoints.clone();
             let write =
                 move || state::write_serials(&state_dir, &checkpoints).map_err(|error| error.to_string());
             // If the disk fails, secondaries still get the new version, and the write is retried.
@@ -147,7 +146,8 @@ pub(crate) fn build_zone_versions(
                 None => continue,
             },
         };
-        let (zone, serial) = (version.origin(), version.serial());
+        let zone = version.origin();
+        let serial = version.serial();
         let detail = match version.shadowing_serial() {
             _ if !is_newer_serial(serial, before) => format!("the previous serial {before}"),
             Some(max_used) => format!("{max_used}, which was already used for different records"),
@@ -246,7 +246,8 @@ fn build_due_versions(
     scope: ExportScope,
     serial_store: &SerialStore,
 ) -> Vec<Arc<ZoneVersion>> {
-    let (signing, dynamic) = (Arc::clone(&snapshot.signing), Arc::clone(&snapshot.dynamic));
+    let signing = Arc::clone(&snapshot.signing);
+    let dynamic = Arc::clone(&snapshot.dynamic);
     let all_up = Snapshot { signing, dynamic, ..snapshot.with_started_nodes_up() };
     let zones = (0..).zip(&snapshot.plan.served_zones).filter(|(_, zone)| zone.has_generated_serials());
     zones
@@ -258,7 +259,8 @@ fn build_due_versions(
         .filter(|(_, zone)| zone.dynamic.is_none() || !snapshot.dynamic.is_catching_up)
         .filter_map(|(zone_index, zone)| {
             let source = if zone.secondaries.follows_health { snapshot } else { &all_up };
-            let (now, now_secs) = (Instant::now(), unix_secs());
+            let now = Instant::now();
+            let now_secs = unix_secs();
             match snapshot.zone_version(zone_index) {
                 Some(last) if scope == ExportScope::HealthAndDynamic && !zone.secondaries.follows_health => {
                     build_incremental_version(&all_up, zone_index, last, now, now_secs)
@@ -339,8 +341,11 @@ impl NotifySender {
     /// secondary.
     fn spawn_notify(&mut self, version: &Arc<ZoneVersion>, secondary: &NotifyTarget) {
         let to = secondary.address;
-        let (version, secondary, stats) = (Arc::clone(version), secondary.clone(), Arc::clone(&self.stats));
-        let (zone, sources) = (version.origin().clone(), sources_for_destination(to, &self.sources));
+        let version = Arc::clone(version);
+        let secondary = secondary.clone();
+        let stats = Arc::clone(&self.stats);
+        let zone = version.origin().clone();
+        let sources = sources_for_destination(to, &self.sources);
         let task = self.runtime.spawn(async move {
             let is_accepted = send_notify(&version, &secondary, sources).await;
             stats.state.secondaries().record_notify_result(version.origin(), to, is_accepted, Instant::now());
@@ -407,7 +412,9 @@ pub(crate) async fn send_notify(
     secondary: &NotifyTarget,
     sources: Vec<Option<IpAddr>>,
 ) -> bool {
-    let (zone, serial, to) = (version.origin(), version.serial(), secondary.address);
+    let zone = version.origin();
+    let serial = version.serial();
+    let to = secondary.address;
     for source in sources {
         let mut id = [0; 2];
         if getrandom::fill(&mut id).is_err() {

@@ -225,7 +225,9 @@ impl LogScanner<'_> {
     }
 
     fn scan_lines(&mut self, text: &mut impl BufRead) -> io::Result<()> {
-        let (mut line, mut line_number, mut is_continued) = (Vec::new(), 0_u64, false);
+        let mut line = Vec::new();
+        let mut line_number = 0_u64;
+        let mut is_continued = false;
         while text.by_ref().take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line)? > 0 {
             let is_cut = line.len() == MAX_LINE_BYTES && !line.ends_with(b"\n");
             line_number += u64::from(!is_continued);
@@ -259,7 +261,8 @@ impl LogScanner<'_> {
     /// Counts a log line that cannot be parsed, and keeps the first one for each `reason` as an example.
     fn skip_line(&mut self, reason: SkipReason, line_number: u64, line: &str) {
         self.line_count += 1;
-        let (path, parser) = (self.path, &self.parser);
+        let path = self.path;
+        let parser = &self.parser;
         self.sink.skip_line(reason, || {
             let mut example = format!("example ({path}:{line_number}): `{}`", format_value(line.trim()));
             let names: Vec<String> =

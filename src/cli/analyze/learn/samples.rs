@@ -181,7 +181,8 @@ fn collect_sample(collector: &mut SampleCollector, sample: AssignedSample) {
 
 fn format_unit_mismatch(mismatch: UnitMismatch, key: &str, path: &str) -> String {
     let is_low = mismatch.magnitude == RttMagnitude::Low;
-    let (range, assumed) = (if is_low { "below 1 ms" } else { "above 1 s" }, mismatch.assumed.name());
+    let range = if is_low { "below 1 ms" } else { "above 1 s" };
+    let assumed = mismatch.assumed.name();
     let mut warning = format!("most RTTs for `{key}` in `{path}` are {range} when read as {assumed}");
     if let Some(likely) = mismatch.likely {
         warning +=

@@ -49,7 +49,8 @@ pub(super) fn parse_client_identity(
     if kind.tls().is_none() && !is_web {
         return None;
     }
-    let (certificate, key) = (table.take("client_certificate"), table.take("client_key"));
+    let certificate = table.take("client_certificate");
+    let key = table.take("client_key");
     if certificate.is_none() && key.is_some() {
         table.report_missing("client_certificate");
     }

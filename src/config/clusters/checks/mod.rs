@@ -117,7 +117,8 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
     let mut table = value.parse_named_table("check")?;
     let kind_tag = table.take_kind(KINDS);
     let port = parse_port(&mut table, kind_tag);
-    let (mut roots, mut composite) = (None, None);
+    let mut roots = None;
+    let mut composite = None;
     let kind = match kind_tag {
         Some(CheckKindTag::Tcp) | None => CheckKind::Tcp,
         Some(CheckKindTag::Http) => CheckKind::Http(parse_http_check(&mut table)),
@@ -156,7 +157,8 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
         CheckKind::Whip(whip) => default_http_port(&whip.resource),
         _ => NO_PORT,
     };
-    let (secrets, publishes) = (parse_secret_files(&mut table, &kind), kind.publishes_stream());
+    let secrets = parse_secret_files(&mut table, &kind);
+    let publishes = kind.publishes_stream();
     let proxy_protocol = parse_proxy_protocol(&mut table, &kind);
     // A composite check has no timing keys. It gets the defaults, which are never used.
     let mut empty_table = value.empty_table();
@@ -221,7 +223,8 @@ fn parse_port(table: &mut TableReader<'_>, kind_tag: Option<CheckKindTag>) -> Op
 /// explicit `hold_down` above the maximum is an error; the default is clamped.
 fn parse_hold_down(table: &mut TableReader<'_>) -> HoldDown {
     let raw = table.peek("hold_down");
-    let (initial, max) = (table.take_duration("hold_down"), table.take_duration("hold_down_max"));
+    let initial = table.take_duration("hold_down");
+    let max = table.take_duration("hold_down_max");
     let Some(value) = raw else { return HoldDown { initial: initial.min(max), max } };
     if initial > max {
         let message = format!("`hold_down` must not exceed `hold_down_max` ({})", format_duration(max));

@@ -7,9 +7,11 @@ use steerdns_core::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtChec
 
 /// With `publish` or `passphrase_file`, a rejected connection fails the check by default.
 pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
-    let (raw_streamid, raw_publish) = (table.take("streamid"), table.take("publish"));
+    let raw_streamid = table.take("streamid");
+    let raw_publish = table.take("publish");
     let streamid = raw_streamid.as_ref().and_then(|value| parse_stream_id(value, raw_publish.is_some()));
-    let (raw_rejected, passphrase) = (table.peek("rejected"), table.peek("passphrase_file"));
+    let raw_rejected = table.peek("rejected");
+    let passphrase = table.peek("passphrase_file");
     if raw_streamid.is_none() && raw_publish.is_none() {
         if let Some(value) = &raw_rejected {
             let diagnostic =

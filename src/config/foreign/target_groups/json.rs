@@ -20,7 +20,8 @@ const LABELS_DEPTH: usize = 2;
 /// Returns the document without other programs' labels, and without the contents of any list or object that
 /// should be a string. Omits keys whose value is `null`.
 pub(super) fn parse_json(text: &str, span: &SourceSpan) -> Result<SourceValue, String> {
-    let (mut deserializer, count) = (serde_json::Deserializer::from_str(text), Cell::new(0));
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let count = Cell::new(0);
     let parsed = ValueSeed { depth: 0, count: &count, span }.deserialize(&mut deserializer);
     parsed.and_then(|document| deserializer.end().map(|()| document)).map_err(|error| {
         match count.get() > MAX_VALUES {

@@ -15,7 +15,8 @@ pub(super) fn parse_chat_bot(
     table: &mut TableReader<'_>,
     platform: ChatPlatform,
 ) -> (ChatBotConfig, Option<SpannedValue<PathBuf>>) {
-    let (mut secret, mut raw_mentions) = (table.take("secret_file"), table.take("mobiles"));
+    let mut secret = table.take("secret_file");
+    let mut raw_mentions = table.take("mobiles");
     if let Some(value) = secret.take_if(|_| platform == ChatPlatform::WeCom) {
         let diagnostic = Diagnostic::warning(
             value.key_span,

@@ -32,7 +32,8 @@ pub fn resolve_alerts(
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> AlertingConfig {
-    let (mut receivers, mut proxy_passwords) = (BTreeMap::new(), BTreeMap::new());
+    let mut receivers = BTreeMap::new();
+    let mut proxy_passwords = BTreeMap::new();
     for receiver in &raw.receivers {
         let Some(mut delivery) = resolve_delivery(&receiver.delivery, read_file, diagnostics) else {
             continue;

@@ -46,7 +46,8 @@ pub(super) fn parse_http_receiver(
         parse_expected_response(table, status)
     });
     let payload = parse_payload(table, kind, spec, &headers);
-    let (url, payload) = (url?, payload?);
+    let url = url?;
+    let payload = payload?;
     if !url.is_tls && !is_loopback_host(&url.host) {
         if let Some(file) = token_file {
             let diagnostic = Diagnostic::error(file.key_span.clone(), "cannot send a token without TLS");

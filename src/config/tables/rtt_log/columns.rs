@@ -113,7 +113,8 @@ impl ColumnSelection {
         let mut selection = ColumnSelection::default();
         for item in text.split(',') {
             let (key, column) = item.split_once('=').unwrap_or((item, ""));
-            let (key, column) = (key.trim(), column.trim());
+            let key = key.trim();
+            let column = column.trim();
             let field = LogField::ALL.into_iter().find(|field| field.keyword() == key && !column.is_empty());
             let Some(field) = field else {
                 return Err(format!(

@@ -118,7 +118,8 @@ impl HeaderlessParser {
         resolver: &mut ColumnResolver,
     ) -> Result<RttLogSample<'t>, LogLineError> {
         let has_numbers = options.columns.has_numbers();
-        let (mut error, mut most_fields) = (LogLineError::UnknownFormat, 0);
+        let mut error = LogLineError::UnknownFormat;
+        let mut most_fields = 0;
         // A log may have many unrelated lines, which are not worth splitting.
         if !(has_numbers || options.columns.has_names() || line.contains("rtt") || line.contains("RTT")) {
             return Err(error);
@@ -164,7 +165,10 @@ fn split_values(line: &str, separator: u8) -> Option<Vec<Cow<'_, str>>> {
 /// Splits a log line at spaces. Text in double quotes or square brackets stays together, as in the Common Log
 /// Format. Inside them, a backslash escapes the next character.
 fn split_words(line: &str) -> Vec<Cow<'_, str>> {
-    let (mut words, mut start, mut closer, mut is_escaped) = (Vec::new(), 0, None, false);
+    let mut words = Vec::new();
+    let mut start = 0;
+    let mut closer = None;
+    let mut is_escaped = false;
     for (offset, byte) in line.bytes().enumerate() {
         match (byte, closer) {
             _ if is_escaped => is_escaped = false,

@@ -30,7 +30,8 @@ pub(super) fn find_wrapped_line(object: &JsonLogObject) -> Option<(&str, bool)> 
 /// Returns the names and values of a JSON object's members, as if they were a log's columns. A nested member
 /// is named by its path, such as `request.remote_ip`.
 pub(super) fn flatten(object: &JsonLogObject) -> (Vec<Cow<'_, str>>, Vec<Cow<'_, str>>) {
-    let (mut names, mut values) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut values = Vec::new();
     let mut pending = vec![(String::new(), object)];
     while let Some((prefix, members)) = pending.pop() {
         for (key, value) in members {

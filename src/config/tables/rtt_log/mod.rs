@@ -244,7 +244,9 @@ mod tests {
 
     #[test]
     fn parses_the_standard_format() {
-        let (sin, rtt, time) = (Some("sin"), Some(12_500.0), LogTime::Unix(1_767_571_200));
+        let sin = Some("sin");
+        let rtt = Some(12_500.0);
+        let time = LogTime::Unix(1_767_571_200);
         for (text, cluster, rtt, time) in [
             ("203.0.113.7,sin,12500", sin, rtt, LogTime::Absent),
             ("1767571200,203.0.113.7,sin,12500\r", sin, rtt, time),

@@ -47,7 +47,9 @@ pub fn parse_srt_connections(
     mut reader: impl BufRead,
     mut on_item: impl FnMut(SrtListItem<'_>),
 ) -> io::Result<()> {
-    let (mut part, mut chunk, mut is_list_open) = (Vec::<u8>::new(), Vec::new(), false);
+    let mut part = Vec::<u8>::new();
+    let mut chunk = Vec::new();
+    let mut is_list_open = false;
     while reader.by_ref().take(PART_BYTES_MAX as u64).read_until(b'{', &mut chunk)? > 0 {
         // A valid string cannot contain `{"key`, because the quote would end it.
         let has_key = matches!(chunk.trim_ascii_start(), [b'"', b'a'..=b'z' | b'A'..=b'Z', ..]);
@@ -118,7 +120,8 @@ mod tests {
 
     /// Returns the RTT of each connection, and the number of invalid responses.
     fn parse(text: &str) -> (Vec<Option<f64>>, usize) {
-        let (mut rtts, mut invalid) = (Vec::new(), 0);
+        let mut rtts = Vec::new();
+        let mut invalid = 0;
         parse_srt_connections(text.as_bytes(), |item| match item {
             SrtListItem::Sample(sample) => rtts.push(sample.rtt.map(|rtt| rtt.value)),
             SrtListItem::Invalid(_) | SrtListItem::Truncated => invalid += 1,

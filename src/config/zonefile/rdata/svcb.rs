@@ -126,7 +126,8 @@ fn is_valid_param_list(mut wire: &[u8]) -> bool {
     let mut previous_key = None;
     while !wire.is_empty() {
         let [k0, k1, l0, l1, rest @ ..] = wire else { return false };
-        let (key, len) = (u16::from_be_bytes([*k0, *k1]), usize::from(u16::from_be_bytes([*l0, *l1])));
+        let key = u16::from_be_bytes([*k0, *k1]);
+        let len = usize::from(u16::from_be_bytes([*l0, *l1]));
         if previous_key >= Some(key) || rest.len() < len || !is_valid_param_value(key, &rest[..len]) {
             return false;
         }

@@ -19,7 +19,8 @@ pub(super) fn answer_acme_challenge(
     let tokens = ctx.snapshot.acme_challenges.tokens_for(&challenge.owner);
     let placeholder = tokens.is_empty().then_some(PLACEHOLDER_RDATA);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let (mut offset, mut answers) = (cursor.offset, cursor.answer_count);
+    let mut offset = cursor.offset;
+    let mut answers = cursor.answer_count;
     for rdata in tokens.iter().map(|token| &*token.rdata).chain(placeholder) {
         let end = offset + RECORD_HEADER_LEN + rdata.len();
         if end > ctx.size_limit.records_end {

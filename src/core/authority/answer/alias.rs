@@ -42,7 +42,8 @@ pub(super) fn answer_service_cname(
     rotations: &mut [u32; 3],
 ) -> ResponseBody {
     let QueryContext { snapshot, query, peer, now, size_limit, .. } = *ctx;
-    let (plan, route) = (&*snapshot.plan, service.route);
+    let plan = &*snapshot.plan;
+    let route = service.route;
     let (client, mapping) = ctx.map_client(route);
     let pools = snapshot.pools_for_client(route, &mapping);
     let choice = service.choose_cluster_in_pools(pools, &mapping).ok();
@@ -56,11 +57,12 @@ pub(super) fn answer_service_cname(
     let mut buffer = None;
     let address_set =
         service.select_addresses(pools, &choice, (mapping.node_slot, client.source, 0), &mut buffer);
-    let (ttl_secs, rdata) = (address_set.effective_ttl_secs(route.ttl_secs, now.instant), target.as_wire());
+    let ttl_secs = address_set.effective_ttl_secs(route.ttl_secs, now.instant);
+    let rdata = target.as_wire();
     let rr_header =
         RecordHeader { owner: cursor.owner, rtype: rtype::CNAME, ttl_secs, rdata_len: rdata.len() as u16 };
-    let (rdata_start, end) =
-        (cursor.offset + RECORD_HEADER_LEN, cursor.offset + RECORD_HEADER_LEN + rdata.len());
+    let rdata_start = cursor.offset + RECORD_HEADER_LEN;
+    let end = cursor.offset + RECORD_HEADER_LEN + rdata.len();
     let decision = SteeringDecision::for_any_route(plan, route, &mapping, choice);
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let error = extended_error_for(choice.reason);

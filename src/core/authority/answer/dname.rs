@@ -127,7 +127,10 @@ struct MessageName {
 
 impl MessageName {
     fn parse(buf: &[u8], offset: usize) -> Option<MessageName> {
-        let (mut bytes, mut len, mut pos, mut first_pointer_end) = ([0; NAME_LEN_MAX], 0, offset, None);
+        let mut bytes = [0; NAME_LEN_MAX];
+        let mut len = 0;
+        let mut pos = offset;
+        let mut first_pointer_end = None;
         loop {
             let label = usize::from(*buf.get(pos)?);
             if label > LABEL_LEN_MAX {
@@ -141,7 +144,8 @@ impl MessageName {
             bytes.get_mut(len..end)?.copy_from_slice(buf.get(pos..pos + 1 + label)?);
             (len, pos) = (end, pos + 1 + label);
             if label == 0 {
-                let (is_uncompressed, end) = (first_pointer_end.is_none(), first_pointer_end.unwrap_or(pos));
+                let is_uncompressed = first_pointer_end.is_none();
+                let end = first_pointer_end.unwrap_or(pos);
                 return Some(MessageName { offset, bytes, len, is_uncompressed, end });
             }
         }
@@ -291,14 +295,16 @@ impl AnswerSection {
         let zones = &snapshot.plan.zones;
         let template = zones.template(id);
         let delta = (name.len as u16).wrapping_sub(u16::from(template.name_len));
-        let (mut len, mut header) = (usize::from(template.body_len), template.header());
+        let mut len = usize::from(template.body_len);
+        let mut header = template.header();
         if self.end + len > size_limit.records_end {
             (len, header) = truncate_template(template, size_limit.records_end.saturating_sub(self.end));
             if len == 0 && header.is_truncated() {
                 return (truncated_response(ctx), delta);
             }
         }
-        let (offset, end) = (self.end, self.end + len);
+        let offset = self.end;
+        let end = self.end + len;
         buf[offset..end].copy_from_slice(&zones.templates().body(template)[..len]);
         if delta != 0 {
             for &fixup in zones.templates().fixups(template) {
@@ -332,7 +338,8 @@ impl AnswerSection {
 fn scan_records(buf: &[u8], start: usize, count: u16) -> impl Iterator<Item = (usize, MessageName, u16)> {
     let mut offset = start;
     (0..count).map_while(move |_| {
-        let (start, owner) = (offset, MessageName::parse(buf, offset)?);
+        let start = offset;
+        let owner = MessageName::parse(buf, offset)?;
         let &[high, low, .., len_high, len_low] = buf[owner.end..].first_chunk::<10>()?;
         offset = owner.end + 10 + usize::from(u16::from_be_bytes([len_high, len_low]));
         Some((start, owner, u16::from_be_bytes([high, low])))

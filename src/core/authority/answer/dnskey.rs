@@ -24,7 +24,8 @@ pub(super) fn answer_dnskey(
         };
     };
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let (mut offset, mut answers) = (cursor.offset, cursor.answer_count);
+    let mut offset = cursor.offset;
+    let mut answers = cursor.answer_count;
     for rdata in signer.apex_rdatas(query.qtype) {
         let end = offset + RECORD_HEADER_LEN + rdata.len();
         if end > size_limit.records_end {

@@ -170,7 +170,8 @@ impl<'q> ResponseSigner<'q> {
                 (source.hash(), source.label_count() - 1, Some(link))
             }
         };
-        let (mut offset, answers) = (query.question_end, body.header.answer_count());
+        let mut offset = query.question_end;
+        let answers = body.header.answer_count();
         let mut fingerprinter = RrsetHasher::new(hash, rtype, ttl_secs);
         for _ in 0..answers {
             let record = buf.get(offset..body.end)?;
@@ -183,7 +184,8 @@ impl<'q> ResponseSigner<'q> {
             fingerprinter.add_rdata(record.get(header_bytes.len()..end)?);
             offset += end;
         }
-        let (signing_keys, rrsig_len) = (signer.keys_for_type(rtype), signer.rrsig_len());
+        let signing_keys = signer.keys_for_type(rtype);
+        let rrsig_len = signer.rrsig_len();
         if offset + signing_keys.len() * (rr_header.len() + rrsig_len) > limit {
             return Some(Ok(truncate_response(query, body.header)));
         }
@@ -217,7 +219,8 @@ impl<'q> ResponseSigner<'q> {
             offset += rr_header.len() + rrsig_len;
         }
         let answers = answers + signing_keys.len() as u16;
-        let (mut out, mut proof_count) = (RecordWriter { buf, offset, limit }, 0);
+        let mut out = RecordWriter { buf, offset, limit };
+        let mut proof_count = 0;
         if let Some(link) = proof {
             // The apex is a suffix of the query name.
             let apex = HEADER_LEN + name.wire_len() - signer.origin.as_wire().len();
@@ -263,7 +266,8 @@ impl<'q> ResponseSigner<'q> {
         limit: usize,
         body: &ResponseBody,
     ) -> Option<Result<SignedRecords, MissingSignatureError>> {
-        let (start, signed_zone) = (self.query.question_end, self.signed_zone(body.zone)?);
+        let start = self.query.question_end;
+        let signed_zone = self.signed_zone(body.zone)?;
         let [q0, q1, t0, t1] = *buf.get(start..)?.first_chunk()?;
         let is_dnssec_qtype = matches!(self.query.qtype, rtype::NSEC | rtype::RRSIG);
         if is_dnssec_qtype || q0 < 0xc0 || [t0, t1] != rtype::SOA.to_be_bytes() {
@@ -332,7 +336,8 @@ impl<'q> ResponseSigner<'q> {
         serial: u32,
         build_record: impl Fn() -> Option<Record>,
     ) -> Result<Guard<Option<Arc<PresignedRecord>>>, MissingSignatureError> {
-        let (cache_slot, salt) = (signed_zone.denial.cache_slot(link), signed_zone.signer.salt);
+        let cache_slot = signed_zone.denial.cache_slot(link);
+        let salt = signed_zone.signer.salt;
         let current = cache_slot.load();
         let is_valid = |cached: &Arc<PresignedRecord>| {
             (cached.salt, cached.serial) == (salt, serial)
@@ -406,8 +411,8 @@ pub(super) fn parse_records(message: &[u8], offset: &mut usize, count: u16) -> O
     let parse_record = |_| {
         let owner = Name::from_message(message, offset)?;
         let &[t0, t1, _, _, s0, s1, s2, s3, l0, l1] = message.get(*offset..)?.first_chunk()?;
-        let (rtype, start) =
-            (u16::from_be_bytes([t0, t1]), *offset + RECORD_HEADER_LEN - QNAME_POINTER.len());
+        let rtype = u16::from_be_bytes([t0, t1]);
+        let start = *offset + RECORD_HEADER_LEN - QNAME_POINTER.len();
         *offset = start + usize::from(u16::from_be_bytes([l0, l1]));
         let raw_rdata = message.get(start..*offset)?;
         let (fixed_len, name_count) = compressible_name_layout(rtype, raw_rdata);

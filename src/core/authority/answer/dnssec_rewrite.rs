@@ -49,7 +49,8 @@ impl<'q> ResponseSigner<'q> {
         limit: usize,
         body: &ResponseBody,
     ) -> Result<SignedRecords, MissingSignatureError> {
-        let (header, start) = (body.header, self.query.question_end);
+        let header = body.header;
+        let start = self.query.question_end;
         let unchanged = (body.end, header);
         let mut offset = start;
         let mut parse_section = |count: u16| parse_records(&buf[..body.end], &mut offset, count);
@@ -245,7 +246,8 @@ impl<'q> ResponseSigner<'q> {
         sections: &ResponseSections,
     ) -> SignedRecords {
         let ResponseSections { answer, authority, additional, .. } = sections;
-        let (mut bytes, mut suffixes) = (Vec::new(), NameCompressor::default());
+        let mut bytes = Vec::new();
+        let mut suffixes = NameCompressor::default();
         let name_end = self.query.question_end - 4;
         suffixes.register_name(&buf[HEADER_LEN..name_end], HEADER_LEN);
         let mut append = |records: &[Record]| {

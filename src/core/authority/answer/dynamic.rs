@@ -80,7 +80,8 @@ pub(super) fn answer_dynamic(
     rotations: &mut [u32; 3],
 ) -> ResponseBody {
     let QueryContext { snapshot, query, name, size_limit, options, peer, now, .. } = *ctx;
-    let (plan, qtype) = (&*snapshot.plan, query.qtype);
+    let plan = &*snapshot.plan;
+    let qtype = query.qtype;
     let mut name_bytes: NameBuffer = [0; _];
     let entry = snapshot
         .dynamic_zone(zone)
@@ -141,7 +142,8 @@ pub(crate) fn find_why_service<'s>(
     name: &QueryName,
 ) -> Option<(Name, ServiceView<'s>)> {
     let zone = snapshot.plan.find_enclosing_zone(name, rtype::TXT)?;
-    let (dynamic_zone, name) = (snapshot.dynamic_zone(zone)?, Name::from_wire(&name.to_vec())?);
+    let dynamic_zone = snapshot.dynamic_zone(zone)?;
+    let name = Name::from_wire(&name.to_vec())?;
     let service_name = name.parent().filter(|_| dynamic_zone.lookup(name.as_wire()).encloser_offset > 0)?;
     let entry = dynamic_zone.lookup(service_name.as_wire()).entry?;
     let service_for = |qtype| snapshot.dynamic_service_view(zone, entry, qtype);

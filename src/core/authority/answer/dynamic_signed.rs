@@ -20,7 +20,9 @@ impl ResponseSigner<'_> {
         limit: usize,
         body: &ResponseBody,
     ) -> Result<SignedRecords, MissingSignatureError> {
-        let (header, start, qtype) = (body.header, self.query.question_end, self.query.qtype);
+        let header = body.header;
+        let start = self.query.question_end;
+        let qtype = self.query.qtype;
         let count = if header.answer_count() > 0 { header.answer_count() } else { header.authority_count() };
         let (Some(signed_zone), Some(zone), Some(name), Some(rrset)) = (
             self.signed_zone(body.zone),
@@ -32,8 +34,8 @@ impl ResponseSigner<'_> {
         };
         let DynamicMatch { entry, encloser_offset, next_closer_offset: next_closer } =
             zone.lookup(name.as_wire());
-        let (closest_encloser, next_closer) =
-            (&name.as_wire()[encloser_offset..], &name.as_wire()[next_closer..]);
+        let closest_encloser = &name.as_wire()[encloser_offset..];
+        let next_closer = &name.as_wire()[next_closer..];
         let wildcard = [b"\x01*", closest_encloser].concat();
         let source = if encloser_offset == 0 {
             name.clone()
@@ -79,7 +81,8 @@ impl ResponseSigner<'_> {
         {
             let nsec = if family_down_nsec.as_ref() == Some(&nsec) { remove_type(nsec, qtype) } else { nsec };
             if !sections.authority.contains(&nsec) {
-                let (owner, ttl_secs) = (nsec.owner.clone(), nsec.ttl_secs);
+                let owner = nsec.owner.clone();
+                let ttl_secs = nsec.ttl_secs;
                 sections.authority.extend(self.append_rrsigs(signed_zone, vec![nsec], &owner, ttl_secs)?);
             }
         }

@@ -27,7 +27,8 @@ pub(super) fn rate_limit_and_finish(
     body: ResponseBody,
 ) -> ReplyAction {
     let QueryContext { snapshot, query, name, now, peer, transport, options, .. } = *ctx;
-    let (config, kind) = (&snapshot.plan.settings.rrl, RrlCategory::from_header(&body.header));
+    let config = &snapshot.plan.settings.rrl;
+    let kind = RrlCategory::from_header(&body.header);
     let action = if options.is_rate_limited(transport) {
         limiter.check_response(config, peer, kind, now.unix_secs)
     } else if transport == Transport::ProxiedUdp && options.tsig.is_none() {
@@ -98,7 +99,8 @@ pub(super) fn finish_response<const DNSSEC: bool>(
         ecs =
             edns.subnet.as_ref().map(|subnet| EcsScope { ipv6: subnet.is_ipv6(), prefix_length: scope_len });
         let subnet = edns.subnet.as_ref().map(|subnet| (subnet, scope_len));
-        let (start, payload) = (end, snapshot.plan.settings.payload_max);
+        let start = end;
+        let payload = snapshot.plan.settings.payload_max;
         end += edns::write_opt(&mut buf[start..], payload, body.rcode(), edns.dnssec_ok, subnet);
         if !options.requested.is_empty() || error.is_some() {
             end = append_edns_options(
@@ -118,7 +120,9 @@ pub(super) fn finish_response<const DNSSEC: bool>(
         header.add_additional();
     }
     header.write_to(buf);
-    let (rcode, truncated, cookie_status) = (body.rcode(), header.is_truncated(), options.cookie_status());
+    let rcode = body.rcode();
+    let truncated = header.is_truncated();
+    let cookie_status = options.cookie_status();
     let zone = snapshot.plan.zone_counter_ids.get(zone as usize).copied().unwrap_or_default();
     ReplyAction::Send(
         end,

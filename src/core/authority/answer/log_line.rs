@@ -108,7 +108,8 @@ mod tests {
         sampling.set_rates([1.0, 0.0]);
         let (mut tap, mut queue) = QueryTap::new(sampling, 1);
         assert!(tap.capture_query(query));
-        let (peer, local) = (peer.parse().unwrap(), "192.0.2.53:53".parse().unwrap());
+        let peer = peer.parse().unwrap();
+        let local = "192.0.2.53:53".parse().unwrap();
         let now = Instant::now();
         tap.submit(ExchangeEndpoints { peer, local, transport: Transport::Udp }, now, now, outcome, &[]);
         QueryLogEntry::from_exchange(&queue.pop_exchange(&mut Vec::new()).unwrap(), anonymize)

@@ -248,7 +248,8 @@ mod tests {
     }
 
     fn steered_info(counter_id: u16, reason: ChoiceReason) -> ResponseInfo {
-        let (cluster, counter_id) = (ClusterId(0), AnswerCounterId(counter_id));
+        let cluster = ClusterId(0);
+        let counter_id = AnswerCounterId(counter_id);
         let decision =
             SteeringDecision { service: ServiceId(0), cluster, counter_id, reason, is_unlocated: false };
         ResponseInfo { decision: Some(decision), ..response_info(1, 0) }

@@ -158,7 +158,10 @@ impl QueryTap {
         let dropped = Arc::<[AtomicU64; 2]>::default();
         let queue =
             TapReceiver { headers: header_reader, messages: message_reader, dropped: Arc::clone(&dropped) };
-        let (rates, skip_counts, sampled_by, buffer) = ([0; 2], [u64::MAX; 2], [false; 2], Vec::new());
+        let rates = [0; 2];
+        let skip_counts = [u64::MAX; 2];
+        let sampled_by = [false; 2];
+        let buffer = Vec::new();
         (
             QueryTap {
                 sampling,
@@ -261,7 +264,8 @@ impl QueryTap {
         outcome: QueryOutcome,
         response: &[u8],
     ) {
-        let (sampled_by, query_len) = (self.sampled_by, self.buffer.len());
+        let sampled_by = self.sampled_by;
+        let query_len = self.buffer.len();
         self.buffer.extend_from_slice(response);
         let header = ExchangeHeader {
             sampled_by,
@@ -386,7 +390,9 @@ mod tests {
         for _ in 0..100 {
             run_exchange(&mut tap, b"q", &[1; 65_000]);
         }
-        let (mut bytes, mut seen, mut lines) = (Vec::new(), 0, 0);
+        let mut bytes = Vec::new();
+        let mut seen = 0;
+        let mut lines = 0;
         while let Some(exchange) = queue.pop_exchange(&mut bytes) {
             assert_eq!((exchange.query, exchange.response.len()), (&b"q"[..], 65_000));
             (seen, lines) = (seen + 1, lines + u64::from(exchange.is_sampled_by(TapObserver::Log)));

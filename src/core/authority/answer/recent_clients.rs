@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn stores_networks_instead_of_addresses() {
-        let (recent, now) = (RecentClients::default(), 1_800_000_000);
+        let recent = RecentClients::default();
+        let now = 1_800_000_000;
         for client in ["175.139.142.77", "2001:db8:1:2::3", "::ffff:192.0.2.9", "0.0.0.1"] {
             recent.record_client(client.parse().unwrap(), now);
         }
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn newest_entries_replace_the_oldest() {
-        let (recent, now) = (RecentClients::default(), 60 * MINUTE_MASK);
+        let recent = RecentClients::default();
+        let now = 60 * MINUTE_MASK;
         for number in 0..RING_CAPACITY as u32 + 1 {
             recent.record_client(Ipv4Addr::from(number << 8).into(), now + 60);
         }

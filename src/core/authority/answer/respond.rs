@@ -360,7 +360,8 @@ pub(super) fn copy_precompiled(
 ) -> ResponseBody {
     let plan = &*snapshot.plan;
     let template = plan.zones.template(id);
-    let (mut len, mut header) = (usize::from(template.body_len), template.header());
+    let mut len = usize::from(template.body_len);
+    let mut header = template.header();
     let offset = query.question_end;
     if offset + len > limit {
         (len, header) = truncate_template(template, limit.saturating_sub(offset));
@@ -390,7 +391,8 @@ pub(super) fn patch_serial(snapshot: &Snapshot, body: &mut [u8], template: &Resp
 /// with TC set if required records were dropped.
 #[cold]
 pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -> (usize, ResponseHeader) {
-    let (header, authority_end) = (template.header(), usize::from(template.authority_end));
+    let header = template.header();
+    let authority_end = usize::from(template.authority_end);
     if authority_end <= available {
         // RFC 9471 §3: only missing glue that a referral requires sets TC; other additional records are
         // optional.

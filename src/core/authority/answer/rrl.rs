@@ -215,7 +215,8 @@ impl ResponseRateLimiter {
         let pair = &mut buckets[pair_index];
         let (index, count) = select_bucket(*pair, tag);
         // No thread handles enough queries in a second for the count to overflow into the other bits.
-        let (mut count, rate) = (count + 1, u64::from(config.responses_per_s));
+        let mut count = count + 1;
+        let rate = u64::from(config.responses_per_s);
         // Threads report in steps, which are larger with fewer threads, and not at all once a network is over
         // the limit. Totals are multiples of the step, so adopting one keeps the thread in step.
         let step = 1 << (rate >> *report_shift | 1).ilog2();
@@ -281,7 +282,8 @@ mod tests {
 
     #[test]
     fn network_gets_its_rate_each_second_then_every_other_response_slips() {
-        let (mut limiter, config) = (single_limiter(7), rrl_config(10, 2));
+        let mut limiter = single_limiter(7);
+        let config = rrl_config(10, 2);
         for second in [100, 101, 357] {
             assert_eq!(
                 count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 30, second),
@@ -307,7 +309,8 @@ mod tests {
     fn each_response_kind_is_limited_separately() {
         let kinds = [RrlCategory::Data, RrlCategory::NoData, RrlCategory::NxDomain, RrlCategory::Error];
         for seed in 0..100 {
-            let (mut limiter, config) = (single_limiter(seed), rrl_config(10, 0));
+            let mut limiter = single_limiter(seed);
+            let config = rrl_config(10, 0);
             for peer in ["192.0.2.1", "2001:db8::1"] {
                 let actions = (0..400)
                     .map(|index| limiter.check_response(&config, parse_ip(peer), kinds[index % 4], 100));
@@ -318,7 +321,8 @@ mod tests {
 
     #[test]
     fn ipv6_networks_are_grouped_by_56_bit_prefix() {
-        let (mut limiter, config) = (single_limiter(7), rrl_config(5, 1));
+        let mut limiter = single_limiter(7);
+        let config = rrl_config(5, 1);
         assert_eq!(
             count_actions(&mut limiter, &config, "2001:db8:0:1::1", RrlCategory::Data, 7, 1),
             [5, 2, 0]
@@ -335,7 +339,8 @@ mod tests {
 
     #[test]
     fn slip_0_drops_all_excess() {
-        let (mut limiter, config) = (single_limiter(7), rrl_config(12, 0));
+        let mut limiter = single_limiter(7);
+        let config = rrl_config(12, 0);
         assert_eq!(count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 20, 1), [12, 0, 8]);
     }
 
@@ -343,7 +348,8 @@ mod tests {
     fn one_busy_thread_of_many_allows_exactly_the_rate() {
         for (threads, rate) in [(2, 500), (16, 500), (64, 500), (16, 1), (4, 1_200_000)] {
             let mut limiter = ResponseRateLimiter::new(&SharedRateCounts::new(threads, 7));
-            let (config, attempts) = (rrl_config(rate, 0), rate as usize + 100);
+            let config = rrl_config(rate, 0);
+            let attempts = rate as usize + 100;
             let actions = count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, attempts, 1);
             assert_eq!(actions, [rate as usize, 0, 100], "{threads} threads");
         }
@@ -351,11 +357,13 @@ mod tests {
 
     #[test]
     fn threads_in_different_seconds_keep_each_others_counts() {
-        let (shared, config) = (SharedRateCounts::new(16, 7), rrl_config(100, 0));
+        let shared = SharedRateCounts::new(16, 7);
+        let config = rrl_config(100, 0);
         let mut limiters = [(); 16].map(|()| ResponseRateLimiter::new(&shared));
         let mut sent = [0, 0];
         for query in 0..4000 {
-            let (limiter, second) = (&mut limiters[query % 16], query % 2);
+            let limiter = &mut limiters[query % 16];
+            let second = query % 2;
             sent[second] +=
                 count_actions(limiter, &config, "192.0.2.1", RrlCategory::Data, 1, second as u64)[0];
         }
@@ -364,7 +372,8 @@ mod tests {
 
     #[test]
     fn concurrent_threads_enforce_one_limit() {
-        let (shared, config) = (SharedRateCounts::new(4, 7), rrl_config(20_000, 0));
+        let shared = SharedRateCounts::new(4, 7);
+        let config = rrl_config(20_000, 0);
         let flood = || {
             let mut limiter = ResponseRateLimiter::new(&shared);
             count_actions(&mut limiter, &config, "192.0.2.1", RrlCategory::Data, 30_000, 1)[0]
@@ -400,8 +409,8 @@ mod tests {
     #[test]
     fn any_prefix_length_is_supported() {
         for (ipv4_bits, ipv6_bits) in [(1, 1), (32, 64)] {
-            let (mut limiter, config) =
-                (single_limiter(7), Some(RrlConfig::new(1, 1, ipv4_bits, ipv6_bits, vec![])));
+            let mut limiter = single_limiter(7);
+            let config = Some(RrlConfig::new(1, 1, ipv4_bits, ipv6_bits, vec![]));
             for peer in ["0.0.0.0", "255.255.255.255", "::", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"] {
                 assert_eq!(
                     count_actions(&mut limiter, &config, peer, RrlCategory::Data, 2, 1),
@@ -420,9 +429,12 @@ mod tests {
             rate in 1..2000_u32,
             bursts in prop::collection::vec((0..32_usize, 1..80_usize), 1..120),
         ) {
-            let (shared, config) = (SharedRateCounts::new(threads, 7), rrl_config(rate, 0));
+            let shared = SharedRateCounts::new(threads, 7);
+            let config = rrl_config(rate, 0);
             let mut limiters: Vec<_> = (0..threads).map(|_| ResponseRateLimiter::new(&shared)).collect();
-            let (rate, mut attempts, mut sent) = (rate as usize, 0, 0);
+            let rate = rate as usize;
+            let mut attempts = 0;
+            let mut sent = 0;
             for (thread, queries) in bursts {
                 sent += count_actions(&mut limiters[thread % threads], &config, "192.0.2.1", RrlCategory::Data, queries, 1)[0];
                 attempts += queries;
@@ -432,7 +444,8 @@ mod tests {
         /// A network below the rate loses no response, even while others flood.
         #[test]
         fn network_within_the_rate_is_never_limited(seed: u64, flood in prop::collection::vec(any::<u32>(), 0..64)) {
-            let (mut limiter, config) = (single_limiter( seed), rrl_config(10, 0));
+            let mut limiter = single_limiter( seed);
+            let config = rrl_config(10, 0);
             for _ in 0..10 {
                 for peer in flood.iter().filter(|peer| **peer >> 8 != 0x00c0_0002) {
                     for _ in 0..20 {

@@ -341,7 +341,8 @@ fn write_srv_records(
             answers += 1;
         }
     }
-    let (end, mut additionals) = (out.offset, 0);
+    let end = out.offset;
+    let mut additionals = 0;
     for &(target_offset, id, node) in &srv_targets[..answers] {
         // Like the hints of HTTPS records, these omit a family in which the node is down.
         let is_served = |address: &&NodeAddress| {

@@ -92,8 +92,8 @@ pub(super) fn answer_transfer(
         vec![soa_part(version)]
     } else if let Some(writer) = &writer {
         // A writer gets all its records for IXFR too, because no diffs are stored for them.
-        let (mut parts, writes) =
-            (axfr_parts(version), dynamic::collect_writer_rrsets(snapshot, zone, writer));
+        let mut parts = axfr_parts(version);
+        let writes = dynamic::collect_writer_rrsets(snapshot, zone, writer);
         parts.splice(
             2..2,
             writes.chunks(RRSETS_PER_PART).map(|writes| TransferPart::Dynamic(writes.to_vec())),

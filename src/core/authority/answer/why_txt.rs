@@ -19,14 +19,16 @@ pub(super) fn answer_why(
     buf: &mut [u8],
     explanation: &WhyExplanation,
 ) -> ResponseBody {
-    let (mut offset, mut line_count) = (ctx.query.question_end, 0);
+    let mut offset = ctx.query.question_end;
+    let mut line_count = 0;
     for line in &explanation.lines {
         let text = &line.as_bytes()[..line.len().min(TXT_STRING_MAX)];
         let end = offset + RECORD_HEADER_LEN + 1 + text.len();
         if end > ctx.size_limit.records_end {
             break;
         }
-        let (owner, rdata_len) = (OwnerPointer::QUESTION.bytes, text.len() as u16 + 1);
+        let owner = OwnerPointer::QUESTION.bytes;
+        let rdata_len = text.len() as u16 + 1;
         let rr_header = RecordHeader { owner, rtype: rtype::TXT, ttl_secs: 0, rdata_len }.to_bytes();
         buf[offset..offset + RECORD_HEADER_LEN].copy_from_slice(&rr_header);
         buf[offset + RECORD_HEADER_LEN] = text.len() as u8;

@@ -71,7 +71,8 @@ impl NodeRanker<'_> {
     /// Replaces each cluster in `ranking` with its nodes. A cluster whose nodes have no hostnames, such as a
     /// CDN, remains one entry.
     pub(super) fn expand_clusters(&self, ranking: &mut PathwayRanking, current: Option<Pathway>) {
-        let (mut available, mut unavailable) = (Vec::new(), Vec::new());
+        let mut available = Vec::new();
+        let mut unavailable = Vec::new();
         for (index, (pathway, host)) in ranking.available.iter().enumerate() {
             // A player that is sent to another cluster has no claim to its node.
             let current_node = current
@@ -111,7 +112,8 @@ impl NodeRanker<'_> {
         cluster_host: &Name,
         current_node: Option<usize>,
     ) -> Vec<(NodePreference, (Pathway, Name))> {
-        let (plan, slot) = (&*self.snapshot.plan, self.schedule.slot);
+        let plan = &*self.snapshot.plan;
+        let slot = self.schedule.slot;
         if plan.inventory.cluster(cluster).target.is_some() {
             return Vec::new();
         }
@@ -129,8 +131,8 @@ impl NodeRanker<'_> {
         );
         let member_nodes = self.member_nodes(cluster);
         let rate_member = |member: &u8| {
-            let (node, address) =
-                (member_nodes[usize::from(*member)], assignment.addresses.get(usize::from(*member)));
+            let node = member_nodes[usize::from(*member)];
+            let address = assignment.addresses.get(usize::from(*member));
             let is_in_answer = has_answer && address.is_some_and(|address| answer.contains(*address));
             let preference = match pool.slots[node] {
                 _ if current_node == Some(node) && (is_in_answer || self.keeps_player(cluster, node)) => {
@@ -167,7 +169,8 @@ impl NodeRanker<'_> {
 
     /// Returns the node index of each of the cluster's addresses in this family.
     fn member_nodes(&self, cluster: ClusterId) -> Vec<usize> {
-        let (nodes, family) = (&self.snapshot.plan.inventory.cluster(cluster).nodes, self.family());
+        let nodes = &self.snapshot.plan.inventory.cluster(cluster).nodes;
+        let family = self.family();
         let addresses = nodes
             .iter()
             .enumerate()

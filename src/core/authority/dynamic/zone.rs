@@ -134,7 +134,8 @@ impl DynamicZone {
         if let Some(entry) = existing(name) {
             return DynamicMatch { entry: Some(entry), encloser_offset: 0, next_closer_offset: 0 };
         }
-        let (mut next_closer_offset, mut encloser_offset) = (0, 1 + usize::from(name[0]));
+        let mut next_closer_offset = 0;
+        let mut encloser_offset = 1 + usize::from(name[0]);
         while name.len() - encloser_offset > self.origin.as_wire().len()
             && existing(&name[encloser_offset..]).is_none()
         {
@@ -214,7 +215,8 @@ impl DynamicZone {
             rebuilt.set_rrsets(name, entry.writes.clone());
         }
         rebuilt.parents = std::mem::take(&mut self.parents);
-        let (usage, changed_names) = (std::mem::take(&mut self.usage), RedBlackTreeMapSync::new_sync());
+        let usage = std::mem::take(&mut self.usage);
+        let changed_names = RedBlackTreeMapSync::new_sync();
         *self = DynamicZone {
             usage,
             changed_names,

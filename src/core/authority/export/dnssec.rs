@@ -22,7 +22,8 @@ pub(super) struct ExportSigner<'s> {
 impl<'s> ExportSigner<'s> {
     /// Returns `None` if the zone is unsigned or its keys are unusable.
     pub(super) fn new(snapshot: &'s Snapshot, zone: u32, unix_secs: u64) -> Option<ExportSigner<'s>> {
-        let (signer, denial) = (snapshot.signing.signer(zone)?, snapshot.plan.zones.denial_chain(zone)?);
+        let signer = snapshot.signing.signer(zone)?;
+        let denial = snapshot.plan.zones.denial_chain(zone)?;
         Some(ExportSigner { snapshot, signer, denial, unix_secs })
     }
 

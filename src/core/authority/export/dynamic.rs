@@ -85,7 +85,8 @@ fn steered_rdatas(service: ServiceView<'_>, rtype: u16) -> Result<Vec<Box<[u8]>>
     let ServiceView { snapshot, route, .. } = service;
     let client = snapshot.plan.identify_client(route, None, UNKNOWN_CLIENT);
     let mapping = snapshot.plan.map_client(route, &client);
-    let (pools, mut buffer) = (snapshot.pools_for_client(route, &mapping), None);
+    let pools = snapshot.pools_for_client(route, &mapping);
+    let mut buffer = None;
     let choice = service.choose_cluster_in_pools(pools, &mapping)?;
     if let Some(target) = service.cname_target(pools, &choice, mapping.node_slot) {
         return Ok(vec![target.as_wire().into()]);

@@ -260,7 +260,8 @@ fn query_rdatas(
     if info.rcode != rcode::NOERROR {
         return None;
     }
-    let (message, answers) = (&buf[..end], u16::from_be_bytes([buf[6], buf[7]]));
+    let message = &buf[..end];
+    let answers = u16::from_be_bytes([buf[6], buf[7]]);
     let mut offset = len;
     let mut rdatas = Vec::new();
     for _ in 0..answers {

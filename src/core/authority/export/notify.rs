@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn signed_notify_verifies_and_requires_a_signed_response() {
-        let (request, now) =
-            (SecondaryRequest::notify(&test_version(), 7, Some(test_key()), 1_800_000_000), 1_800_000_000);
+        let request = SecondaryRequest::notify(&test_version(), 7, Some(test_key()), 1_800_000_000);
+        let now = 1_800_000_000;
         let mut message = request.as_bytes().to_vec();
         let offset = find_tsig_offset(&message).unwrap();
         let mut signer = verify_query(&[test_key()], &message, offset, now).unwrap();

@@ -105,8 +105,8 @@ impl SecondaryMonitor {
     pub fn sync_with_snapshot(&mut self, snapshot: &Snapshot, now: Instant) {
         let plan = &snapshot.plan;
         let zones = (0..).zip(&plan.served_zones).filter(|(_, zone)| !zone.secondaries.notify.is_empty());
-        let (mut old_zones, mut old_states) =
-            (std::mem::take(&mut self.zones), std::mem::take(&mut self.secondaries));
+        let mut old_zones = std::mem::take(&mut self.zones);
+        let mut old_states = std::mem::take(&mut self.secondaries);
         for (zone_index, served) in zones {
             // Without a version, transfers fail and secondaries keep what they have.
             let Some(version) = snapshot.zone_version(zone_index) else { continue };
@@ -261,7 +261,8 @@ impl SerialHistory {
         };
         // `sync_with_snapshot` does not see every serial.
         let is_between = || {
-            let (first, last) = (self.published.first(), self.published.last());
+            let first = self.published.first();
+            let last = self.published.last();
             first.zip(last).is_some_and(|(first, last)| {
                 is_newer_serial(serial, first.serial) && is_newer_serial(last.serial, serial)
             })

@@ -118,7 +118,8 @@ impl<'s> ImpactBaseline<'s> {
         let mut groups: Vec<BaselineGroup<'s>> = Vec::new();
         let mut service_count = 0;
         let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
-        let (clients, mut rtt_cache) = (sample_clients(locations), HashMap::new());
+        let clients = sample_clients(locations);
+        let mut rtt_cache = HashMap::new();
         for route in &plan.routes {
             let service = &plan.services[route.service.0 as usize];
             // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already
@@ -147,7 +148,8 @@ impl<'s> ImpactBaseline<'s> {
                 .ids()
                 .map(|id| assignments.cluster_share(id).combined_share(weights.has_clients))
                 .collect();
-            let (names, demand) = (vec![service.owner.to_string()], service.demand);
+            let names = vec![service.owner.to_string()];
+            let demand = service.demand;
             let rtts = rtt_cache
                 .entry(route.map)
                 .or_insert_with(|| Arc::new(RttSample::new(plan, route, locations, &clients)));
@@ -304,7 +306,8 @@ impl<'s> ImpactBaseline<'s> {
     pub fn compute_impact(&self, after: &Snapshot, rebalanced: Option<&Snapshot>) -> ImpactReport {
         let plan = &*self.before.plan;
         let changed = self.changed_clusters(after);
-        let (mut score, mut immediate) = (ImpactScore::default(), self.cluster_demand.clone());
+        let mut score = ImpactScore::default();
+        let mut immediate = self.cluster_demand.clone();
         let mut services = Vec::new();
         for group in &self.groups {
             let flows = self.compute_flows(group, after, &changed);
@@ -359,7 +362,8 @@ impl<'s> ImpactBaseline<'s> {
     /// rebalancing. Fast enough to evaluate thousands of failures.
     pub fn compute_score(&self, after: &Snapshot) -> ImpactScore {
         let changed = self.changed_clusters(after);
-        let (mut score, mut immediate) = (ImpactScore::default(), Vec::new());
+        let mut score = ImpactScore::default();
+        let mut immediate = Vec::new();
         let mut removed: HashMap<(u16, ClusterId), Vec<u8>> = HashMap::new();
         for group in &self.groups {
             let flows = self.compute_flows(group, after, &changed);
@@ -412,11 +416,13 @@ impl<'s> ImpactBaseline<'s> {
         if flows.is_empty() {
             return;
         }
-        let (total, service_count) =
-            (self.cluster_demand.iter().sum::<f64>(), (self.service_count as f64).max(1.0));
+        let total = self.cluster_demand.iter().sum::<f64>();
+        let service_count = (self.service_count as f64).max(1.0);
         let ratio = |amount: f64, denominator: f64| amount / denominator.max(f64::MIN_POSITIVE);
-        let (count, group_demand) = (group.names.len() as f64, self.relative_group_demand(group));
-        let (mut lost, mut queries) = (0.0, QueryImpact::default());
+        let count = group.names.len() as f64;
+        let group_demand = self.relative_group_demand(group);
+        let mut lost = 0.0;
+        let mut queries = QueryImpact::default();
         for flow in flows {
             let share = flow.share.combined_share(group.weights.has_clients);
             let delta = flow.deltas.iter().map(|(delta, weight)| delta * weight).sum::<f64>();
@@ -481,7 +487,8 @@ impl<'s> ImpactBaseline<'s> {
         let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
         let assigner = SlotAssigner::new(after, route);
         for AssignedSlots { list: list_index, slots, assignment: from } in served {
-            let (list, shares) = (&lists[*list_index as usize], &group.weights.lists[*list_index as usize]);
+            let list = &lists[*list_index as usize];
+            let shares = &group.weights.lists[*list_index as usize];
             let mut moved: BTreeMap<ClientAssignment, ClientShare> = BTreeMap::new();
             assigner.for_each_slot((list, *list_index), *slots, |slot, to, _| {
                 moved.entry(to).or_default().add(shares[usize::from(slot)]);
@@ -494,10 +501,8 @@ impl<'s> ImpactBaseline<'s> {
                 else {
                     continue;
                 };
-                let (sampled, weight) = (
-                    group.rtts.added_ms(*list_index, from, to),
-                    share.combined_share(group.weights.has_clients),
-                );
+                let sampled = group.rtts.added_ms(*list_index, from, to);
+                let weight = share.combined_share(group.weights.has_clients);
                 flow.deltas.extend(sampled.is_empty().then_some((mean_ms, weight)));
                 flow.deltas.extend(sampled.into_iter().map(|(ms, fraction)| (ms, fraction * weight)));
             }
@@ -512,7 +517,9 @@ impl<'s> ImpactBaseline<'s> {
         mut flows: Vec<ClientFlow>,
         changed: &[ClusterId],
     ) -> ServiceImpact {
-        let (before, route, has_clients) = (self.before, group.route, group.weights.has_clients);
+        let before = self.before;
+        let route = group.route;
+        let has_clients = group.weights.has_clients;
         let plan = &*before.plan;
         let service = &plan.services[route.service.0 as usize];
         let policy = &plan.policies[usize::from(service.policy.0)];
@@ -530,14 +537,16 @@ impl<'s> ImpactBaseline<'s> {
             queries: self.has_query_counts.then_some(queries),
         };
         let sum = |predicate: fn(&ClientFlow) -> bool| {
-            let (mut sum, mut query_sum) = (ClientShare::default(), 0.0);
+            let mut sum = ClientShare::default();
+            let mut query_sum = 0.0;
             for flow in flows.iter().filter(|flow| predicate(flow)) {
                 sum.add(flow.share);
                 query_sum += query_share(flow.share, flow.from);
             }
             breakdown(sum, query_sum)
         };
-        let (moved, unanswered) = (sum(ClientFlow::is_cluster_change), sum(ClientFlow::loses_answer));
+        let moved = sum(ClientFlow::is_cluster_change);
+        let unanswered = sum(ClientFlow::loses_answer);
         flows.sort_by(|a, b| {
             b.share.combined_share(has_clients).total_cmp(&a.share.combined_share(has_clients))
         });
@@ -578,7 +587,9 @@ impl<'s> ImpactBaseline<'s> {
         after: &Snapshot,
         changed: &[ClusterId],
     ) -> Vec<DegradedCluster> {
-        let (before, route, has_clients) = (self.before, group.route, group.weights.has_clients);
+        let before = self.before;
+        let route = group.route;
+        let has_clients = group.weights.has_clients;
         let inventory = &before.plan.inventory;
         let touched = changed.iter().copied().filter(|id| group.cluster_shares[usize::from(id.0)] > 0.0);
         let touched: Vec<ClusterId> = touched.collect();
@@ -624,7 +635,8 @@ impl<'s> ImpactBaseline<'s> {
     /// Returns the share of the answers from cluster `id` that contained one of the `removed` addresses
     /// (concatenated bytes).
     fn failed_answer_share(&self, group: &BaselineGroup<'_>, id: ClusterId, removed: &[u8]) -> f64 {
-        let (mut lost, mut total) = (0.0, 0.0);
+        let mut lost = 0.0;
+        let mut total = 0.0;
         let address_len = if group.route.family == IpFamily::V4 { 4 } else { 16 };
         group.assignments.for_each_answer(
             self.before,

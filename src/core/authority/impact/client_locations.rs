@@ -58,7 +58,8 @@ pub struct AreaPopulation {
 
 impl ClientLocations {
     pub fn new(locations: &LocationTable) -> ClientLocations {
-        let (mut areas, mut ids) = (Vec::new(), HashMap::new());
+        let mut areas = Vec::new();
+        let mut ids = HashMap::new();
         let mut area_id = |location: &GeoLocation| -> u32 {
             let area = ClientArea::from_location(location);
             *ids.entry(area).or_insert_with(|| {
@@ -151,7 +152,8 @@ fn build_area_map(
     ranges: &[(u64, u64)],
     prefix_len: u8,
 ) -> PrefixMap {
-    let (mut builder, mut pending) = (PrefixMapBuilder::new(prefix_len), (0, 0));
+    let mut builder = PrefixMapBuilder::new(prefix_len);
+    let mut pending = (0, 0);
     let mut put = |start: u64, area_id: u32| {
         let start = start >> (64 - prefix_len) << (64 - prefix_len);
         if pending.0 != start {

@@ -175,7 +175,9 @@ mod tests {
         let v4 = PrefixMap::new([(0, 0), (ipv4_key([32, 0, 0, 0]), 1)], 24);
         let v6 = PrefixMap::new([(0, 0), (0x3000 << 48, 1)], 56);
         let lists = vec![list.clone(), list];
-        let (exact, parts, idle) = (ExactLists::default(), Default::default(), Default::default());
+        let exact = ExactLists::default();
+        let parts = Default::default();
+        let idle = Default::default();
         PolicyMap {
             lists,
             vantages: [].into(),

@@ -55,7 +55,9 @@ fn select_queries_for_routes<'s>(
     failed: &[IpAddr],
     resolver: IpAddr,
 ) -> Vec<MonitoredQuery<'s>> {
-    let (mut queries, mut service_count, mut seen) = (Vec::new(), 0, HashSet::new());
+    let mut queries = Vec::new();
+    let mut service_count = 0;
+    let mut seen = HashSet::new();
     for route in routes {
         let is_wildcard = snapshot.plan.services[route.service.0 as usize].owner.is_wildcard();
         if service_count == SERVICES_MAX || is_wildcard || !seen.insert((route.map, route.kind)) {
@@ -120,7 +122,8 @@ fn find_client_subnets(
         IpFamily::V4 => &policy_map.v4,
         IpFamily::V6 => &policy_map.v6,
     };
-    let (mut found, mut lists) = (Vec::new(), HashSet::new());
+    let mut found = Vec::new();
+    let mut lists = HashSet::new();
     for prefix in map.prefixes().take(PREFIXES_MAX) {
         if lists.contains(&prefix.value) {
             continue;

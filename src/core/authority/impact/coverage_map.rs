@@ -217,8 +217,9 @@ impl CoverageMap {
             area.unwrap_or(&mut unlocated).queries += 1;
             queries += 1;
         }
-        let (mut overall, mut countries, mut cells) =
-            (AreaTotals::default(), BTreeMap::new(), BTreeMap::new());
+        let mut overall = AreaTotals::default();
+        let mut countries = BTreeMap::new();
+        let mut cells = BTreeMap::new();
         countries.insert(None, unlocated);
         for (area, totals) in client_locations.areas().iter().zip(&area_totals) {
             overall.merge_totals(totals);
@@ -307,7 +308,8 @@ fn compute_list_totals(
     route: &ServiceRoute,
     (list, list_index): (&RankedList, u32),
 ) -> AreaTotals {
-    let (mut totals, slot_share) = (AreaTotals::default(), 1.0 / f64::from(SLOTS));
+    let mut totals = AreaTotals::default();
+    let slot_share = 1.0 / f64::from(SLOTS);
     for slot in 0..SLOTS {
         let cluster = match assign_slot(snapshot.service_view(route), (list, list_index), slot).0 {
             ClientAssignment::Healthy(cluster) => Some(cluster),

@@ -91,7 +91,8 @@ impl ClientGroup {
     /// Groups the configured services, so that a simulation evaluates each group once. Excludes dynamic
     /// zones.
     pub(crate) fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
-        let (mut groups, mut indexes) = (Vec::new(), HashMap::new());
+        let mut groups = Vec::new();
+        let mut indexes = HashMap::new();
         for route in plan
             .routes
             .iter()
@@ -224,15 +225,16 @@ pub(super) fn find_displacements_in(
             let clients = ListClients::new(service, (list, list_index), &clusters);
             for (assignment, slots) in clients.displaced_slots(&chooser, from) {
                 let slot = slots.trailing_zeros() as u8;
-                let (reason, idle_cluster) = (
-                    clients.displacement_reason(from, slot, assignment),
-                    clients.find_idle_cluster(slot, assignment),
-                );
-                let (to, outcome) = (assignment.cluster(), assignment.outcome_label());
+                let reason = clients.displacement_reason(from, slot, assignment);
+                let idle_cluster = clients.find_idle_cluster(slot, assignment);
+                let to = assignment.cluster();
+                let outcome = assignment.outcome_label();
                 let (displacement, cost) = displacements
                     .entry((client_group, from, reason, assignment, idle_cluster))
                     .or_insert_with(|| {
-                        let (share, added_ms, lists) = (0.0, None, Vec::new());
+                        let share = 0.0;
+                        let added_ms = None;
+                        let lists = Vec::new();
                         (
                             DisplacedClients {
                                 client_group,

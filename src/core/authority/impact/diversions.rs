@@ -39,7 +39,8 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
         find_displacements_in(space, snapshot, &groups).into_iter().map(move |clients| (space, clients))
     });
     let diversions = displaced.filter_map(|(space, clients)| {
-        let (route, from) = (&groups[clients.client_group].route, clients.from);
+        let route = &groups[clients.client_group].route;
+        let from = clients.from;
         let is_failover = match clients.reason {
             DisplacementReason::Down
             | DisplacementReason::Drill
@@ -55,7 +56,8 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
             | DisplacementReason::Quality => return None,
         };
         let to = clients.to.filter(|to| *to != from)?;
-        let (kind, share) = (route.kind, clients.share);
+        let kind = route.kind;
+        let share = clients.share;
         let diversion = Diversion {
             from,
             to,

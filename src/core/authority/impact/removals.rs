@@ -105,9 +105,10 @@ impl DynamicFilter {
 impl RemovalBaseline {
     pub fn from_plan(plan: &Plan) -> RemovalBaseline {
         let mut baseline = RemovalBaseline::default();
-        let (mut used, mut zones) =
-            (BTreeSet::<ClusterId>::new(), BTreeMap::<u32, BTreeSet<Arc<str>>>::new());
-        let (mut last, routes) = (None, plan.routes.iter().filter(|route| route.is_steering()));
+        let mut used = BTreeSet::<ClusterId>::new();
+        let mut zones = BTreeMap::<u32, BTreeSet<Arc<str>>>::new();
+        let mut last = None;
+        let routes = plan.routes.iter().filter(|route| route.is_steering());
         // The routes of a service are adjacent.
         for route in routes.filter(|route| last.replace(route.service) != Some(route.service)) {
             let service = &plan.services[route.service.0 as usize];
@@ -201,10 +202,8 @@ impl RemovalBaseline {
             if new == Some(old) {
                 continue;
             }
-            let (old, new) = (
-                old.select_served_records(zone),
-                new.map(|filter| filter.select_served_records(zone)).unwrap_or_default(),
-            );
+            let old = old.select_served_records(zone);
+            let new = new.map(|filter| filter.select_served_records(zone)).unwrap_or_default();
             let mut removed = BTreeSet::new();
             for (old, new) in old.names.iter().zip(&new.names) {
                 let names = old.difference(new).map(|name| Arc::<str>::from(name.to_string()));
@@ -239,7 +238,8 @@ impl RemovalBaseline {
 
     /// `self` summarizes the old configuration, and `next` the new one, `plan`.
     pub fn find_removals(&self, next: &RemovalBaseline, plan: &Plan) -> RemovalReport {
-        let (mut services, mut is_destructive) = (Vec::new(), false);
+        let mut services = Vec::new();
+        let mut is_destructive = false;
         for (zone, names) in &self.services {
             let remaining = next.services.get(zone);
             let removed =
@@ -313,7 +313,8 @@ fn is_destructive_share(removed: usize, total: usize) -> bool {
 fn describe_address_removal(cluster: &str, old: [usize; 2], new: [usize; 2]) -> Option<String> {
     let family =
         IpFamily::ALL.into_iter().find(|family| new[*family as usize] * 2 < old[*family as usize])?;
-    let (new, old) = (new[family as usize], old[family as usize]);
+    let new = new[family as usize];
+    let old = old[family as usize];
     Some(format!("cluster {cluster} has {new} of {old} {} addresses left", family.name()))
 }
 

@@ -26,7 +26,8 @@ pub(super) struct RttSample {
 
 /// Returns clients at even distances across the located address space.
 pub(super) fn sample_clients(locations: &LocationTable) -> Vec<SampledClient> {
-    let (size, mut clients) = (|(first, last): &(u64, u64)| u128::from(last - first) + 1, Vec::new());
+    let size = |(first, last): &(u64, u64)| u128::from(last - first) + 1;
+    let mut clients = Vec::new();
     for family in IpFamily::ALL {
         let ranges = located_ranges(family, locations);
         let step = ranges.iter().map(size).sum::<u128>().div_ceil(CLIENTS_PER_FAMILY);
@@ -51,8 +52,8 @@ impl RttSample {
     ) -> RttSample {
         let map = &plan.maps[usize::from(route.map)];
         let policy = &plan.policies[usize::from(plan.services[route.service.0 as usize].policy.0)];
-        let (mut costs, mut indexes) =
-            (PathCosts::new(policy, &map.candidates, &plan.inventory), HashMap::new());
+        let mut costs = PathCosts::new(policy, &map.candidates, &plan.inventory);
+        let mut indexes = HashMap::new();
         let mut sample =
             RttSample { candidates: map.candidates.clone(), rtts_ms: Vec::new(), lists: HashMap::new() };
         for &(family, key) in clients {

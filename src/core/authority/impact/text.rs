@@ -112,10 +112,8 @@ impl ImpactReport {
             for movement in &affected.moves {
                 let [from, to] =
                     [&movement.from, &movement.to].map(|key| key.as_deref().unwrap_or(NO_CLUSTER));
-                let (share, added) = (
-                    format_percent(movement.part.share),
-                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms")),
-                );
+                let share = format_percent(movement.part.share);
+                let added = movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms"));
                 let outcome = if movement.outcome == "answered" {
                     String::new()
                 } else {
@@ -189,7 +187,8 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
         let _ = writeln!(out, "              {}", format_failover_move(movement));
     }
     if affected.unanswered.share > 0.0 {
-        let (share, all_down) = (format_share(&affected.unanswered), &affected.all_down);
+        let share = format_share(&affected.unanswered);
+        let all_down = &affected.all_down;
         let _ = match others.iter().all(|movement| movement.outcome == NoClusterReason::FamilyDown.name()) {
             true => {
                 writeln!(out, "  UNANSWERED  {share} (NODATA; only the other address family is available)")
@@ -274,14 +273,16 @@ fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
         }
         None => String::new(),
     };
-    let (share, cluster) = (format_percent(degraded.lost), &degraded.cluster);
+    let share = format_percent(degraded.lost);
+    let cluster = &degraded.cluster;
     format!("{share} of the answers for cluster {cluster} included a failed node{busiest}")
 }
 
 /// Formats text such as `2.1% (IPv4 2.0%, IPv6 2.2%; 3.0% of queries)`.
 pub(super) fn format_share(share: &ShareBreakdown) -> String {
     let queries = share.queries.map(|queries| format!("; {} of queries", format_percent(queries)));
-    let (ipv4, ipv6) = (format_percent(share.ipv4), format_percent(share.ipv6));
+    let ipv4 = format_percent(share.ipv4);
+    let ipv6 = format_percent(share.ipv6);
     format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{})", format_percent(share.share), queries.unwrap_or_default())
 }
 

@@ -274,8 +274,8 @@ impl AddressAssignment {
         family: IpFamily,
         previous_orders: &AssignmentCache,
     ) -> AddressAssignment {
-        let (node_assignment, overrides) =
-            (NodeAssignment::new_cached(cluster, family, previous_orders), OverrideMasks::default());
+        let node_assignment = NodeAssignment::new_cached(cluster, family, previous_orders);
+        let overrides = OverrideMasks::default();
         let mut assignment = AddressAssignment { node_assignment, addresses: Vec::new(), overrides };
         for (node, address) in cluster.members(family).take(FAMILY_ADDRESSES_MAX) {
             // An external target has one member, which is up or down, but no address.
@@ -399,12 +399,15 @@ impl UnmappedPlan {
             routes: Vec::new(),
             computed_answers: Vec::new(),
         };
-        let (mut records, mut served, mut apexes) = (Vec::new(), Vec::new(), HashMap::new());
+        let mut records = Vec::new();
+        let mut served = Vec::new();
+        let mut apexes = HashMap::new();
         for zone in zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
             let serial = soa.and_then(|soa| read_soa_serial(&soa.rdata)).unwrap_or(0);
             let zone_index = served.len() as u32;
-            let (first_route, first_service) = (layout.routes.len(), layout.services.len());
+            let first_route = layout.routes.len();
+            let first_service = layout.services.len();
             let names = zone
                 .services
                 .into_iter()

@@ -83,7 +83,8 @@ pub fn build_maps(
     let fingerprints: Vec<Option<u128>> = specs.iter().map(fingerprint).collect();
     let mut positions: HashMap<u128, usize> = HashMap::new();
     let distinct = specs.iter().zip(&fingerprints).filter_map(|(spec, fingerprint)| {
-        let (fingerprint, count) = ((*fingerprint)?, positions.len());
+        let fingerprint = (*fingerprint)?;
+        let count = positions.len();
         let is_new = *positions.entry(fingerprint).or_insert(count) == count;
         is_new.then(|| get_or_compile(fingerprint, spec.map_input(input)))
     });

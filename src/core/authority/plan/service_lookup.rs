@@ -110,7 +110,8 @@ impl Plan {
 
     /// Explains why `name` is not steered in `family`, given its precompiled response `template`.
     fn describe_unsteered(&self, name: &Name, family: IpFamily, template: TemplateId) -> String {
-        let (header, rtype) = (self.zones.template(template).header(), family.rtype());
+        let header = self.zones.template(template).header();
+        let rtype = family.rtype();
         if header.rcode() == rcode::NXDOMAIN {
             return match self.suggest_service_name(name) {
                 Some(suggestion) => format!("`{name}` does not exist; did you mean `{suggestion}`?"),

@@ -163,12 +163,15 @@ impl ServiceCompiler<'_> {
         route: RouteId,
         bindings: Vec<(Name, u16, BindingAnswer)>,
     ) -> Vec<SteeredName> {
-        let (owner, ttl_secs, inventory) = (&service.owner, service.ttl_secs, self.route_builder.inventory);
+        let owner = &service.owner;
+        let ttl_secs = service.ttl_secs;
+        let inventory = self.route_builder.inventory;
         let mut clusters = self.route_builder.policies[usize::from(service.policy.0)].clusters.clone();
         clusters.extend(service.all_down.fallback_cluster());
         clusters.sort_unstable();
         clusters.dedup();
-        let (mut targets, mut names) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut names = Vec::new();
         for id in clusters {
             let cluster = inventory.cluster(id);
             if let Some(target) = &cluster.target {

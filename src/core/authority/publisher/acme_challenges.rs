@@ -13,7 +13,8 @@ impl Publisher {
     pub(super) fn apply_acme_changes(&mut self, steps: &[(Name, acme_challenge::TokenChange)], now: Instant) {
         for (owner, step) in steps {
             let Some(challenge) = self.plan.find_challenge(owner) else { continue };
-            let (mut step, until) = (step.clone(), now + challenge.token_lifetime);
+            let mut step = step.clone();
+            let until = now + challenge.token_lifetime;
             // Cap the expiry at that of a new record, because the clock may have been set back.
             if let acme_challenge::TokenChange::Restore(record) = &mut step {
                 record.expires_at = record.expires_at.min(until);

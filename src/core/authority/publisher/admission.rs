@@ -60,7 +60,8 @@ pub(super) fn admit_clients(
     health: &mut PoolHealth,
     compute_state: impl Fn(&PoolHealth) -> PoolState,
 ) -> Option<(AdmissionKey, PoolAdmission)> {
-    let (checks, cluster) = (&input.plan.checks, input.plan.inventory.cluster(pool.cluster));
+    let checks = &input.plan.checks;
+    let cluster = input.plan.inventory.cluster(pool.cluster);
     if !cluster.has_admission_control {
         return None;
     }
@@ -85,8 +86,10 @@ pub(super) fn admit_clients(
 }
 
 fn classify_condition(health: &PoolHealth, state: &PoolState) -> PoolCondition {
-    let (results, eligible) = (&health.check_results, health.overrides.eligible_members());
-    let (working, required) = (health.count_nodes(state.working), usize::from(health.min_nodes).max(1));
+    let results = &health.check_results;
+    let eligible = health.overrides.eligible_members();
+    let working = health.count_nodes(state.working);
+    let required = usize::from(health.min_nodes).max(1);
     let excused =
         results.up | results.held_down | results.unknown | results.drilled | results.regionally_down;
     let down = health.count_nodes(eligible & !excused);
@@ -111,7 +114,8 @@ impl Publisher {
     pub(super) fn store_admissions(&mut self, id: ClusterId, admissions: ClusterAdmissions) {
         let lowest_limit =
             |pools: &ClusterAdmissions| pools.values().map(|pool| pool.bounds().max).min().unwrap_or(SLOTS);
-        let (cluster, slots) = (&self.plan.inventory.cluster(id).key, lowest_limit(&admissions));
+        let cluster = &self.plan.inventory.cluster(id).key;
+        let slots = lowest_limit(&admissions);
         let previous = match admissions.is_empty() {
             true => self.admissions.remove(cluster),
             false => self.admissions.insert(Arc::clone(cluster), admissions),
@@ -129,11 +133,12 @@ impl Publisher {
     /// Nodes may notice such a gap a segment apart. Overloaded nodes time out or return server errors, so those with
     /// another response get more time.
     pub(super) fn revert_limits_after_shared_failure(&mut self, group: usize, now: Instant) {
-        let (plan, group) = (&self.plan, &self.plan.groups[group]);
+        let plan = &self.plan;
+        let group = &self.plan.groups[group];
         let kind = &plan.pool_kinds[usize::from(group.kind)];
         let pools = group.candidates.iter().filter_map(|id| {
-            let (cluster, pool) =
-                (plan.inventory.cluster(*id), &self.pools[usize::from(id.0)].pools[usize::from(group.kind)]);
+            let cluster = plan.inventory.cluster(*id);
+            let pool = &self.pools[usize::from(id.0)].pools[usize::from(group.kind)];
             let key = AdmissionKey::new(plan, kind.effective_check(cluster)?, kind);
             let admission = *self.admissions.get(&cluster.key)?.get(&key)?;
             (pool.pool.status == PoolStatus::Down).then_some((

@@ -62,8 +62,10 @@ impl Publisher {
     /// first would get all clients. Returns `None` if the group recovered for another reason: a reload, an
     /// override, or the end of this server's network isolation.
     fn recovery_deadline(&self, group: &ServiceGroup) -> Option<Instant> {
-        let (plan, kind) = (&self.plan, &self.plan.pool_kinds[usize::from(group.kind)]);
-        let (mut first, mut longest) = (None, Duration::ZERO);
+        let plan = &self.plan;
+        let kind = &self.plan.pool_kinds[usize::from(group.kind)];
+        let mut first = None;
+        let mut longest = Duration::ZERO;
         for id in &group.candidates {
             let Some(check) = kind.effective_check(plan.inventory.cluster(*id)) else { continue };
             for member in self.health.pool_verdicts(&plan.checks, *id, check, kind.family) {

@@ -158,8 +158,8 @@ impl Publisher {
             self.plan.apexes.get(zone).and_then(|zone| self.plan.dynamic_config(*zone));
         let pool = |(key, family): (Arc<str>, IpFamily)| {
             let service = dynamic?.services.get(nodes.service)?;
-            let (id, route) =
-                (service.cluster_for_writer(&key)?, self.plan.route(service.routes[family as usize]?));
+            let id = service.cluster_for_writer(&key)?;
+            let route = self.plan.route(service.routes[family as usize]?);
             let pool = self.pools[usize::from(id.0)].pools.get(usize::from(route.kind))?;
             Some((self.plan.inventory.cluster(id), family, pool.health.as_deref()?))
         };

@@ -15,7 +15,8 @@ use crate::topology::cluster::{Cluster, ClusterId, FailbackMode};
 pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKind) -> Option<PoolName> {
     let is_manual = [cluster.failback, kind.failback].contains(&FailbackMode::Manual);
     let check = kind.effective_check(cluster).filter(|_| is_manual)?;
-    let (cluster, check) = (cluster.key.clone(), plan.checks[usize::from(check.0)].key.clone());
+    let cluster = cluster.key.clone();
+    let check = plan.checks[usize::from(check.0)].key.clone();
     Some(PoolName { cluster, check, family: kind.family })
 }
 
@@ -97,7 +98,8 @@ impl Publisher {
 
     /// Discards the state of pools that no longer have manual failback.
     pub(super) fn prune_failbacks(&mut self) {
-        let (plan, mut pools) = (&self.plan, BTreeSet::new());
+        let plan = &self.plan;
+        let mut pools = BTreeSet::new();
         for cluster in &plan.inventory.clusters {
             pools.extend(plan.pool_kinds.iter().filter_map(|kind| manual_failback_pool(plan, cluster, kind)));
         }

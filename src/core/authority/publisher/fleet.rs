@@ -155,7 +155,8 @@ impl Publisher {
     /// Also updates the health records. Returns when to count again, or `None` if no timer is pending.
     pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
         let index = usize::from(cluster.0);
-        let (targets, quorum) = (self.target_ranges[index].clone(), Arc::clone(&self.fleet.quorum));
+        let targets = self.target_ranges[index].clone();
+        let quorum = Arc::clone(&self.fleet.quorum);
         let mut ballots: Vec<(u8, Cow<'_, [TargetVote]>)> = Vec::new();
         let key = &self.plan.inventory.cluster(cluster).key;
         let details: Vec<_> = quorum.peers.iter().filter_map(|peer| peer.cluster_details.get(key)).collect();
@@ -171,7 +172,8 @@ impl Publisher {
                 ballots.extend(votes.map(|votes| (*region, votes)));
             }
         }
-        let (mut next, mut unprobeable) = (None, Vec::new());
+        let mut next = None;
+        let mut unprobeable = Vec::new();
         for (id, position) in targets.map(TargetId).zip(0_usize..) {
             self.health.expire_startup_grace(id, now);
             let own = self.health.local_vote(id);
@@ -259,8 +261,11 @@ impl Publisher {
         for region_index in regions {
             self.fleet.regional_pools.remove(&(region_index, cluster));
             if dissenting >> region_index & 1 == 1 {
-                let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
-                let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
+                let plan = &self.plan;
+                let health = &self.health;
+                let overrides = &self.overrides;
+                let failbacks = &self.failbacks;
+                let shares = &self.fleet.probe_shares;
                 let spare_capacity = SpareCapacity {
                     plan: &self.plan,
                     pools: &self.pools,

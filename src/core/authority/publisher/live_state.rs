@@ -217,7 +217,8 @@ impl LiveOverride {
 impl LiveFailback {
     /// Returns `None` if the address family is invalid.
     fn to_stored(&self) -> Option<StoredFailback> {
-        let (cluster, check) = (Arc::clone(&self.cluster), Arc::clone(&self.check));
+        let cluster = Arc::clone(&self.cluster);
+        let check = Arc::clone(&self.check);
         Some(StoredFailback {
             pool: PoolName { cluster, check, family: IpFamily::from_label(&self.family)? },
             round: 0,

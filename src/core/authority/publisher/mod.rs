@@ -317,15 +317,19 @@ impl Publisher {
         // others lack capacity.
         mostly_failing_clusters(&self.pools).into_iter().for_each(|cluster| self.rebuild_pools(cluster, now));
         self.update_all_down(now);
-        let (warming, all_down) = (self.warmup_deadline.is_some(), self.all_down.clone());
+        let warming = self.warmup_deadline.is_some();
+        let all_down = self.all_down.clone();
         let changes = std::mem::take(&mut self.changes);
-        let (plan, pools, zone_versions) =
-            (self.plan.clone(), self.pools.clone(), self.zone_versions.clone());
-        let (overrides, expired) = (&self.overrides, self.overrides.recently_expired().cloned().collect());
+        let plan = self.plan.clone();
+        let pools = self.pools.clone();
+        let zone_versions = self.zone_versions.clone();
+        let overrides = &self.overrides;
+        let expired = self.overrides.recently_expired().cloned().collect();
         let scheduled = overrides.scheduled_overrides().cloned().collect();
-        let (overrides, isolated_since) =
-            (overrides.active_overrides().cloned().collect(), self.isolated_since);
-        let (reranking, acme_challenges) = (Arc::clone(&self.reranking), Arc::clone(&self.acme_challenges));
+        let overrides = overrides.active_overrides().cloned().collect();
+        let isolated_since = self.isolated_since;
+        let reranking = Arc::clone(&self.reranking);
+        let acme_challenges = Arc::clone(&self.acme_challenges);
         let commit = self.commit.clone();
         let snapshot = Snapshot {
             plan,
@@ -360,8 +364,11 @@ impl Publisher {
         let next_recount = if self.has_imported_health { None } else { self.count_votes(cluster, now) };
         let targets = self.target_ranges[usize::from(cluster.0)].clone().map(TargetId);
         targets.clone().for_each(|target| self.health.release_if_due(target, now));
-        let (plan, health, overrides) = (&self.plan, &self.health, &self.overrides);
-        let (failbacks, shares) = (&self.failbacks, &self.fleet.probe_shares);
+        let plan = &self.plan;
+        let health = &self.health;
+        let overrides = &self.overrides;
+        let failbacks = &self.failbacks;
+        let shares = &self.fleet.probe_shares;
         let spare_capacity = SpareCapacity {
             plan: &self.plan,
             pools: &self.pools,
@@ -409,7 +416,8 @@ impl Publisher {
 
     /// Covers both the active plan and a pending reload.
     pub fn build_probe_list(&self) -> ProbeList {
-        let (mut targets, mut distrust) = (Vec::new(), &self.plan.isolation);
+        let mut targets = Vec::new();
+        let mut distrust = &self.plan.isolation;
         if let Some(PendingReload { plan, health, probe_shares: shares, .. }) = &self.pending_reload {
             let pending = health.probe_list_entries(|target| self.is_withdrawn(plan, target));
             targets.extend(pending.filter(|entry| shares.should_probe(&entry.spec.key)));

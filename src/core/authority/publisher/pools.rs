@@ -66,7 +66,8 @@ pub(super) fn build_cluster_pools(
         cluster.nodes.iter().map(|node| overrides.effective_override(cluster, node)).collect();
     let (forecasts, mut next) = forecast_within_ttl(plan, overrides, cluster, now);
     let members = IpFamily::ALL.map(|family| PoolMembers::new(cluster, family, &effective, &forecasts));
-    let (mut strengths, mut admissions) = (Vec::new(), ClusterAdmissions::new());
+    let mut strengths = Vec::new();
+    let mut admissions = ClusterAdmissions::new();
     let pools = plan.pool_kinds.iter().enumerate().map(|(kind_index, kind)| {
         let members = &members[kind.family as usize];
         let never_up = kind
@@ -82,7 +83,8 @@ pub(super) fn build_cluster_pools(
     });
     let pools: Vec<PoolSnapshot> = pools.collect();
     let states = targets.map(|id| {
-        let (target, member) = (health_table.target(id), health_table.target_verdict(id));
+        let target = health_table.target(id);
+        let member = health_table.target_verdict(id);
         // A node in hold-down that is in rotation because its cluster needs it is not shown as down.
         let is_needed = member.verdict == Verdict::Down
             && member.without_hold_down != Verdict::Down
@@ -330,7 +332,8 @@ fn classify_failures(
 /// Classifies whether the pool has at least `min_nodes` working nodes, for manual failback. `working` is the
 /// mask of addresses that count as up.
 fn classify_pool_strength(health: &PoolHealth, working: u128) -> PoolSufficiency {
-    let (eligible, checked) = (health.overrides.eligible_members(), &health.check_results);
+    let eligible = health.overrides.eligible_members();
+    let checked = &health.check_results;
     let is_enough = |set: u128| health.count_nodes(set) >= usize::from(health.min_nodes).max(1);
     match working | checked.drilled & eligible {
         usable if is_enough(usable) => PoolSufficiency::Enough,
@@ -388,7 +391,8 @@ fn compute_slow_starts(
     released_at: Option<Instant>,
     now: Instant,
 ) -> (Vec<(u128, u8)>, Option<Instant>) {
-    let (mut in_progress, mut next_step) = (Vec::new(), None);
+    let mut in_progress = Vec::new();
+    let mut next_step = None;
     for (member, bit) in zip_member_bits(verdicts).filter(|(_, bit)| !duration.is_zero() && up & bit != 0) {
         let Some(since) = member.recovered_at.max(released_at) else { continue };
         let slow_start = SlowStart { started_at: since, duration };

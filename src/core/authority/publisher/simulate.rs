@@ -109,7 +109,8 @@ impl Publisher {
     /// its clients have returned.
     pub fn simulate_override_change(&self, change: &OverrideChange, now: Instant) -> Snapshot {
         let inventory = &self.plan.inventory;
-        let (mut overrides, mut failbacks) = (self.overrides.clone(), self.failbacks.clone());
+        let mut overrides = self.overrides.clone();
+        let mut failbacks = self.failbacks.clone();
         let change = &change.clone().bind_to_machine(inventory);
         overrides.apply_change(change.clone(), &mut Vec::new());
         if let OverrideChange::Clear(target, ClearScope::All) = change {
@@ -138,7 +139,8 @@ impl Publisher {
         touched: BTreeSet<ClusterId>,
         now: Instant,
     ) -> Snapshot {
-        let (plan, mut pools) = (&self.plan, self.pools.clone());
+        let plan = &self.plan;
+        let mut pools = self.pools.clone();
         let rebuild = |pools: &[Arc<ClusterPools>], cluster: ClusterId, region: Option<u8>| {
             let spare_capacity =
                 SpareCapacity { plan, pools, reranking: &self.reranking, answers: &self.service_answers };

@@ -121,7 +121,8 @@ fn compute_node_availability(
     // For each node, the demand that it serves, that it has been up for, and that it has addresses for.
     let mut sums = vec![[0.0_f64; 3]; cluster.nodes.len()];
     for &(kind, demand) in kinds {
-        let (family, pool) = (plan.pool_kinds[kind].family, pools.pools.get(kind));
+        let family = plan.pool_kinds[kind].family;
+        let pool = pools.pools.get(kind);
         let has_been_up = pool.filter(|pool| pool.never_up != 0).map(|pool| {
             PoolSnapshot::slots_per_node(cluster, family, |member| u8::from(pool.never_up >> member & 1 == 0))
         });
@@ -188,7 +189,9 @@ pub(super) fn aggregate_load_reports(
         }
     }
     let aggregate = |(index, cluster): (usize, &Cluster)| {
-        let (mut used, mut capacity, mut oldest) = (0.0, 0.0, Duration::ZERO);
+        let mut used = 0.0;
+        let mut capacity = 0.0;
+        let mut oldest = Duration::ZERO;
         for (position, node) in cluster.nodes.iter().enumerate() {
             let Some(load) = newest.get(&(&*cluster.key, &*node.key)) else { continue };
             let availability = availability(index, position);

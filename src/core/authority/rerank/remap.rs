@@ -147,10 +147,8 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         true => Vec::new(),
         false => remap.remap_penalties(penalties),
     };
-    let (penalties, regional) = (
-        remap_penalties(&reranking.penalties),
-        reranking.vantage_penalties.iter().map(remap_penalties).collect(),
-    );
+    let penalties = remap_penalties(&reranking.penalties);
+    let regional = reranking.vantage_penalties.iter().map(remap_penalties).collect();
     let remapped = RankAdjustments { penalties, vantage_penalties: regional, ..RankAdjustments::default() };
     let group = |(index, group): (usize, &ServiceGroup)| {
         let policy_map = &new.maps[usize::from(group.map)].policy_map;

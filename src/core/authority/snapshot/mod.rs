@@ -281,8 +281,8 @@ impl Snapshot {
             let kinds = plan.pool_kinds.iter().zip(sets_by_kind).enumerate();
             let pools = kinds.map(|(kind_index, (kind, sets))| {
                 let assignment = &assignments[kind.family as usize];
-                let (mut overrides, starting) =
-                    (assignment.overrides, find_starting(cluster_index, kind_index));
+                let mut overrides = assignment.overrides;
+                let starting = find_starting(cluster_index, kind_index);
                 overrides.exclude_unless_forced_up(starting);
                 let health = PoolHealth::all_up(cluster, kind.family, overrides);
                 let state = health.state_for_all_members();
@@ -301,8 +301,10 @@ impl Snapshot {
             });
             Arc::new(ClusterPools { pools: pools.collect(), targets: Vec::new(), overrides: Vec::new() })
         });
-        let (pools, all_down) = (pools.collect(), vec![false; plan.groups.len()]);
-        let (zone_versions, signing) = (plan.zone_versions.clone(), Arc::clone(&plan.signing));
+        let pools = pools.collect();
+        let all_down = vec![false; plan.groups.len()];
+        let zone_versions = plan.zone_versions.clone();
+        let signing = Arc::clone(&plan.signing);
         Snapshot { plan, pools, all_down, zone_versions, signing, ..Snapshot::default() }
     }
 

@@ -246,7 +246,8 @@ impl<'s> ZoneHealthView<'s> {
     pub(super) fn new(snapshots: &'s [&'s Snapshot], zone: u32) -> Option<ZoneHealthView<'s>> {
         let first = snapshots.first()?;
         let served = first.plan.served_zones.get(zone as usize)?;
-        let (config, index) = (served.dynamic.as_ref()?, first.dynamic_zone(zone)?.index());
+        let config = served.dynamic.as_ref()?;
+        let index = first.dynamic_zone(zone)?.index();
         Some(ZoneHealthView { origin: &served.origin, snapshots, config, index })
     }
 
@@ -272,7 +273,9 @@ impl<'s> ZoneHealthView<'s> {
     }
 
     fn classify_set(&self, nodes: &NodeSet) -> NameClassKey {
-        let (footprint, mut states, mut lost_pools) = (nodes.footprint(), Vec::new(), Vec::new());
+        let footprint = nodes.footprint();
+        let mut states = Vec::new();
+        let mut lost_pools = Vec::new();
         let service = &self.config.services[nodes.service];
         for (writer, family) in &footprint.pools {
             let (Some(id), Some(route)) =

@@ -135,7 +135,8 @@ impl NameGroupingState {
         let zone_indexes = 0..plan.served_zones.len() as u32;
         let views: Vec<_> = zone_indexes.filter_map(|zone| ZoneHealthView::new(snapshots, zone)).collect();
         let mut previous = std::mem::take(&mut self.zones);
-        let (mut examined_count, mut has_changed) = (0, self.plan.as_ptr() != Arc::as_ptr(plan));
+        let mut examined_count = 0;
+        let mut has_changed = self.plan.as_ptr() != Arc::as_ptr(plan);
         for view in &views {
             let reusable = previous.remove(view.origin).and_then(|last| last.prepare_update(view));
             has_changed |= reusable.is_none();

@@ -22,7 +22,8 @@ impl Snapshot {
         mapping: &ClientMapping<'_>,
         choice: ClusterChoice,
     ) -> ([ClusterChoice; SPREAD_CLUSTERS_MAX], usize) {
-        let (mut chosen, mut count) = ([choice; SPREAD_CLUSTERS_MAX], 1);
+        let mut chosen = [choice; SPREAD_CLUSTERS_MAX];
+        let mut count = 1;
         let spread_answers = self.plan.services[route.service.0 as usize].spread_answers;
         let max_clusters = usize::from(spread_answers).min(SPREAD_CLUSTERS_MAX);
         // When all nodes are down, one cluster is as good as several.

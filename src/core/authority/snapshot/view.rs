@@ -88,7 +88,8 @@ impl Snapshot {
         if let Some(view) = entry.and_then(|entry| self.dynamic_service_view(zone_index, entry, qtype)) {
             return Ok(view);
         }
-        let (route, type_name) = (route?, family.rtype());
+        let route = route?;
+        let type_name = family.rtype();
         Err(match entry {
             _ if name.is_wildcard() && *name == self.plan.services[route.service.0 as usize].owner => {
                 return Ok(self.service_view(route));
@@ -115,7 +116,8 @@ impl<'s> ServiceView<'s> {
     /// Counts unhealthy nodes too. A cluster with dynamic nodes is in the ranked lists even while it has
     /// none.
     pub(crate) fn has_nodes(&self, id: ClusterId) -> bool {
-        let (cluster, family) = (self.snapshot.plan.inventory.cluster(id), self.route.family);
+        let cluster = self.snapshot.plan.inventory.cluster(id);
+        let family = self.route.family;
         match self.nodes {
             Some(nodes) => nodes.pool_endpoints(cluster, family).next().is_some(),
             None => cluster.writer.is_none() || cluster.has_family(family),
@@ -231,7 +233,8 @@ impl<'s> ServiceView<'s> {
         choice: &ClusterChoice,
         node_slot: u16,
     ) -> Option<(u128, u128, &'p PoolHealth)> {
-        let (plan, cluster_index) = (&self.snapshot.plan, usize::from(choice.cluster.0));
+        let plan = &self.snapshot.plan;
+        let cluster_index = usize::from(choice.cluster.0);
         let pool = &pools[cluster_index].pools[usize::from(self.route.kind)];
         let health = pool.health.as_deref()?;
         let selected = self.member_mask(choice.cluster);

@@ -21,7 +21,8 @@ pub fn changes_to_writes(
     author: &Arc<ChangeAuthor>,
     now: Instant,
 ) -> Vec<RrsetWrite> {
-    let (before, mut after) = (&*snapshot.acme_challenges, (*snapshot.acme_challenges).clone());
+    let before = &*snapshot.acme_challenges;
+    let mut after = (*snapshot.acme_challenges).clone();
     let mut affected: BTreeSet<(&Name, &[u8])> = BTreeSet::new();
     for (owner, change) in changes {
         let Some(challenge) = snapshot.plan.find_challenge(owner) else { continue };

@@ -150,7 +150,8 @@ impl WriterZoneView<'_> {
         let mut expected = BTreeMap::new();
         for entry in prerequisites {
             let UpdateRecord { owner, rtype, class, ttl_secs, rdata } = entry;
-            let (rrsets, is_name_check) = (self.rrsets_mut(owner), *rtype == rtype::ANY);
+            let rrsets = self.rrsets_mut(owner);
+            let is_name_check = *rtype == rtype::ANY;
             let exists = if is_name_check { !rrsets.is_empty() } else { rrsets.contains_key(rtype) };
             let error_code = match *class {
                 _ if *ttl_secs != 0 || *class != class::IN && !rdata.is_empty() => rcode::FORMERR,
@@ -198,7 +199,8 @@ impl WriterZoneView<'_> {
     /// Applies one record of the update section (RFC 2136 §3.4.2). Returns the types of the affected RRsets.
     fn apply_change(&mut self, entry: &UpdateRecord) -> Result<Vec<u16>, UpdateRejection> {
         let UpdateRecord { owner, rtype, class, ttl_secs, rdata } = entry;
-        let (rrsets, rtype) = (self.rrsets_mut(owner), *rtype);
+        let rrsets = self.rrsets_mut(owner);
+        let rtype = *rtype;
         let is_same_record = |existing: &[u8]| is_same_rdata(rtype, existing, rdata);
         if rtype != rtype::ANY && !limits::is_writable_type(rtype) {
             let exists = rrsets

@@ -157,7 +157,8 @@ fn find_violation(
     name_entry: &NameEntry,
     config: &DynamicZoneConfig,
 ) -> Option<UpdateResponse> {
-    let (writer, rtype) = (&write.key.writer, write.key.rtype);
+    let writer = &write.key.writer;
+    let rtype = write.key.rtype;
     // The records of a cluster that no longer writes here cause no conflicts.
     let others = || {
         let others = name_entry.writes.iter().filter(|other| other.key.writer != *writer);

@@ -247,7 +247,8 @@ impl DnssecKey {
         let pair = match public.algorithm {
             DnssecAlgorithm::EcdsaP256 => {
                 let uncompressed = [&[4], &*public.bytes].concat();
-                let (algorithm, rng) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+                let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+                let rng = SystemRandom::new();
                 let pair =
                     EcdsaKeyPair::from_private_key_and_public_key(algorithm, &secret, &uncompressed, &rng);
                 SigningKeyPair::Ecdsa(pair.ok()?)
@@ -289,7 +290,8 @@ mod tests {
     /// decoded.
     #[test]
     fn key_tags_and_ds_records_match_rfc_examples() {
-        let (p256, ed25519) = (DnssecAlgorithm::EcdsaP256, DnssecAlgorithm::Ed25519);
+        let p256 = DnssecAlgorithm::EcdsaP256;
+        let ed25519 = DnssecAlgorithm::Ed25519;
         let cases = [
             (
                 p256,
@@ -320,7 +322,8 @@ mod tests {
         for (_, algorithm) in DnssecAlgorithm::ALL {
             let key = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
             assert!(key.sign(b"a").is_ok());
-            let (public, secret) = (key.public_key().clone(), *key.private_key().as_bytes());
+            let public = key.public_key().clone();
+            let secret = *key.private_key().as_bytes();
             assert!(DnssecKey::from_parts(public.clone(), secret).is_some());
             let other = DnssecKey::generate(algorithm, KSK, &[]).unwrap();
             assert!(DnssecKey::from_parts(public, *other.private_key().as_bytes()).is_none());

@@ -97,8 +97,10 @@ pub fn file_stem(origin: &Name, key: &PublicKey) -> String {
 /// Formats the contents of a key's `.key` file.
 pub fn format_public_key_file(origin: &Name, key: &PublicKey) -> String {
     let role = if key.is_ksk() { "key-signing" } else { "zone-signing" };
-    let (tag, encoded) = (key.key_tag(), BASE64_STANDARD.encode(&key.bytes));
-    let (flags, number) = (key.flags, key.algorithm.number());
+    let tag = key.key_tag();
+    let encoded = BASE64_STANDARD.encode(&key.bytes);
+    let flags = key.flags;
+    let number = key.algorithm.number();
     format!(
         "; This is a {role} key, keyid {tag}, for {origin}\n{origin} IN DNSKEY {flags} 3 {number} {encoded}\n"
     )
@@ -166,10 +168,12 @@ pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
 
 /// The error is a sentence without a subject, and never contains key material.
 pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKey, KeyTiming), String> {
-    let (mut secret, mut times) = (None, KeyTiming::default());
+    let mut secret = None;
+    let mut times = KeyTiming::default();
     for line in text.trim_start_matches('\u{feff}').lines() {
         let Some((name, value)) = line.split_once(':') else { continue };
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         if name.eq_ignore_ascii_case("PrivateKey") {
             let bytes =
                 BASE64_STANDARD.decode(value).map_err(|_| "has a private key that is not valid base64")?;
@@ -218,8 +222,8 @@ mod tests {
                 inactive: Some(1_800_000_001),
                 ..KeyTiming::default()
             };
-            let (public, private) =
-                (format_public_key_file(&origin, key.public_key()), format_private_key_file(&key, &times));
+            let public = format_public_key_file(&origin, key.public_key());
+            let private = format_private_key_file(&key, &times);
             let windows = format!("\u{feff}{}", public.replace('\n', "\r\n"));
             for text in [&public, &windows] {
                 assert_eq!(parse_public_key_file(text), Ok((origin.clone(), key.public_key().clone())));

@@ -44,7 +44,8 @@ pub fn parse_private_key(text: &str) -> Result<Option<[u8; PRIVATE_KEY_LEN]>, &'
 
 /// Returns the contents of consecutive DER values.
 fn parse_der_values(bytes: &[u8]) -> Option<Vec<&[u8]>> {
-    let (mut reader, mut values) = (SliceReader::new(bytes).ok()?, Vec::new());
+    let mut reader = SliceReader::new(bytes).ok()?;
+    let mut values = Vec::new();
     while !reader.is_finished() {
         values.push(AnyRef::decode(&mut reader).ok()?.value());
     }

@@ -112,12 +112,14 @@ pub fn start_rollover(
     ttl_secs: u32,
     now: u64,
 ) -> Result<KeyTiming, String> {
-    let (is_ksk, algorithm) = (new_key.public_key().is_ksk(), new_key.public_key().algorithm);
+    let is_ksk = new_key.public_key().is_ksk();
+    let algorithm = new_key.public_key().algorithm;
     let wait_secs = cache_expiry_wait_secs(ttl_secs);
     // The double-DS method requires data signed by a ZSK. While caches still hold data signed by the KSK, it
     // is replaced as if it were the only key.
     let is_split = zone_keys.iter().any(|entry| {
-        let (key, times) = (entry.key.public_key(), &entry.times);
+        let key = entry.key.public_key();
+        let times = &entry.times;
         let signs = times.is_active(now) && times.is_active(now.saturating_sub(wait_secs));
         signs && !key.is_ksk() && key.algorithm == algorithm
     });
@@ -359,7 +361,9 @@ mod tests {
     #[test]
     fn every_mix_of_cached_records_validates_during_rollover() {
         let origin = Name::parse("live.example.com.", None).unwrap();
-        let (split, p256, ed) = (&[KSK, ZSK][..], DnssecAlgorithm::EcdsaP256, DnssecAlgorithm::Ed25519);
+        let split = &[KSK, ZSK][..];
+        let p256 = DnssecAlgorithm::EcdsaP256;
+        let ed = DnssecAlgorithm::Ed25519;
         // The initial keys, the new key, and how many keys remain and are purged at the end.
         let changes = [
             (&[KSK][..], Some((KSK, p256)), 1, 1),
@@ -382,7 +386,8 @@ mod tests {
             };
             let mut zone_keys: Vec<ZoneKey> = flags.iter().map(new_zone_key).collect();
             let mut parent = ParentDs { ttl_secs: 3600, ..ParentDs::default() };
-            let (mut cds_history, mut history) = (Vec::new(), Vec::<CachedRecords>::new());
+            let mut cds_history = Vec::new();
+            let mut history = Vec::<CachedRecords>::new();
             let step = 600;
             for now in (DAY..30 * DAY).step_by(step as usize) {
                 if now == 3 * DAY {

@@ -119,7 +119,8 @@ mod tests {
     #[test]
     fn newest_signature_is_cached_until_it_expires() {
         let cache = SignatureCache::default();
-        let (first, second) = (RrsetFingerprint(1, 0), RrsetFingerprint(2, 0));
+        let first = RrsetFingerprint(1, 0);
+        let second = RrsetFingerprint(2, 0);
         assert_eq!(cache.get(first), None);
         cache.insert(first, signature_expiring_at(100), 0);
         cache.insert(first, signature_expiring_at(200), 0);

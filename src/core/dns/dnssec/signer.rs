@@ -187,7 +187,8 @@ impl ZoneSigner {
                 .filter(|key| has_role(key.public_key()) || !has_key_for_role(key.public_key().algorithm));
             signing.map(|key| SigningKey::new(key)).collect()
         };
-        let (data_signers, dnskey_signers) = (signers_for_role(false), signers_for_role(true));
+        let data_signers = signers_for_role(false);
+        let dnskey_signers = signers_for_role(true);
         let published = keys_where(&|entry| entry.times.is_published(unix_secs));
         let dnskeys = published.into_iter().map(|key| key.public_key().to_rdata()).collect();
         let cds_keys =

@@ -49,10 +49,12 @@ impl EncodedDots {
 
     /// `ranges` must be disjoint, and sorted by replica and sequence.
     fn from_ranges(ranges: impl Iterator<Item = RangeInclusive<Dot>>) -> EncodedDots {
-        let (mut encoded, mut end) = (Vec::<(u32, Vec<(u64, u64)>)>::new(), 0);
+        let mut encoded = Vec::<(u32, Vec<(u64, u64)>)>::new();
+        let mut end = 0;
         for range in ranges {
             let id = range.start().actor().bits();
-            let (first, last) = (range.start().sequence().get(), range.end().sequence().get());
+            let first = range.start().sequence().get();
+            let last = range.end().sequence().get();
             match encoded.last_mut() {
                 Some((current, runs)) if *current == id => runs.push((first - end, last + 1 - first)),
                 _ => encoded.push((id, vec![(first, last + 1 - first)])),
@@ -70,7 +72,8 @@ impl EncodedDots {
     pub fn decode(&self) -> Option<CausalContext> {
         let mut decoded = Vec::new();
         for (id, runs) in &self.0 {
-            let (mut intervals, mut end) = (Vec::new(), 0_u64);
+            let mut intervals = Vec::new();
+            let mut end = 0_u64;
             for &(gap, len) in runs {
                 let first = end.checked_add(NonZeroU64::new(gap)?.get())?;
                 end = first.checked_add(NonZeroU64::new(len)?.get())?;

@@ -126,7 +126,8 @@ impl JournalDraft {
 /// Returns the dots to purge: ACME challenges that ended long before `now_ms`, and entries that only preserve
 /// the TTL of an empty RRset. Under legacy `rules`, also the oldest deletion markers beyond the limit.
 pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
-    let (mut dots, mut deletions) = (Vec::new(), Vec::new());
+    let mut dots = Vec::new();
+    let mut deletions = Vec::new();
     for write in journal.rrsets() {
         let is_challenge = matches!(write.key.writer, RrsetWriter::AcmeChallenge(_));
         let ended_ms = write.lease.as_ref().map_or(write.author.at_ms, |lease| lease.until_ms);

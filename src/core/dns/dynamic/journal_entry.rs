@@ -157,7 +157,8 @@ pub fn encode_legacy(writes: &[Arc<RrsetWrite>], bytes_max: usize) -> impl Itera
 fn encode_legacy_change(change: &[Arc<RrsetWrite>], bytes_max: usize) -> Vec<String> {
     // Legacy releases ignore a line with an RRset over their limits, which a merged RRset can exceed.
     let truncate_to_limits = |write: &Arc<RrsetWrite>| {
-        let (mut set, mut digits) = (EncodedRrset::from_write(write), 0);
+        let mut set = EncodedRrset::from_write(write);
+        let mut digits = 0;
         set.data.truncate(RRSET_RECORDS_MAX);
         set.data.retain(|data| {
             digits += data.len();
@@ -228,7 +229,8 @@ impl EncodedRrset {
             (None, Some(challenge)) => RrsetWriter::AcmeChallenge(decode_hex(&challenge)?),
             (None, None) => RrsetWriter::ZoneKeys,
         };
-        let (zone, owner) = (Name::parse(&self.zone, None).ok()?, Name::parse(&self.name, None).ok()?);
+        let zone = Name::parse(&self.zone, None).ok()?;
+        let owner = Name::parse(&self.name, None).ok()?;
         let key = RrsetKey { zone, owner, rtype: self.rtype, writer };
         let mut rdatas: Vec<_> = self.data.iter().map(|hex| decode_hex(hex)).collect::<Option<_>>()?;
         rdatas.shrink_to_fit();

@@ -137,7 +137,8 @@ impl ReplicatedRrset {
         if rtype == rtype::CNAME {
             entries.reverse();
         }
-        let (mut rdatas, mut bytes) = (Vec::<Box<[u8]>>::new(), 0);
+        let mut rdatas = Vec::<Box<[u8]>>::new();
+        let mut bytes = 0;
         for rdata in entries.iter().flat_map(|(_, entry)| self.live_records(entry)) {
             let is_full = bytes + rdata.len() + RECORD_OVERHEAD > MERGED_BYTES_MAX
                 || rtype == rtype::CNAME && !rdatas.is_empty();
@@ -171,7 +172,8 @@ fn supersedes((new_dot, new): (Dot, &RrsetEntry), (old_dot, old): (Dot, &RrsetEn
     if new_rank != old_rank {
         return new_rank > old_rank;
     }
-    let (new, old) = (&new.write, &old.write);
+    let new = &new.write;
+    let old = &old.write;
     (Reverse(new.rdatas.len()), new.rank(), new_dot) > (Reverse(old.rdatas.len()), old.rank(), old_dot)
         && new.rdatas.iter().all(|rdata| old.rdatas.contains(rdata))
 }

@@ -111,7 +111,8 @@ impl DeltaTransfer {
         digest: u64,
         now_ms: u64,
     ) -> DeltaTransfer {
-        let (mut bytes, mut has_records) = (Vec::new(), false);
+        let mut bytes = Vec::new();
+        let mut has_records = false;
         for delta in deltas {
             encode_delta(delta).for_each(|line| bytes.extend(line.as_bytes()));
             // After an upgrade, servers exchange legacy entries that both already have.
@@ -153,7 +154,8 @@ pub struct ReceivedTransfer(DeltaTransfer);
 impl ReceivedTransfer {
     /// Converts ACME leases to the local clock, which reads `now_ms`. Returns `None` if any line is invalid.
     pub fn decode(&self, now_ms: u64) -> Option<Vec<JournalDelta>> {
-        let (mut decoder, mut deltas) = (DeltaDecoder::default(), Vec::<JournalDelta>::new());
+        let mut decoder = DeltaDecoder::default();
+        let mut deltas = Vec::<JournalDelta>::new();
         for line in self.0.bytes.split_inclusive(|byte| *byte == b'\n') {
             deltas.extend(decoder.decode_line(line).ok()?);
         }

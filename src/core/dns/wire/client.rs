@@ -129,7 +129,8 @@ impl OutgoingQuery {
         mut offset: usize,
         sections: [u16; 3],
     ) -> Option<(Vec<AnswerRecord<'m>>, u16)> {
-        let (mut answers, mut extended_rcode) = (Vec::new(), 0);
+        let mut answers = Vec::new();
+        let mut extended_rcode = 0;
         for (section, count) in sections.into_iter().enumerate() {
             for _ in 0..count {
                 let (owner, rtype, _) = read_name_type_class(message, &mut offset)?;

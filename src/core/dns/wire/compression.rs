@@ -50,7 +50,8 @@ impl NameCompressor {
 
     /// Records that the wire-format `name`, and so each of its suffixes, appears uncompressed at `offset`.
     pub(crate) fn register_name(&mut self, name: &[u8], offset: usize) {
-        let (key, mut label) = (self.push_key(name), 0);
+        let key = self.push_key(name);
+        let mut label = 0;
         while name[label] != 0 {
             self.insert_suffix(key + label, offset + label);
             label += 1 + usize::from(name[label]);
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn name_ends_with_pointer_to_longest_known_suffix() {
-        let (mut compressor, mut body) = (NameCompressor::default(), Vec::new());
+        let mut compressor = NameCompressor::default();
+        let mut body = Vec::new();
         compressor.register_name(b"\x01a\x07Example\0", 12);
         assert_eq!(
             compressor.write_name(b"\x01b\x01A\x07eXample\0", &mut body, 30, POINTER_OFFSET_MAX),
@@ -136,7 +138,8 @@ mod tests {
 
     #[test]
     fn case_sensitive_compressor_distinguishes_case() {
-        let (mut compressor, mut body) = (NameCompressor::new_case_sensitive(), Vec::new());
+        let mut compressor = NameCompressor::new_case_sensitive();
+        let mut body = Vec::new();
         compressor.register_name(b"\x07EXAMPLE\0", 12);
         assert_eq!(compressor.write_name(b"\x01a\x07example\0", &mut body, 30, POINTER_OFFSET_MAX), None);
         assert_eq!(compressor.write_name(b"\x01b\x07example\0", &mut body, 30, POINTER_OFFSET_MAX), Some(13));
@@ -144,7 +147,8 @@ mod tests {
 
     #[test]
     fn names_beyond_max_offset_are_not_pointer_targets() {
-        let (mut compressor, mut body) = (NameCompressor::default(), Vec::new());
+        let mut compressor = NameCompressor::default();
+        let mut body = Vec::new();
         assert_eq!(compressor.write_name(b"\x01a\0", &mut body, 100, 99), None);
         assert_eq!(compressor.write_name(b"\x01a\0", &mut body, 100, 99), None);
         assert_eq!(body, b"\x01a\0\x01a\0");

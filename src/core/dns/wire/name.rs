@@ -142,7 +142,8 @@ impl Name {
 /// `offset`. See [`Name::from_message`].
 pub fn decompress_name(message: &[u8], offset: &mut usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
-    let (mut pos, mut end) = (*offset, None);
+    let mut pos = *offset;
+    let mut end = None;
     loop {
         let byte = *message.get(pos)?;
         match usize::from(byte) {

@@ -144,7 +144,8 @@ impl QueryName {
     /// not set the label count, since a suffix lookup does not need it.
     pub(crate) fn copy_suffix(&self, start: usize, out: &mut QueryName) {
         let len = self.len - start;
-        let (skip, shift) = (start / 8, start % 8 * 8);
+        let skip = start / 8;
+        let shift = start % 8 * 8;
         let mut hash = HASH_SEED ^ len as u64;
         for index in 0..len.div_ceil(8) {
             let low = self.words[skip + index] >> shift;
@@ -163,7 +164,8 @@ impl QueryName {
 fn lowercase_and_hash(words: &mut NameWords, name: &[u8], len: usize) -> u64 {
     let mut hash = HASH_SEED ^ len as u64;
     let (chunks, _) = name.as_chunks();
-    let (full_words, rest) = (len / 8, len % 8);
+    let full_words = len / 8;
+    let rest = len % 8;
     for (word, chunk) in words[..full_words].iter_mut().zip(&chunks[..full_words]) {
         *word = lowercase_word(u64::from_le_bytes(*chunk));
         hash = hash_word(hash, *word);

@@ -57,7 +57,8 @@ pub(crate) fn decompress_rdata(message: &[u8], rtype: u16, span: Range<usize>) -
         return Some(Box::default());
     }
     let (prefix_len, name_count) = embedded_name_layout(rtype, raw);
-    let (mut rdata, mut offset) = (raw.get(..prefix_len)?.to_vec(), span.start + prefix_len);
+    let mut rdata = raw.get(..prefix_len)?.to_vec();
+    let mut offset = span.start + prefix_len;
     for _ in 0..name_count {
         rdata.extend(decompress_name(message, &mut offset)?);
     }

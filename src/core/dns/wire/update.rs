@@ -65,7 +65,8 @@ impl UpdateRecord {
         let fixed = message.get(*offset..)?.first_chunk::<10>()?;
         let &[t0, t1, c0, c1, s0, s1, s2, s3, l0, l1] = fixed;
         let len = usize::from(u16::from_be_bytes([l0, l1]));
-        let (rtype, start) = (u16::from_be_bytes([t0, t1]), *offset + fixed.len());
+        let rtype = u16::from_be_bytes([t0, t1]);
+        let start = *offset + fixed.len();
         *offset = start + len;
         let rdata = decompress_rdata(message, rtype, start..*offset)?;
         Some(UpdateRecord {

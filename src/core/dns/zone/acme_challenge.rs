@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn clearing_own_tokens_keeps_those_of_other_clients() {
-        let (expires_at, owner) = (Instant::now(), Name::root());
+        let expires_at = Instant::now();
+        let owner = Name::root();
         let [first, second] = ["acme. 192.0.2.1", "acme. 192.0.2.2"].map(AcmeClientId::from);
         let mut tokens = ChallengeStore::default();
         for (text, client) in [("a", &first), ("b", &second)] {
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn tokens_coexist_until_removed_or_expired() {
-        let (now, owner) = (Instant::now(), Name::parse("_acme-challenge.play.", None).unwrap());
+        let now = Instant::now();
+        let owner = Name::parse("_acme-challenge.play.", None).unwrap();
         let later = |seconds| now + Duration::from_secs(seconds);
         let mut tokens = ChallengeStore::default();
         for (text, expires_at) in [("a", 10), ("b", 20), ("a", 30)] {
@@ -240,7 +242,8 @@ mod tests {
 
     #[test]
     fn token_count_and_size_are_limited() {
-        let (now, owner) = (Instant::now(), Name::root());
+        let now = Instant::now();
+        let owner = Name::root();
         let mut tokens = ChallengeStore::default();
         for number in 0..TOKENS_PER_NAME_MAX {
             tokens.apply_change(&owner, &add_token(&number.to_string()), now).unwrap();

@@ -52,7 +52,8 @@ impl CompiledZones {
         let tree = NameTree::new(zones)?;
         // Templates are overaligned, so growing their array would copy it. Unused capacity is never touched.
         let count = tree.nodes().map(estimate_template_count).sum::<usize>() + 2 * tree.zones.len() + 1;
-        let (mut templates, mut buffers) = (TemplateStore::with_capacity(count), TemplateBuffers::default());
+        let mut templates = TemplateStore::with_capacity(count);
+        let mut buffers = TemplateBuffers::default();
         let root = &[0];
         let mut any_builder =
             TemplateBuilder::new(&mut templates, &mut buffers, NO_ZONE, root, TemplateScope::Exact);
@@ -310,7 +311,8 @@ impl<'t> ZoneCompiler<'t> {
         node: TreeNode<'t>,
         set: RrSet<'_>,
     ) -> Result<TemplateId, AnswerTooLargeError> {
-        let (tree, additional) = (self.tree, self.additional);
+        let tree = self.tree;
+        let additional = self.additional;
         let mut builder = self.start_template(node);
         add_answer_rrset(&mut builder, tree, node, node.name, set);
         builder.start_additional();
@@ -349,7 +351,8 @@ impl<'t> ZoneCompiler<'t> {
         }
         let id = DnameId(self.zones.dnames.len() as u32);
         let owner: Box<[u8]> = node.name.into();
-        let (target, ttl_secs) = (set.first_rdata().into(), set.ttl_secs);
+        let target = set.first_rdata().into();
+        let ttl_secs = set.ttl_secs;
         self.zones.dnames.push(DnameRecord { zone: node.zone, owner, target, ttl_secs });
         self.dnames.insert(node.id, id);
         id

@@ -18,7 +18,9 @@ struct CanonicalKey {
 impl CanonicalKey {
     /// `name` must be lowercase.
     fn from_wire(name: &[u8]) -> CanonicalKey {
-        let (mut starts, mut count, mut offset) = ([0u8; NAME_LEN_MAX / 2 + 1], 0, 0);
+        let mut starts = [0u8; NAME_LEN_MAX / 2 + 1];
+        let mut count = 0;
+        let mut offset = 0;
         while let Some(&len) = name.get(offset).filter(|len| **len > 0) {
             (starts[count], count, offset) = (offset as u8, count + 1, offset + 1 + usize::from(len));
         }

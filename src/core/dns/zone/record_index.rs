@@ -42,12 +42,13 @@ impl<'r> OwnerIndex<'r> {
     pub fn new(records: &'r [Record]) -> OwnerIndex<'r> {
         // A lookup in a large table is a cache miss, so adjacent records with the same owner share one.
         let runs = records.chunk_by(|a, b| a.owner == b.owner);
-        let (hasher, mut by_name) =
-            (DefaultHashBuilder::default(), HashTable::with_capacity(runs.clone().count()));
+        let hasher = DefaultHashBuilder::default();
+        let mut by_name = HashTable::with_capacity(runs.clone().count());
         let owner_at = |index: &u32| records[*index as usize].owner.as_wire();
         let mut groups = Vec::with_capacity(records.len());
         for run in runs {
-            let (owner, rehash) = (run[0].owner.as_wire(), |first: &u32| hasher.hash_one(owner_at(first)));
+            let owner = run[0].owner.as_wire();
+            let rehash = |first: &u32| hasher.hash_one(owner_at(first));
             let entry = by_name.entry(hasher.hash_one(owner), |first| owner_at(first) == owner, rehash);
             let first = *entry.or_insert(groups.len() as u32).get();
             groups.resize(groups.len() + run.len(), first);
@@ -69,7 +70,8 @@ impl<'r> OwnerIndex<'r> {
 
 impl<'r> RrSetIndex<'r> {
     pub fn new(records: &'r [Record]) -> RrSetIndex<'r> {
-        let (owners, mut next_groups) = (OwnerIndex::new(records), vec![0; records.len()]);
+        let owners = OwnerIndex::new(records);
+        let mut next_groups = vec![0; records.len()];
         let find_or_add_group = |index: usize| {
             let mut group = owners.group_of(index);
             while records[group].rtype != records[index].rtype {
@@ -101,8 +103,8 @@ impl<'r> RrSetIndex<'r> {
 pub fn find_duplicates(records: &[Record], rrsets: &[u32]) -> Vec<(usize, usize)> {
     // Most RRsets have one record, so the first of each is compared directly instead of being hashed.
     let later = (0..records.len() as u32).filter(|index| rrsets[*index as usize] != *index);
-    let (hasher, mut by_key) =
-        (DefaultHashBuilder::default(), HashTable::with_capacity(later.clone().count()));
+    let hasher = DefaultHashBuilder::default();
+    let mut by_key = HashTable::with_capacity(later.clone().count());
     let key_at = |index: &u32| (rrsets[*index as usize], canonical_rdata(&records[*index as usize]));
     let find_original = |index: u32| {
         let key = key_at(&index);

@@ -90,7 +90,8 @@ impl WireRecordList {
     ) -> WireRecordList {
         let unchanged: Vec<WireRecord<'_>> =
             self.records().filter(|row| !owners.contains(row.owner())).collect();
-        let (mut rows, mut rest) = (Vec::with_capacity(unchanged.len() + replacements.len()), &unchanged[..]);
+        let mut rows = Vec::with_capacity(unchanged.len() + replacements.len());
+        let mut rest = &unchanged[..];
         for row in replacements.records() {
             let (before, after) =
                 rest.split_at(rest.partition_point(|existing| cmp_canonical(*existing, row).is_lt()));
@@ -102,7 +103,8 @@ impl WireRecordList {
 
     /// Packs encoded records, which must already be sorted, into one buffer with an offset table.
     fn from_sorted<'r>(rows: impl Iterator<Item = &'r [u8]>) -> WireRecordList {
-        let (mut bytes, mut offsets) = (Vec::new(), vec![0]);
+        let mut bytes = Vec::new();
+        let mut offsets = vec![0];
         for row in rows {
             bytes.extend(row);
             offsets.push(bytes.len() as u32);
@@ -136,8 +138,10 @@ impl WireRecordList {
 
     /// Returns the records that are only in `self` (removed) and those only in `next` (added).
     pub(crate) fn diff(&self, next: &WireRecordList) -> (WireRecordList, WireRecordList) {
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
-        let (mut old, mut new) = (0, 0);
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
+        let mut old = 0;
+        let mut new = 0;
         while old < self.len() || new < next.len() {
             let ordering = match (old < self.len(), new < next.len()) {
                 (true, true) => cmp_canonical(self.record_at(old), next.record_at(new)),

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn secondary_is_tracked_after_many_other_clients() {
-        let (log, start) = (TransferLog::default(), Instant::now());
+        let log = TransferLog::default();
+        let start = Instant::now();
         for number in 0..3000_u32 {
             let now = start + Duration::from_secs(number.into());
             log.record_transfer(IpAddr::V4(number.into()), number, now, false);

@@ -74,7 +74,8 @@ pub(crate) struct ZoneDiff {
 impl ZoneVersion {
     /// Creates a version without a known predecessor, and so without IXFR diffs.
     pub(crate) fn new(soa: Record, serial: u32, records: WireRecordList) -> ZoneVersion {
-        let (soa, records) = (with_serial(soa, serial), Arc::new(records));
+        let soa = with_serial(soa, serial);
+        let records = Arc::new(records);
         ZoneVersion {
             serial,
             soa,
@@ -130,7 +131,8 @@ impl ZoneVersion {
             new_soa: transfer_data::encode_record(&soa).into(),
             added,
         };
-        let (mut diffs, mut tainted_serial) = (self.diffs.clone(), self.tainted_serial);
+        let mut diffs = self.diffs.clone();
+        let mut tainted_serial = self.tainted_serial;
         if !is_newer_serial(serial, self.serial) {
             diffs.clear();
             tainted_serial = tainted_serial
@@ -231,7 +233,8 @@ impl ZoneDiff {
     /// Returns the record at `index` in IXFR order (RFC 1995 §4): the old SOA, removed records, the new SOA,
     /// then added records.
     pub(crate) fn record_at(&self, index: usize) -> Option<WireRecord<'_>> {
-        let (removed_count, added_count) = (self.removed.len(), self.added.len());
+        let removed_count = self.removed.len();
+        let added_count = self.added.len();
         match index {
             0 => Some(WireRecord::from_wire(&self.old_soa)),
             index if index <= removed_count => Some(self.removed.record_at(index - 1)),

@@ -166,7 +166,8 @@ impl LocalMember {
 
     /// Returns the fleet's section of `/status`, with this server listed first.
     pub fn status_json(&self, digests: &RecordDigests, now: Instant) -> Value {
-        let (records, differing) = (format!("{:016x}", digests.local), self.differing_records(digests, now));
+        let records = format!("{:016x}", digests.local);
+        let differing = self.differing_records(digests, now);
         let row = |name: &str, region: &str, summary: &MemberSummary| {
             let mut json = json!(summary);
             (json["server"], json["region"]) = (name.into(), region.into());
@@ -177,7 +178,8 @@ impl LocalMember {
             (true.into(), 0.into(), 0.0.into());
         local_row["records"] = records.clone().into();
         let mut servers = vec![local_row];
-        let (unknown, never_seen) = (self.never_seen_addresses(), FleetMember::default());
+        let unknown = self.never_seen_addresses();
+        let never_seen = FleetMember::default();
         for (name, peer) in self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen))) {
             let newest = Some(&peer.unconfirmed_state().summary).filter(|summary| !summary.files.is_empty());
             let region = peer.raw_value(REGION_KEY).map_or("", |region| region);
@@ -224,7 +226,8 @@ impl LocalMember {
 
     /// Returns the conditions about unreachable members, and about differences that have lasted too long.
     pub fn alert_conditions(&mut self, digests: &RecordDigests, time: CurrentTime) -> Vec<AlertCondition> {
-        let (now, mut conditions) = (time.instant, Vec::new());
+        let now = time.instant;
+        let mut conditions = Vec::new();
         let mut report = |kind, label, age: Duration, summary: String| {
             conditions.push(AlertCondition::new(
                 AlertKey { kind, labels: vec![label] },
@@ -235,7 +238,8 @@ impl LocalMember {
         let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let silence =
             |peer: &FleetMember| now.saturating_duration_since(peer.last_seen.unwrap_or(self.started_at));
-        let (unknown, never_seen) = (self.never_seen_addresses(), FleetMember::default());
+        let unknown = self.never_seen_addresses();
+        let never_seen = FleetMember::default();
         let peers = || self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen)));
         let shortest_silence = peers().map(|(_, peer)| silence(peer)).min();
         if let Some(age) = shortest_silence.filter(|age| *age >= SILENCE_TIMEOUT) {

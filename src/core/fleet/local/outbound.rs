@@ -36,7 +36,8 @@ pub(super) fn has_command(peer: &FleetMember, signed: &SignedCommand) -> bool {
 
 /// Returns the command that sets `runtime` on other members.
 pub(super) fn override_command(runtime: &RuntimeOverride, time: CurrentTime) -> FleetCommand {
-    let (target, verdict) = (runtime.target.to_string(), runtime.kind.keyword().into());
+    let target = runtime.target.to_string();
+    let verdict = runtime.kind.keyword().into();
     let addresses = runtime.addresses.clone();
     let end_ms = |from: Instant, from_ms: u64| {
         runtime

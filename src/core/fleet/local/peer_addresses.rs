@@ -41,7 +41,8 @@ impl LocalMember {
         let is_current = |name: &Arc<str>| {
             *name == self.settings.name || self.peers.get(name).is_some_and(|peer| peer.is_current(now))
         };
-        let (mut reached, mut unreached) = (BTreeSet::new(), Vec::new());
+        let mut reached = BTreeSet::new();
+        let mut unreached = Vec::new();
         for (address, name) in self.identify_addresses() {
             if !name.is_some_and(|name| is_current(&name) && reached.insert(name)) {
                 unreached.push(address);
@@ -77,7 +78,8 @@ impl LocalMember {
         for (address, name) in addresses.iter_mut().filter(|(_, name)| name.is_none()) {
             *name = self.peers.iter().find_map(|(_, peer)| find_reported_member(peer, address));
         }
-        let (count, is_located) = (addresses.len(), has_member(&addresses, &self.settings.name));
+        let count = addresses.len();
+        let is_located = has_member(&addresses, &self.settings.name);
         let mut unidentified = addresses.iter_mut().filter(|(_, name)| name.is_none());
         if self.settings.has_shared_ca
             && !is_located
@@ -145,7 +147,8 @@ mod tests {
     #[test]
     fn peer_that_was_never_reached_raises_an_alert_after_a_minute() {
         let alerts = |found: &[&str], seconds: u64| -> Vec<AlertKind> {
-            let (mut member, elapsed) = (start_member(&[], found), Duration::from_secs(seconds));
+            let mut member = start_member(&[], found);
+            let elapsed = Duration::from_secs(seconds);
             let time = CurrentTime { instant: member.started_at + elapsed, unix_time: elapsed };
             let conditions = member.alert_conditions(&RecordDigests::default(), time);
             conditions.iter().map(|condition| condition.identity.kind).collect()

@@ -100,7 +100,8 @@ impl LocalMember {
         inputs: &SyncInputs<'_>,
         time: CurrentTime,
     ) -> Option<StoredFleetSync> {
-        let (survey, claim) = (self.survey_election(inputs, time.instant), self.next_stamp(time));
+        let survey = self.survey_election(inputs, time.instant);
+        let claim = self.next_stamp(time);
         let voters = survey.peers.iter().filter(|peer| peer.supports_voting);
         let mut updated = StoredFleetSync {
             is_synced: *inputs.stage == FirstSyncStage::Done,
@@ -125,8 +126,8 @@ impl LocalMember {
         if let Some(saved) = saved {
             self.stored_sync = saved;
         }
-        let (election, key_votes) =
-            (survey.election(&self.settings.name), self.stored_sync.key_votes.clone());
+        let election = survey.election(&self.settings.name);
+        let key_votes = self.stored_sync.key_votes.clone();
         let result = |zone: &String| Some((zone.clone(), election.result(zone, &key_votes)?));
         self.key_elections = survey.wanted_zones.iter().filter_map(result).collect();
         let is_synced = !matches!(inputs.stage, FirstSyncStage::AwaitingPeers(_));

@@ -80,8 +80,10 @@ impl LocalMember {
         let is_settled = |peer: &FleetMember| {
             peer.is_settled(now) || self.is_discovering(peer.alive_since().unwrap_or(now))
         };
-        let (own_name, region) = (Arc::clone(&self.settings.name), Arc::clone(&self.settings.region));
-        let (mut peers, mut region_probers) = (Vec::new(), vec![Arc::clone(&own_name)]);
+        let own_name = Arc::clone(&self.settings.name);
+        let region = Arc::clone(&self.settings.region);
+        let mut peers = Vec::new();
+        let mut region_probers = vec![Arc::clone(&own_name)];
         for (name, peer) in self.peers.iter() {
             if !self.is_reachable(name, peer, now) || peer.state().is_isolated {
                 continue;

@@ -74,7 +74,9 @@ mod tests {
     /// Returns the second at which the server whose turn has the index `turn` takes over from a peer whose
     /// attempt runs for `attempt_secs` and then fails.
     fn takeover_second(attempt_secs: u64, turn: u32) -> Option<u64> {
-        let (mut timer, mut attempt_seen, start) = (TakeoverTimer::default(), None, Instant::now());
+        let mut timer = TakeoverTimer::default();
+        let mut attempt_seen = None;
+        let start = Instant::now();
         (0..3600).find(|second| {
             let status = match *second < attempt_secs {
                 true => PeerDeliveryStatus::Sending("ns1".into(), 10),

@@ -155,7 +155,9 @@ mod tests {
         since: Instant,
         until: Option<Instant>,
     ) -> RuntimeOverride {
-        let (target, reason, operator) = (NodeSelector::parse(target).unwrap(), "disk".into(), "ana".into());
+        let target = NodeSelector::parse(target).unwrap();
+        let reason = "disk".into();
+        let operator = "ana".into();
         RuntimeOverride {
             target,
             addresses: Vec::new(),
@@ -182,7 +184,8 @@ mod tests {
     #[test]
     fn overrides_survive_a_restart_and_those_that_expired_meanwhile_are_reported() {
         let start = Instant::now() + Duration::from_secs(100);
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         overrides.apply_change(set_override("sin", OverrideKind::Drain, start, Some(60)), &mut events);
         overrides.apply_change(set_override("sin/sin-1", OverrideKind::Up, start, None), &mut events);
         let now = start + Duration::from_secs(10);
@@ -206,8 +209,8 @@ mod tests {
 
     #[test]
     fn clock_that_is_ahead_at_startup_does_not_expire_overrides_permanently() {
-        let (start, minutes) =
-            (Instant::now() + Duration::from_secs(100), |m: u64| Duration::from_secs(60 * m));
+        let start = Instant::now() + Duration::from_secs(100);
+        let minutes = |m: u64| Duration::from_secs(60 * m);
         // As read at startup.
         let stored_entry = |target: &str, expired_ago| OverrideEntry {
             runtime: Arc::new(make_override(
@@ -222,7 +225,8 @@ mod tests {
         };
         // The first has two hours left, but the clock is three hours ahead. The second really expired an hour
         // ago.
-        let (mut overrides, mut events) = (OverrideStore::default(), Vec::new());
+        let mut overrides = OverrideStore::default();
+        let mut events = Vec::new();
         overrides.restore([stored_entry("sin", minutes(60)), stored_entry("fra", minutes(240))], start);
         overrides.advance_time(start, &mut events);
         assert_eq!(events.iter().map(|event| event.stage).collect::<Vec<_>>(), [OverrideStage::Expired; 2]);

@@ -178,7 +178,8 @@ mod tests {
     #[test]
     fn selects_by_cluster_node_region_or_pattern() {
         let count_matches = |text: &str| {
-            let (sin, selector) = (sin_cluster(), NodeSelector::parse(text).unwrap());
+            let sin = sin_cluster();
+            let selector = NodeSelector::parse(text).unwrap();
             assert_eq!(selector.to_string(), text);
             sin.nodes.iter().filter(|node| selector.matches_node(&sin, node)).count()
         };

@@ -4,7 +4,8 @@ use crate::health::reprobe_budget::MAX_REPROBE_BURST;
 use crate::health::verdict::FailureCause;
 
 fn make_check(interval_ms: u64, timeout_ms: u64, fall: u32) -> Arc<HealthCheck> {
-    let (interval, timeout) = (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms));
+    let interval = Duration::from_millis(interval_ms);
+    let timeout = Duration::from_millis(timeout_ms);
     Arc::new(HealthCheck { interval, timeout, fall, rise: 2, ..HealthCheck::new("edge", CheckKind::Tcp, 80) })
 }
 
@@ -389,7 +390,8 @@ fn phases_are_spread_evenly_over_the_interval() {
 
 #[test]
 fn next_scheduled_start_is_after_now_and_on_the_schedule() {
-    let (origin, interval) = (Instant::now(), Duration::from_millis(1000));
+    let origin = Instant::now();
+    let interval = Duration::from_millis(1000);
     for (now_ms, next_ms) in [(0, 1000), (1, 1000), (999, 1000), (1000, 2000), (12_345, 13_000)] {
         let next = next_scheduled_start(origin, interval, origin + Duration::from_millis(now_ms));
         assert_eq!(next, origin + Duration::from_millis(next_ms));

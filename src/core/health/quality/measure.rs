@@ -118,7 +118,8 @@ impl PathQuality {
     /// difference (method 10 of *Interval Estimation for the Difference between Independent Proportions*,
     /// 1998).
     fn subtract_common(&mut self, common_ms: f32, common_loss: f32, probes: u32) {
-        let (loss, common) = (f64::from(self.loss), f64::from(common_loss));
+        let loss = f64::from(self.loss);
+        let common = f64::from(common_loss);
         let (loss_lower, _) = wilson_interval(loss, self.probes, SIGMAS);
         let common_upper = if common > 0.0 { wilson_interval(common, probes, SIGMAS).1 } else { 0.0 };
         let expected = f64::from(self.usual_loss) + common;
@@ -136,8 +137,10 @@ impl PathQuality {
 /// `probes`. `sigmas` is the confidence level as a z-score. Uses Wilson's score interval (*Probable
 /// Inference, the Law of Succession, and Statistical Inference*, 1927).
 pub(super) fn wilson_interval(proportion: f64, probes: u32, sigmas: f64) -> (f64, f64) {
-    let (n, z2) = (f64::from(probes.max(1)), sigmas * sigmas);
-    let (center, denominator) = (proportion + z2 / (2.0 * n), 1.0 + z2 / n);
+    let n = f64::from(probes.max(1));
+    let z2 = sigmas * sigmas;
+    let center = proportion + z2 / (2.0 * n);
+    let denominator = 1.0 + z2 / n;
     let margin = sigmas * (proportion * (1.0 - proportion) / n + z2 / (4.0 * n * n)).sqrt();
     (((center - margin) / denominator).max(0.0), ((center + margin) / denominator).min(1.0))
 }

@@ -67,7 +67,8 @@ impl QualityFixture {
 
 fn make_spec(target: &str, kind: CheckKind) -> Arc<ProbeSpec> {
     let mut parts = target.split('/');
-    let (cluster, node) = (parts.next().unwrap().into(), parts.next().unwrap().into());
+    let cluster = parts.next().unwrap().into();
+    let node = parts.next().unwrap().into();
     let address = parts.next().unwrap_or("192.0.2.1").parse().unwrap();
     let check = HealthCheck { timeout: Duration::from_secs(1), ..HealthCheck::new("c", kind, 1) };
     let key = TargetKey { cluster, node, address, check: check.key.clone() };

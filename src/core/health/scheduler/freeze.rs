@@ -44,8 +44,8 @@ impl ProbeScheduler {
         if !self.detectors[family as usize].needs_evaluation(failing_canaries, unsent) {
             return; // The common case, which avoids visiting each target.
         }
-        let (recently_failed, masked_failures) =
-            (self.count_recently_failed(family, now), self.count_masked_failures(family, now));
+        let recently_failed = self.count_recently_failed(family, now);
+        let masked_failures = self.count_masked_failures(family, now);
         let detector = &mut self.detectors[family as usize];
         let isolated_before = detector.since;
         match detector.evaluate(

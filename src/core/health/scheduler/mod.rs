@@ -294,7 +294,8 @@ impl ProbeScheduler {
             else {
                 continue;
             };
-            let (tracker, effective) = (scheduled.timer.tracker(), scheduled.effective_verdict());
+            let tracker = scheduled.timer.tracker();
+            let effective = scheduled.effective_verdict();
             if !scheduled.reported.is_up_to_date(tracker, effective) {
                 scheduled.reported = TargetVerdict { tracker: tracker.clone(), effective };
                 self.pending_report.statuses.push((scheduled.spec.clone(), scheduled.reported.clone()));

@@ -80,8 +80,11 @@ const SUCCESS: ProbeResult = ProbeResult::Succeeded(Duration::from_millis(10));
 #[test]
 fn a_reload_does_not_restart_the_probes_of_targets_that_stay() {
     let now = Instant::now();
-    let (mut scheduler, mut actions) = (ProbeScheduler::new(now), Vec::new());
-    let (a, b, c) = (tcp_spec("a", "192.0.2.1"), tcp_spec("b", "192.0.2.2"), tcp_spec("c", "192.0.2.3"));
+    let mut scheduler = ProbeScheduler::new(now);
+    let mut actions = Vec::new();
+    let a = tcp_spec("a", "192.0.2.1");
+    let b = tcp_spec("b", "192.0.2.2");
+    let c = tcp_spec("c", "192.0.2.3");
     scheduler.set_targets(&make_list(&[a, b.clone(), c], now), now, &mut actions);
     let later = now + Duration::from_millis(300);
     scheduler.tick(later, &mut actions);
@@ -90,7 +93,8 @@ fn a_reload_does_not_restart_the_probes_of_targets_that_stay() {
 
     actions.clear();
     // One target is renamed, and one gets a different kind of check.
-    let (renamed, other) = (tcp_spec("edge-1", "192.0.2.1"), make_spec("c", "192.0.2.3", CheckKind::Stun, 1));
+    let renamed = tcp_spec("edge-1", "192.0.2.1");
+    let other = make_spec("c", "192.0.2.3", CheckKind::Stun, 1);
     scheduler.set_targets(&make_list(&[b, renamed.clone(), other], now), later, &mut actions);
     assert!(
         matches!(actions[..], [SchedulerAction::Cancel(_)]),
@@ -109,7 +113,8 @@ fn a_reload_does_not_restart_the_probes_of_targets_that_stay() {
 #[test]
 fn no_wakeup_without_targets() {
     let now = Instant::now();
-    let (mut scheduler, mut actions) = (ProbeScheduler::new(now), Vec::new());
+    let mut scheduler = ProbeScheduler::new(now);
+    let mut actions = Vec::new();
     scheduler.set_targets(&make_list(&[tcp_spec("a", "192.0.2.1")], now), now, &mut actions);
     assert!(scheduler.next_wakeup().is_some());
     scheduler.set_targets(&ProbeList::default(), now, &mut actions);
@@ -206,7 +211,8 @@ fn target_with_a_long_interval_gets_time_to_recover_after_the_canaries() {
 
 #[test]
 fn verdicts_on_targets_that_cannot_be_probed_expire() {
-    let (healthy, suspect) = (tcp_spec("a", "192.0.2.1"), tcp_spec("b", "192.0.2.2"));
+    let healthy = tcp_spec("a", "192.0.2.1");
+    let suspect = tcp_spec("b", "192.0.2.2");
     let unprobed = tcp_spec("c", "192.0.2.3");
     let mut replay = ReplayFixture::new(&[healthy.clone(), suspect.clone()]);
     replay.feed_result(&healthy, SUCCESS, 0);
@@ -294,7 +300,8 @@ fn prober_that_cannot_keep_up_starts_with_suspects_and_skips_no_target() {
     let mut replay = ReplayFixture::new(&specs);
     replay.feed_result(&specs[7], ProbeResult::SucceededUntimed, 1);
     replay.feed_result(&specs[7], connect_failure(), 2);
-    let (now, mut actions) = (replay.instant_at(5), Vec::new());
+    let now = replay.instant_at(5);
+    let mut actions = Vec::new();
     for count in [2, 4, 6, 8, 10, 10] {
         replay.scheduler.tick_at_most(2, now, &mut actions);
         let targets: BTreeSet<u64> = started_probes(&actions).iter().map(|probe| probe.target).collect();

@@ -110,7 +110,8 @@ impl HealthTable {
             record.hold_down_until.take_if(|_| !matches!(record.status.verdict, Verdict::Down));
         }
         let previous = std::mem::replace(&mut entry.record, record);
-        let (from, to) = (previous.status.verdict, entry.record.status.verdict);
+        let from = previous.status.verdict;
+        let to = entry.record.status.verdict;
         // After the last peer has left, the record keeps its start time until the status changes.
         entry.has_fleet_record = entry.fleet_verdict.is_some()
             || entry.handoff_expiry.is_some()
@@ -153,7 +154,8 @@ impl HealthTableEntry {
     }
 
     fn fleet_status(&self, local: &HealthRecord, peers: &PeerDetails, now: Instant) -> DatedVerdict {
-        let (previous, own) = (&self.record, &local.status);
+        let previous = &self.record;
+        let own = &local.status;
         let is_suspect = |verdict| matches!(verdict, Verdict::Suspect { .. });
         let verdict = match &self.fleet_verdict {
             // The members do not see a recovery at the same instant. That shortens the TTL, but is not a problem.

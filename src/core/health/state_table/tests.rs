@@ -46,7 +46,8 @@ fn pool_has_a_verdict_for_each_member() {
 #[test]
 fn composite_check_combines_the_verdicts_of_its_components() {
     let now = Instant::now();
-    let (ping, rtmp) = (make_check("ping", CheckKind::Tcp), make_check("rtmp", CheckKind::Stun));
+    let ping = make_check("ping", CheckKind::Tcp);
+    let rtmp = make_check("rtmp", CheckKind::Stun);
     let check_target = |check_id, member, check: &Arc<HealthCheck>| {
         let base = make_target("sin-1", &format!("192.0.2.{member}"), member, check);
         ProbeTarget { check: CheckId(check_id), ..base }
@@ -182,7 +183,8 @@ fn composite_check_recovers_when_enough_components_have() {
         is_drilled: false,
         dissenting_regions: 0,
     };
-    let (up, down) = (Verdict::Up, Verdict::Down);
+    let up = Verdict::Up;
+    let down = Verdict::Down;
     let recovery_secs = |min_up, layers: [MemberVerdict; 3]| {
         composite_recovery_time(min_up, layers.into_iter())
             .map(|time| time.saturating_duration_since(start).as_secs())

@@ -74,7 +74,8 @@ impl HealthTable {
             Verdict::Unknown => LiveVerdict::Unknown,
         };
         let export = |entry: &HealthTableEntry| {
-            let (spec, member) = (&entry.target.spec, entry.member_verdict());
+            let spec = &entry.target.spec;
+            let member = entry.member_verdict();
             let status = &entry.record.status;
             let dissenting = regions.iter().zip(0..u64::BITS);
             let dissenting = dissenting.filter(|(_, bit)| member.dissenting_regions >> bit & 1 == 1);

@@ -140,7 +140,8 @@ impl ActiveAlerts {
         let summary =
             ProblemSummary::new(snapshot, health.in_reporting_order().into_iter().chain(&others), &stages);
         let line = (summary.problem_count() > 0).then(|| summary.one_line_summary());
-        let (snapshot, stages) = (Arc::downgrade(snapshot), Arc::downgrade(&stages));
+        let snapshot = Arc::downgrade(snapshot);
+        let stages = Arc::downgrade(&stages);
         *cached = Some(CachedProblemLine { snapshot, stages, conditions, line: line.clone() });
         line
     }

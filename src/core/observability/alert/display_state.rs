@@ -140,8 +140,8 @@ pub struct ClusterNodeStates {
 /// The result is indexed by cluster ID.
 pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
-    let (mut is_used, mut addresses) =
-        (vec![false; snapshot.pools.len()], HashMap::<_, Vec<DisplayState>>::new());
+    let mut is_used = vec![false; snapshot.pools.len()];
+    let mut addresses = HashMap::<_, Vec<DisplayState>>::new();
     for pool in PoolEvaluation::evaluate_all(snapshot) {
         let id = usize::from(pool.id.0);
         is_used[id] |= pool.is_used;

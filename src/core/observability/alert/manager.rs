@@ -502,8 +502,8 @@ impl AlertManager {
                 *counts.reported.entry(Arc::clone(group)).or_default() += 1;
             }
             let Some(affected) = &alert.condition.place else { continue };
-            let (kind, is_node_alert) =
-                (alert.condition.identity.kind, alert.condition.identity.label(AlertLabel::Node).is_some());
+            let kind = alert.condition.identity.kind;
+            let is_node_alert = alert.condition.identity.label(AlertLabel::Node).is_some();
             let cluster =
                 is_node_alert.then(|| (AlertScope::Cluster(Arc::clone(&affected.cluster)), affected.nodes));
             let region = alert.condition.region().map(|region| {
@@ -603,9 +603,11 @@ mod tests {
     fn lasting_outage_is_examined_only_when_a_notification_is_due() {
         let mut manager = AlertManager::new(TIMING);
         let nodes: ConditionBatch = (0..100).map(|number| node_down(number, number == 0)).collect();
-        let (mut examined, mut changed) = (Vec::new(), Vec::new());
+        let mut examined = Vec::new();
+        let mut changed = Vec::new();
         for second in 0..70 {
-            let (now, revision) = (Duration::from_secs(second), manager.revision());
+            let now = Duration::from_secs(second);
+            let revision = manager.revision();
             let recomputed = AlertCondition { since: now, ..node_down(100, false) };
             manager.set_timing(TIMING);
             manager.update_batches(vec![Arc::clone(&nodes), Arc::from([recomputed])], now);
@@ -645,14 +647,17 @@ mod tests {
         fn skipping_work_changes_no_notification(
             phases in prop::collection::vec((any::<[u8; 3]>(), 1..40u64, prop::option::weighted(0.2, -200..200i64)), 1..20),
         ) {
-            let (mut lazy, mut eager) = (AlertManager::new(TIMING), AlertManager::new(TIMING));
+            let mut lazy = AlertManager::new(TIMING);
+            let mut eager = AlertManager::new(TIMING);
             let mut now_secs = 1_000_000u64;
             for ([active, a, b], length, jump) in phases {
                 let numbers = (0..8).filter(|bit| active >> bit & 1 == 1);
                 let conditions: Vec<_> = numbers.map(|bit| node_down(bit, (a & b) >> bit & 1 == 1)).collect();
                 for step in 0..length {
                     let now = Duration::from_secs(now_secs);
-                    let (revision, stored, stages) = (lazy.revision(), lazy.alerts_to_store(), lazy.stages());
+                    let revision = lazy.revision();
+                    let stored = lazy.alerts_to_store();
+                    let stages = lazy.stages();
                     lazy.update_batches(conditions.chunks(3).map(ConditionBatch::from).collect(), now);
                     eager.update_conditions(conditions.clone(), now);
                     prop_assert_eq!(lazy.tick(now), eager.tick(now));

@@ -202,10 +202,8 @@ fn format_count_summary(
     let AffectedCount { affected, total } = counts;
     if event == AlertEvent::Resolved {
         let resolved_state = if is_recovery { resolved_state } else { "no longer alerting" };
-        let (count, noun) = (
-            subjects.len(),
-            if subjects.len() == 1 { &plural_noun[..plural_noun.len() - 1] } else { plural_noun },
-        );
+        let count = subjects.len();
+        let noun = if subjects.len() == 1 { &plural_noun[..plural_noun.len() - 1] } else { plural_noun };
         return match affected {
             0 => format!("{scope}: {count} {noun} {resolved_state}"),
             _ => format!(

@@ -148,7 +148,8 @@ impl ProblemSummary {
             node_states: collect_node_states(snapshot),
             problems: &problems,
         };
-        let (viewers, headline) = (context.format_viewer_status(), context.format_headline());
+        let viewers = context.format_viewer_status();
+        let headline = context.format_headline();
         ProblemSummary { viewers, headline, problems }
     }
 

@@ -153,7 +153,8 @@ fn round_to_subnets(ranges: &[ClientKeyRange], family: IpFamily) -> Vec<ClientKe
     let subnet_end = |key: u64| last_key_in_prefix(key, ecs_prefix_len(family));
     let mut rounded = Vec::new();
     // The last partially covered subnet: its last key, and how many of its keys are covered.
-    let (mut open_end, mut keys) = (0, 0);
+    let mut open_end = 0;
+    let mut keys = 0;
     let mut flush = |last: u64, keys: u64, full_subnets: Option<ClientKeyRange>| {
         let majority_subnet = (keys > half_subnet).then(|| (last - (2 * half_subnet - 1), last));
         majority_subnet.into_iter().chain(full_subnets).for_each(|range| push_range(&mut rounded, range));

@@ -133,7 +133,8 @@ impl ExpectationEvaluator<'_> {
             }
         };
         let Some((message, example)) = mismatch else { return ExpectationResult::Passed };
-        let (name, rtype) = (&expectation.name, expectation.family.rtype());
+        let name = &expectation.name;
+        let rtype = expectation.family.rtype();
         let down = match &expectation.down[..] {
             [] => String::new(),
             down => format!(" with {} down", format_selectors(down)),
@@ -221,7 +222,8 @@ impl ExpectationEvaluator<'_> {
             }
             Ok(choice) => format!("`{}`", cluster(choice).key),
         };
-        let (client, expected) = (client_subnet_for(largest.example), format_selectors(expected));
+        let client = client_subnet_for(largest.example);
+        let expected = format_selectors(expected);
         let message = match (outcomes.len(), expectation.min_share) {
             (1, _) => format!("expected {expected}, but {client} gets {actual}"),
             (_, 1.0) => {
@@ -271,7 +273,8 @@ fn find_address_mismatch(
     expected: &BTreeSet<IpAddr>,
     outcomes: &[ClientOutcome],
 ) -> Option<(String, IpAddr)> {
-    let (mut actual, mut unexpected_example) = (BTreeSet::new(), None);
+    let mut actual = BTreeSet::new();
+    let mut unexpected_example = None;
     for outcome in outcomes {
         let Ok(choice) = outcome.choice else { continue };
         let sets = snapshot.address_sets(route, &choice);
@@ -298,10 +301,8 @@ fn find_address_mismatch(
     let example = unexpected_example.or(outcomes.first().map(|outcome| outcome.example))?;
     let format_list =
         |ips: Vec<&IpAddr>| ips.into_iter().map(|ip| format!("`{ip}`")).collect::<Vec<_>>().join(", ");
-    let (extra, missing) = (
-        format_list(actual.difference(expected).collect()),
-        format_list(expected.difference(&actual).collect()),
-    );
+    let extra = format_list(actual.difference(expected).collect());
+    let missing = format_list(expected.difference(&actual).collect());
     let message = match (&*extra, &*missing) {
         (extra, "") => format!("also contains {extra}"),
         ("", missing) => format!("is missing {missing}"),

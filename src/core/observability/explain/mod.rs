@@ -159,7 +159,8 @@ pub fn explain_name(
     let ttl = explain_ttl(view, &placement, client.source, result, now);
     let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.node_slot));
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
-        let (first, last) = (group.buckets.start, group.buckets.end - 1);
+        let first = group.buckets.start;
+        let last = group.buckets.end - 1;
         format!(
             "the client is in bucket {part} of 1000; clients in buckets {first} to {last} prefer `{}`",
             group.name
@@ -395,7 +396,8 @@ impl AnswerExplanation {
     pub fn to_short_lines(&self) -> Vec<String> {
         let list = self.list.iter().take(MAX_SHORT_CLUSTERS).map(|entry| {
             let up = entry.nodes.iter().filter(|node| matches!(node.verdict, "up" | "suspect")).count();
-            let (cost, nodes) = (self.format_cost(entry, 0), entry.nodes.len());
+            let cost = self.format_cost(entry, 0);
+            let nodes = entry.nodes.len();
             let penalty = match entry.penalty_ms {
                 0.0 => String::new(),
                 ms => format!("+{ms:.0}ms"),

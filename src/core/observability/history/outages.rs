@@ -182,7 +182,8 @@ impl TargetOutageTracker {
     /// in its cluster recovered.
     fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
         let TargetObservation { state, time, .. } = *observation;
-        let (spec, status) = (&state.target.spec, &state.health.status);
+        let spec = &state.target.spec;
+        let status = &state.health.status;
         let cause = status.current_cause().map(|cause| sanitize_line(&cause.to_string()));
         let is_down = status.verdict == Verdict::Down;
         // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
@@ -242,13 +243,15 @@ impl TargetObservation<'_> {
     /// Returns why this down address is still in DNS responses that depend on its check, as the end of a
     /// sentence, or `None` if it is not.
     fn still_served_reason(&self) -> Option<&'static str> {
-        let (plan, target) = (&self.snapshot.plan, &self.state.target);
+        let plan = &self.snapshot.plan;
+        let target = &self.state.target;
         let cluster = plan.inventory.cluster(target.cluster);
         let kinds = plan.pool_kinds.iter().zip(&self.pools.pools).zip(0..).filter(|((kind, _), _)| {
             let depends_on_check = |check| leaf_checks(&plan.checks, check).contains(&target.check);
             kind.family == target.family() && kind.effective_check(cluster).is_some_and(depends_on_check)
         });
-        let (mut is_chosen, mut is_last_resort) = (false, false);
+        let mut is_chosen = false;
+        let mut is_last_resort = false;
         for ((_, live), kind) in kinds {
             is_chosen |= !matches!(live.pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
                 && match &live.health {

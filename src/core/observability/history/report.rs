@@ -175,7 +175,8 @@ impl IncidentReport {
         missing: &[(String, String)],
         period: ReportPeriod,
     ) -> IncidentReport {
-        let (since, until) = (WallTime(period.since_ms), WallTime(period.until_ms));
+        let since = WallTime(period.since_ms);
+        let until = WallTime(period.until_ms);
         let timelines: Vec<_> =
             logs.iter().map(|log| (&*log.name, ServerTimeline::from_log(log, period))).collect();
         let unavailable =

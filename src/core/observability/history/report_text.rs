@@ -96,7 +96,8 @@ impl ReportSectionBuilder<'_> {
             ((&failure.cluster, failure.stayed, failure.ended), failure.since, failure.until)
         });
         let rows = groups.iter().map(|group| {
-            let (first, failures) = (group[0], || group.iter().copied());
+            let first = group[0];
+            let failures = || group.iter().copied();
             let until = failures().map(|failure| failure.until).max().unwrap_or(first.until);
             let max_by_field =
                 |field: fn(&NodeFailure) -> Option<f64>| failures().filter_map(field).max_by(f64::total_cmp);
@@ -204,7 +205,8 @@ impl ReportSectionBuilder<'_> {
         mut rows: Vec<ReportRow>,
         empty_text: &str,
     ) -> ReportSection {
-        let (count, severe) = (rows.len(), rows.iter().filter(|row| row.is_severe).count());
+        let count = rows.len();
+        let severe = rows.iter().filter(|row| row.is_severe).count();
         let mut quota = [MAX_TABLE_ROWS.saturating_sub(severe), MAX_TABLE_ROWS];
         rows.retain(|row| {
             quota[usize::from(row.is_severe)]
@@ -226,8 +228,8 @@ impl ReportSectionBuilder<'_> {
 
     /// Formats the report's time zone: `UTC` or `UTC+07:00`.
     fn format_zone(&self) -> String {
-        let (sign, minutes) =
-            (if self.utc_offset_secs < 0 { '-' } else { '+' }, self.utc_offset_secs.abs() / 60);
+        let sign = if self.utc_offset_secs < 0 { '-' } else { '+' };
+        let minutes = self.utc_offset_secs.abs() / 60;
         if minutes == 0 { "UTC".into() } else { format!("UTC{sign}{:02}:{:02}", minutes / 60, minutes % 60) }
     }
 

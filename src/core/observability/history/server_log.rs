@@ -249,7 +249,8 @@ impl<'l> ServerTimeline<'l> {
                 // After a restart, the outage is logged again without its removal time. Keep both entries.
                 let start_ms = outage.down_ms.saturating_add(outage.was_out.into());
                 let key = ([&*outage.cluster, &outage.node, &outage.address, &outage.check], start_ms);
-                let (until_ms, has_ended) = (outage.up_ms.unwrap_or(entry.ms), outage.up_ms.is_some());
+                let until_ms = outage.up_ms.unwrap_or(entry.ms);
+                let has_ended = outage.up_ms.is_some();
                 self.outages.insert(
                     key,
                     LoggedInterval { value: &**outage, until_ms, has_ended, is_truncated: false },
@@ -305,7 +306,8 @@ impl<'l> ServerTimeline<'l> {
 
     /// Keeps only the part within the report's period.
     fn record_gap(&mut self, since_ms: u64, until_ms: u64, why: String) {
-        let (since, until) = (since_ms.max(self.period.since_ms), until_ms.min(self.period.until_ms));
+        let since = since_ms.max(self.period.since_ms);
+        let until = until_ms.min(self.period.until_ms);
         if since < until {
             self.gaps.push(HistoryGap {
                 server: self.server.into(),

@@ -122,7 +122,8 @@ impl TrafficImpact {
         let phases = phases.map(|(key, phase)| Some((key, phase, (phase.server, None), phase.query_share?)));
         let phases = phases.collect::<Option<Vec<_>>>().filter(|phases| !phases.is_empty())?;
         let weighted_mean = |ongoing: &OngoingShares<'_>, ms: u64| {
-            let (mut sums, mut total) = ([0.0_f64; 2], 0.0_f64);
+            let mut sums = [0.0_f64; 2];
+            let mut total = 0.0_f64;
             for (index, ServerQueryWeight { weight, gaps }) in servers.iter().enumerate() {
                 let shares = ongoing.iter().find(|(scope, _)| scope.0 == index).map(|(_, shares)| *shares);
                 if shares.is_some() || !gaps.iter().any(|(since, until)| (*since..*until).contains(&ms)) {
@@ -187,7 +188,8 @@ impl TrafficImpact {
             points => points.iter().map(|point| point.at.0).collect(),
         };
         let summarize = |bounds: &[u64]| {
-            let (since_ms, until_ms) = (bounds[0], bounds[1]);
+            let since_ms = bounds[0];
+            let until_ms = bounds[1];
             let mut interval =
                 TrafficImpactInterval { since_ms, until_ms, ..TrafficImpactInterval::default() };
             let first = self.timeline.partition_point(|point| point.at.0 <= since_ms).saturating_sub(1);
@@ -223,7 +225,8 @@ fn build_timeline<'s>(
         changes.push((phase.until_ms, scope, [-affected, -failed]));
     }
     changes.sort_by_key(|change| change.0);
-    let (mut ongoing, mut timeline) = (OngoingShares::new(), Vec::<TrafficImpactPoint>::new());
+    let mut ongoing = OngoingShares::new();
+    let mut timeline = Vec::<TrafficImpactPoint>::new();
     for simultaneous in changes.chunk_by(|a, b| a.0 == b.0) {
         for (_, scope, [affected, failed]) in simultaneous {
             let shares = ongoing.entry(*scope).or_default();
@@ -261,7 +264,8 @@ pub(super) fn mean_countries(shifts: &[PhasedShift<'_>]) -> Vec<(String, f64)> {
         *known_surplus.entry(phase.server).or_default() +=
             if phase.countries.is_empty() { -phase.weight() } else { phase.weight() };
     }
-    let (mut sums, mut total) = (BTreeMap::<&str, f64>::new(), 0.0);
+    let mut sums = BTreeMap::<&str, f64>::new();
+    let mut total = 0.0;
     for (_, phase) in each_phase(shifts) {
         if !phase.countries.is_empty() && known_surplus[&phase.server] >= 0.0 {
             total += phase.weight();

@@ -186,7 +186,8 @@ impl TrafficShiftTracker {
         }
         let has_health_changed = self.changed_ms.is_some();
         let at_ms = self.changed_ms.take().unwrap_or(now.unix_ms);
-        let (mut ended, mut changes) = (std::mem::take(&mut self.ongoing), Vec::new());
+        let mut ended = std::mem::take(&mut self.ongoing);
+        let mut changes = Vec::new();
         let displacements = find_displacements(&snapshot, &self.audiences);
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
         for displaced in displacements {
@@ -196,7 +197,8 @@ impl TrafficShiftTracker {
                 continue;
             }
             let audience = &self.audiences[displaced.client_group];
-            let (key, share) = (traffic_shift_key(&snapshot, audience, &displaced), displaced.share);
+            let key = traffic_shift_key(&snapshot, audience, &displaced);
+            let share = displaced.share;
             let query_share = self.query_shares.query_share(&snapshot.plan, audience, &displaced);
             let lists: Vec<u32> = displaced.lists.iter().map(|(list, _)| *list).collect();
             let previous = ended.remove(&key);

@@ -48,8 +48,8 @@ impl CounterReading {
     fn increase_since(&self, earlier: &CounterReading) -> CounterReading {
         let answers = self.answers.iter().filter_map(|(cluster, now)| {
             let before = earlier.answers.get(cluster).copied().unwrap_or_default();
-            let (total, rerouted) =
-                (now.total.saturating_sub(before.total), now.rerouted.saturating_sub(before.rerouted));
+            let total = now.total.saturating_sub(before.total);
+            let rerouted = now.rerouted.saturating_sub(before.rerouted);
             (total > 0).then(|| (Arc::clone(cluster), ClusterAnswers { total, rerouted }))
         });
         let probes = self.probes.iter().map(|(cluster, (count, sum))| {
@@ -101,7 +101,8 @@ impl SeriesSampler {
         now: Instant,
         unix_time: Duration,
     ) -> ClusterShares {
-        let (increase, since) = (reading.increase_since(&self.last.0), self.last.1);
+        let increase = reading.increase_since(&self.last.0);
+        let since = self.last.1;
         self.last = (reading, now);
         self.observe_snapshot(snapshot);
         let sample = self.build_sample(&increase, now.saturating_duration_since(since));

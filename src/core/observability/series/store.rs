@@ -75,7 +75,8 @@ impl SeriesStore {
     /// recorded under that time.
     pub fn record_sample(&mut self, sample: &SeriesSample, unix_time: Duration) {
         for range in SeriesRange::ALL {
-            let (number, ring) = (unix_time.as_secs() / range.step_secs(), &mut self.rings[range as usize]);
+            let number = unix_time.as_secs() / range.step_secs();
+            let ring = &mut self.rings[range as usize];
             let open = (ring.len().saturating_sub(OPEN_BUCKETS)..ring.len())
                 .find(|index| ring[*index].1.number == number);
             let bucket = match open.and_then(|index| ring.remove(index)) {
@@ -132,7 +133,9 @@ impl SeriesStore {
     /// `unix_time`, or `None` if too few were recorded.
     pub(super) fn last_serving_share(&self, cluster: &str, unix_time: Duration) -> Option<f64> {
         SeriesRange::ALL.into_iter().find_map(|range| {
-            let (mut own, mut total, mut index) = (0.0_f64, 0.0_f64, 0_usize);
+            let mut own = 0.0_f64;
+            let mut total = 0.0_f64;
+            let mut index = 0_usize;
             self.samples_in_range(range, unix_time).find_map(|(_, sample)| {
                 if sample.names.get(index).is_none_or(|name| **name != *cluster) {
                     index = sample.names.iter().position(|name| **name == *cluster)?;

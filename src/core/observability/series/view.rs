@@ -68,7 +68,9 @@ impl SeriesView {
     /// The period ends at `unix_time`. Lists at most as many clusters as a configuration can have, and omits
     /// those removed longest ago.
     pub fn new(store: &SeriesStore, request: &SeriesRequest, unix_time: Duration) -> SeriesView {
-        let (range, step_s, length) = (request.range, request.range.step_secs(), request.range.point_count());
+        let range = request.range;
+        let step_s = request.range.step_secs();
+        let length = request.range.point_count();
         let last_start = i64::try_from(unix_time.as_secs() / step_s * step_s).unwrap_or(i64::MAX);
         let mut view = SeriesView {
             range,

@@ -216,8 +216,10 @@ impl NodeSurvey {
         id: ClusterId,
         last_resorts: &OnceCell<BTreeSet<ClusterId>>,
     ) {
-        let (plan, pools) = (&*snapshot.plan, &*snapshot.pools[usize::from(id.0)]);
-        let (cluster, max_ttl) = (plan.inventory.cluster(id), plan.max_ttl_for_cluster(id));
+        let plan = &*snapshot.plan;
+        let pools = &*snapshot.pools[usize::from(id.0)];
+        let cluster = plan.inventory.cluster(id);
+        let max_ttl = plan.max_ttl_for_cluster(id);
         if max_ttl.is_zero() {
             // No service uses the cluster.
             return;

@@ -150,13 +150,15 @@ impl LoadAuction<'_> {
     /// Rises from the middle watermark at price 0 to the high watermark at [`HIGH_WATERMARK_PRICE_MS`].
     /// Beyond that price, it is as high as a shortage of total capacity requires.
     fn load_limit(&mut self, cluster: usize, price_ms: f64) -> f64 {
-        let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
+        let watermarks = &self.config.watermarks;
+        let capacity = self.input.clusters()[cluster].capacity();
         let watermark = watermarks.middle()
             + (watermarks.high() - watermarks.middle()) * (price_ms / HIGH_WATERMARK_PRICE_MS).min(1.0);
         if price_ms < HIGH_WATERMARK_PRICE_MS || self.state.load[cluster] <= watermarks.high() * capacity {
             return watermark * capacity;
         }
-        let (input, state) = (self.input, &*self.state);
+        let input = self.input;
+        let state = &*self.state;
         let fair = self.fair_utilization.get_or_insert_with(|| {
             fair_utilization(input, state, |group| state.sheddable_fraction(input, group))
         })[cluster];
@@ -169,7 +171,8 @@ impl LoadAuction<'_> {
     /// Returns the highest price that the cluster's utilization justifies: 0 up to the middle watermark, then
     /// rising linearly, and infinite from the high watermark up.
     fn justified_price_ms(&self, cluster: usize) -> f64 {
-        let (watermarks, capacity) = (&self.config.watermarks, self.input.clusters()[cluster].capacity());
+        let watermarks = &self.config.watermarks;
+        let capacity = self.input.clusters()[cluster].capacity();
         let utilization = self.state.load[cluster] / capacity;
         match () {
             () if utilization <= watermarks.middle() => 0.0,
@@ -189,7 +192,9 @@ impl LoadAuction<'_> {
             return;
         }
         let mut bids = self.take_bids(cluster);
-        let (mut last_price, mut deferred, mut is_waiting) = (None, Vec::new(), false);
+        let mut last_price = None;
+        let mut deferred = Vec::new();
+        let mut is_waiting = false;
         // The price of the first bid whose slots are larger than the excess load. These clients wait until
         // the excess has grown.
         let mut oversized_price = f64::INFINITY;
@@ -330,7 +335,8 @@ mod tests {
             WeightedList::new(&ids, &[1.0, 10.0, 210.0], 1.0, 0).unwrap(),
             WeightedList::new(&others, &[1.0, 6.0, 10.0], 1.0, 0).unwrap(),
         ];
-        let (up, down) = ([u64::MAX], [0]);
+        let up = [u64::MAX];
+        let down = [0];
         let report = Some(UtilizationReport { utilization: 0.9, age: std::time::Duration::ZERO });
         let clusters = [
             ClusterCapacity::new(100.0, &down, report).unwrap(),
@@ -338,8 +344,8 @@ mod tests {
             ClusterCapacity::new(100.0, &up, report).unwrap(),
         ];
         let input = BalanceInput::new(&lists, &clusters).unwrap();
-        let (config, mut state) =
-            (BalanceConfig { assumed_utilization: 0.9, ..BalanceConfig::default() }, StepState::default());
+        let config = BalanceConfig { assumed_utilization: 0.9, ..BalanceConfig::default() };
+        let mut state = StepState::default();
         let mut demand = DemandEstimator::new(&input, &config, 0);
         demand.update_from_reports(&input, &[None, None], &config, 0, std::time::Duration::ZERO);
         state.rebuild(&input, &[None, None], &demand, &config, 0);

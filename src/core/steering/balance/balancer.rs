@@ -97,7 +97,8 @@ impl LoadBalancer {
                 .collect();
         }
         self.now_ms = self.now_ms.saturating_add(to_millis(elapsed));
-        let (config, now_ms) = (&self.config, self.now_ms);
+        let config = &self.config;
+        let now_ms = self.now_ms;
         self.demand.update_from_reports(input, &self.placements, config, now_ms, elapsed);
         self.state.rebuild(input, &self.placements, &self.demand, config, now_ms);
         let max_fraction = if restored.is_empty() { MAX_SHED_FRACTION } else { 1.0 };
@@ -172,8 +173,8 @@ impl LoadBalancer {
         let remap = |values: &[f64], default: f64| -> Vec<f64> {
             old_indices.iter().map(|previous| previous.map_or(default, |previous| values[previous])).collect()
         };
-        let (prices_ms, leave) =
-            (remap(&self.prices_ms, 0.0), remap(&self.shed_fractions, MAX_SHED_FRACTION));
+        let prices_ms = remap(&self.prices_ms, 0.0);
+        let leave = remap(&self.shed_fractions, MAX_SHED_FRACTION);
         *self = LoadBalancer {
             demand,
             placements,
@@ -311,7 +312,8 @@ mod tests {
     #[test]
     fn full_cluster_resumes_shedding_immediately_after_restart() {
         let up = [u64::MAX];
-        let (ids, costs) = ([ClusterId(0), ClusterId(1)], [1.0, 2.0]);
+        let ids = [ClusterId(0), ClusterId(1)];
+        let costs = [1.0, 2.0];
         let lists = [
             WeightedList::new(&ids, &costs, 0.5, 0).unwrap(),
             WeightedList::new(&[ClusterId(1), ClusterId(0)], &costs, 0.5, 0).unwrap(),
@@ -328,7 +330,8 @@ mod tests {
             (0..64).filter(|slot| balancer.table().start_rank(0, *slot) != 0).count()
         };
         let mut balancer = LoadBalancer::new(BalanceConfig::default());
-        let (mut home_fraction, mut summary) = (1.0, BalanceSummary::default());
+        let mut home_fraction = 1.0;
+        let mut summary = BalanceSummary::default();
         for _ in 0..1800 {
             summary = step(&mut balancer, home_fraction);
             let target = 1.0 - count_shed(&balancer) as f64 / 64.0;
@@ -358,7 +361,8 @@ mod tests {
     /// its demand. Clusters 0 and 1 have a capacity of 100 and report their load, and cluster 1 fails after
     /// ten minutes. Cluster 2 is a CDN that sends no reports.
     fn simulate_cdn_overflow(clients: &[(&[ClusterId], f64)]) -> Vec<f64> {
-        let (up, down) = ([u64::MAX], [0]);
+        let up = [u64::MAX];
+        let down = [0];
         let costs = [10.0, 110.0, 110.0];
         let lists: Vec<_> = clients
             .iter()
@@ -397,14 +401,16 @@ mod tests {
 
     #[test]
     fn overflow_to_cdn_continues_after_reports_of_failed_cluster_are_forgotten() {
-        let (first, second) = ([0, 1, 2].map(ClusterId), [1, 0, 2].map(ClusterId));
+        let first = [0, 1, 2].map(ClusterId);
+        let second = [1, 0, 2].map(ClusterId);
         let loads = simulate_cdn_overflow(&[(&first, 50.0), (&second, 70.0)]);
         assert!(loads[30..].iter().all(|load| (75.0..98.0).contains(load)), "{loads:?}");
     }
 
     #[test]
     fn slots_prices_and_learned_demand_survive_renumbering() {
-        let (up, down) = ([u64::MAX], [0]);
+        let up = [u64::MAX];
+        let down = [0];
         let costs = [1.0, 2.0, 3.0];
         let ids = [ClusterId(0), ClusterId(1), ClusterId(2)];
         let lists = [WeightedList::new(&ids, &costs, 1.0, 0).unwrap()];

@@ -72,7 +72,8 @@ impl DemandEstimator {
     pub(super) fn new(input: &BalanceInput<'_>, config: &BalanceConfig, now_ms: u64) -> DemandEstimator {
         let assumed = assumed_rates(input, config);
         let history = ReportHistory { applied_ms: now_ms, ..ReportHistory::default() };
-        let (rates, learnt) = (assumed.clone(), vec![0.0; assumed.len()]);
+        let rates = assumed.clone();
+        let learnt = vec![0.0; assumed.len()];
         DemandEstimator {
             rates,
             assumed_rates: assumed,

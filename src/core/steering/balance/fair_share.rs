@@ -62,7 +62,9 @@ fn water_level(group: &DemandGroup, load: &[f64], capacity: &[f64], order: &mut 
     order.clear();
     order.extend(group.clusters.iter().map(|&cluster| (load[cluster] / capacity[cluster], cluster)));
     order.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-    let (mut total_load, mut total_capacity, mut level) = (0.0, 0.0, 0.0);
+    let mut total_load = 0.0;
+    let mut total_capacity = 0.0;
+    let mut level = 0.0;
     for &(utilization, cluster) in &*order {
         if total_capacity > 0.0 && level <= utilization {
             break;
@@ -87,8 +89,8 @@ fn group_demand(
     for slot_group in &state.groups {
         let list = &input.lists()[slot_group.list as usize];
         let demand = slot_group.demand();
-        let (fixed, cluster) =
-            (demand * (1.0 - movable_fraction(slot_group)), list.cluster_at(slot_group.rank));
+        let fixed = demand * (1.0 - movable_fraction(slot_group));
+        let cluster = list.cluster_at(slot_group.rank);
         load[cluster] += fixed;
         let demand = demand - fixed;
         if demand <= 0.0 {
@@ -137,7 +139,8 @@ mod tests {
         ];
         let report = Some(UtilizationReport { utilization: 0.5, age: Duration::ZERO });
         let cluster = |capacity, open| ClusterCapacity::new(capacity, open, report).unwrap();
-        let (up, down) = ([u64::MAX], [0]);
+        let up = [u64::MAX];
+        let down = [0];
         let utilization_for = |capacities: [f64; 2]| {
             let home = 150.0 - capacities[0] - capacities[1];
             let clusters = [cluster(home, &down), cluster(capacities[0], &up), cluster(capacities[1], &up)];

@@ -87,7 +87,8 @@ impl<'a> WeightedList<'a> {
             && weight.is_finite()
             && weight >= 0.0;
         let rank_count = clusters.len().min(RANKS_MAX);
-        let (clusters, costs_ms) = (&clusters[..is_valid.then_some(rank_count)?], &costs_ms[..rank_count]);
+        let clusters = &clusters[..is_valid.then_some(rank_count)?];
+        let costs_ms = &costs_ms[..rank_count];
         Some(WeightedList { clusters, costs_ms, order: None, weight, pool_kind })
     }
 
@@ -219,7 +220,8 @@ mod tests {
 
     #[test]
     fn inconsistent_input_is_rejected() {
-        let (ids, costs) = ([ClusterId(0), ClusterId(1)], [1.0, 2.0]);
+        let ids = [ClusterId(0), ClusterId(1)];
+        let costs = [1.0, 2.0];
         let list = WeightedList::new(&ids, &costs, 1.0, 0).unwrap();
         let one = [ClusterCapacity::new(1.0, &[], None).unwrap()];
         assert!(BalanceInput::new(&[list], &one).is_none(), "cluster 1 does not exist");

@@ -60,8 +60,8 @@ pub(super) fn move_to_cheaper_clusters(
         };
         let is_default_target =
             to_rank == 0 || !group.is_shed && list.ranks_by_cost().find(is_open) == Some(to_rank);
-        let (watermarks, is_cost_only) =
-            (&config.watermarks, is_default_target && !demand.is_load_known(cluster));
+        let watermarks = &config.watermarks;
+        let is_cost_only = is_default_target && !demand.is_load_known(cluster);
         let watermark = match () {
             () if is_cost_only => f64::INFINITY,
             () if to_rank == 0 && !group.is_shed => watermarks.middle(),
@@ -115,9 +115,10 @@ mod tests {
         let report = has_reports.then_some(UtilizationReport { utilization: 0.5, age: Duration::ZERO });
         let clusters = [ClusterCapacity::new(50.0, &[u64::MAX], report).unwrap(); 2];
         let input = BalanceInput::new(&lists, &clusters).unwrap();
-        let (config, mut state) =
-            (BalanceConfig { assumed_utilization: 1.2, ..BalanceConfig::default() }, StepState::default());
-        let (mut demand, placements) = (DemandEstimator::new(&input, &config, 0), [placement.map(Box::new)]);
+        let config = BalanceConfig { assumed_utilization: 1.2, ..BalanceConfig::default() };
+        let mut state = StepState::default();
+        let mut demand = DemandEstimator::new(&input, &config, 0);
+        let placements = [placement.map(Box::new)];
         demand.update_from_reports(&input, &placements, &config, 0, Duration::ZERO);
         state.rebuild(&input, &placements, &demand, &config, now_ms);
         state.set_shed_budgets(&[0.125; 2]);

@@ -288,7 +288,8 @@ impl StepState {
             (self.groups.len() - 1) as u32
         };
         group.slots = moving;
-        let (source, target) = (list.cluster_at(group.rank), list.cluster_at(to_rank));
+        let source = list.cluster_at(group.rank);
+        let target = list.cluster_at(to_rank);
         let old_demand = group.demand();
         group.slot_demand = self.slot_demand_at(group.list, target);
         self.load[source] -= old_demand;

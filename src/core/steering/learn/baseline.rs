@@ -39,8 +39,8 @@ pub(super) fn compute_baseline(mut residuals: RttResiduals) -> RttBaseline {
     for country_residuals in
         all.chunk_by_mut(|a, b| a.cluster == b.cluster && region(a).country == region(b).country)
     {
-        let (cluster, country_correction) =
-            (country_residuals[0].cluster, correction_for(country_residuals, residuals.last_mile_ms));
+        let cluster = country_residuals[0].cluster;
+        let country_correction = correction_for(country_residuals, residuals.last_mile_ms);
         corrections.0.insert((region(&country_residuals[0]).country_group(), cluster), country_correction);
         for cell_residuals in country_residuals.chunk_by_mut(|a, b| region(a).cell == region(b).cell) {
             let cell_correction = correction_for(cell_residuals, country_correction.ms);

@@ -126,7 +126,9 @@ impl RttResiduals {
         stats.proxied.iter().for_each(|id| distances.sites[usize::from(id.0)] = None);
         min_rtts.retain(|min_rtt| distances.sites[usize::from(min_rtt.route.cluster().0)].is_some());
 
-        let (mut networks, mut regions, mut nearest_residuals) = (Vec::new(), Vec::new(), Vec::new());
+        let mut networks = Vec::new();
+        let mut regions = Vec::new();
+        let mut nearest_residuals = Vec::new();
         for network_rtts in group_by_network(&min_rtts) {
             let network = network_rtts[0].route.network();
             let Some((region, from)) = distances.locate(network) else {
@@ -171,7 +173,8 @@ impl RttResiduals {
         };
         let [past, recent] = [past, recent].map(|samples| samples.into_iter().filter_map(excess).collect());
         let residuals = min_rtts.into_iter().filter_map(|min_rtt| {
-            let (network, cluster) = (min_rtt.route.network(), min_rtt.route.cluster());
+            let network = min_rtt.route.network();
+            let cluster = min_rtt.route.cluster();
             let estimate_ms = distances.estimate_rtt_ms(&distances.origin(network)?, cluster)?;
             Some(RttResidual {
                 network: network_index(network)?,

@@ -178,7 +178,8 @@ impl SampleCollector {
         let Some(timestamp) = timestamp else { return };
         self.newest_timestamp = self.newest_timestamp.max(timestamp);
         let Some(window) = timestamp.checked_div(self.window_secs) else { return };
-        let (sample, limit) = (TimedSample { route, rtt_micros, timestamp }, self.limits.timed_samples);
+        let sample = TimedSample { route, rtt_micros, timestamp };
+        let limit = self.limits.timed_samples;
         self.all_time.insert(sample);
         let oldest = (self.newest_timestamp / self.window_secs).saturating_sub(LOOKBACK_WINDOWS);
         if window >= oldest {
@@ -197,7 +198,8 @@ impl SampleCollector {
         let start_before = |windows: u32| {
             self.newest_timestamp.saturating_add(1).saturating_sub(self.window_secs.saturating_mul(windows))
         };
-        let (window_start, lookback_start) = (start_before(1), start_before(LOOKBACK_WINDOWS));
+        let window_start = start_before(1);
+        let lookback_start = start_before(LOOKBACK_WINDOWS);
         let (mut past, _) = self.all_time.finish();
         past.retain(|sample| sample.timestamp < window_start);
         let recent = self.windows.into_values().flat_map(|window| window.finish().0);

@@ -22,13 +22,12 @@ pub(super) fn build_rows(
     inventory: &Inventory,
     sites: &SiteDistances,
 ) -> Vec<RttRow> {
-    let (mut rows, mut carrier_rows) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut carrier_rows = Vec::new();
     for &country in &baseline.countries {
         for cell in grid.populated_cells(country) {
-            let (centroid, region) = (
-                UnitVector::from_point(cell.centroid),
-                NetworkRegion { country, cell: cell.cell, carrier: None },
-            );
+            let centroid = UnitVector::from_point(cell.centroid);
+            let region = NetworkRegion { country, cell: cell.cell, carrier: None };
             let origin = sites.model.origin(cell.centroid, Some(country));
             // `carrier_terms` holds what a carrier adds to the baseline correction and to the recent delay.
             let build_row = |source: RttSource, cluster: ClusterId, carrier_terms: [RttCorrection; 2]| {
@@ -45,7 +44,8 @@ pub(super) fn build_rows(
                     .max(speed_of_light_rtt_ms(km));
                 let networks = Some(carrier_terms[0].networks.max(carrier_terms[1].networks))
                     .filter(|networks| *networks > 0);
-                let (ms, networks) = ((ms * 10.0).round() / 10.0, networks.unwrap_or(regional.networks));
+                let ms = (ms * 10.0).round() / 10.0;
+                let networks = networks.unwrap_or(regional.networks);
                 Some(RttRow { source, cluster, ms, networks, country_filter: Some(country) })
             };
             let clusters = (0..).map(ClusterId).take(inventory.clusters.len());

@@ -84,7 +84,8 @@ impl HubGraph {
 
     fn add_link(&mut self, indices: &HashMap<&str, usize>, from: &str, link: &str) -> Option<()> {
         let (to, length) = link.split_at(link.find(|c: char| c.is_ascii_digit()).unwrap_or(link.len()));
-        let (from, to) = (*indices.get(from)?, *indices.get(to.trim())?);
+        let from = *indices.get(from)?;
+        let to = *indices.get(to.trim())?;
         let km: u32 = match length {
             "" => (self.hubs[from].position.distance_km(self.hubs[to].position) * LINK_STRETCH) as u32,
             _ => length.split('+').map(|part| part.parse::<u32>().ok()).sum::<Option<_>>()?,
@@ -96,7 +97,8 @@ impl HubGraph {
 
     /// Returns the two of `hubs` that are nearest to `position`, or the only one twice.
     fn nearest_two(&self, position: UnitVector, hubs: impl Iterator<Item = usize>) -> [usize; 2] {
-        let (mut first, mut second) = ((u64::MAX, 0), (u64::MAX, 0));
+        let mut first = (u64::MAX, 0);
+        let mut second = (u64::MAX, 0);
         for hub in hubs {
             let candidate = (position.proximity_key(self.hubs[hub].position), hub);
             second = second.min(first.max(candidate));
@@ -148,7 +150,8 @@ pub(crate) struct BackbonePaths {
 impl BackbonePaths {
     /// Runs Dijkstra's algorithm from `point`. Without a `country`, it is inferred from the coordinates.
     pub(crate) fn to_site(point: GeoPoint, country: Option<Country>) -> BackbonePaths {
-        let (graph, position) = (&*GRAPH, UnitVector::from_point(point));
+        let graph = &*GRAPH;
+        let position = UnitVector::from_point(point);
         let site = BackboneEntry::new(position, country.or_else(|| Some(likely_country(point))));
         let mut from_hubs = vec![(u32::MAX, 0); graph.hubs.len()];
         let mut queue = BinaryHeap::from(site.hubs.map(|(hub, km)| Reverse((km as u32, hub, hub))));
@@ -281,7 +284,8 @@ mod tests {
         let paths = |cities: &[&DataCenterCity]| -> Vec<BackbonePaths> {
             cities.iter().map(|city| BackbonePaths::to_site(city.point(), None)).collect()
         };
-        let (domestic, foreign) = (paths(&inside), paths(&abroad));
+        let domestic = paths(&inside);
+        let foreign = paths(&abroad);
         for city in inside {
             let km = |paths: &BackbonePaths| paths.distance_km(&client_in(city));
             let farthest = domestic.iter().map(km).fold(0.0, f64::max);

@@ -40,7 +40,8 @@ struct LengthBucket<A> {
 
 impl CompactGeofeed {
     pub fn new(feed: &Geofeed) -> CompactGeofeed {
-        let (mut locations, mut ids) = (Vec::new(), HashMap::new());
+        let mut locations = Vec::new();
+        let mut ids = HashMap::new();
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for GeofeedEntry { prefix, country, subdivision, city } in &feed.entries {
             let location: EntryLocation = (*country, *subdivision, *city);
@@ -53,7 +54,8 @@ impl CompactGeofeed {
                 IpAddr::V6(address) => v6.push((prefix.prefix_len(), address, id)),
             }
         }
-        let (name, skipped_lines) = (feed.name.clone(), feed.skipped_lines);
+        let name = feed.name.clone();
+        let skipped_lines = feed.skipped_lines;
         CompactGeofeed { name, skipped_lines, locations, v4: group_by_length(v4), v6: group_by_length(v6) }
     }
 
@@ -190,7 +192,8 @@ mod tests {
                 prop_assert_eq!(&expanded, feed);
                 prop_assert_eq!(compact.entry_count(), feed.entries.len());
             }
-            let (embedded, decompressed) = (BuiltinTable::Countries.load_database(), BuiltinTable::Countries.decompress());
+            let embedded = BuiltinTable::Countries.load_database();
+            let decompressed = BuiltinTable::Countries.decompress();
             let locations = LocationTable::from_sources(slice::from_ref(&embedded), &feeds);
             for address in feeds.iter().flat_map(|feed| &feed.entries).map(|entry| entry.prefix.address()) {
                 let extracts: Vec<Geofeed> = compact.iter().map(|compact| compact.extract_subnet(address)).collect();

@@ -44,12 +44,14 @@ fn decode_ranges<A: TryFrom<u64>>(
     window: RangeInclusive<u64>,
 ) -> Option<(Vec<LocationRange<A>>, &[u8])> {
     let (count, mut lengths) = bytes.split_first_chunk()?;
-    let (count, mut rest) = (u32::from_be_bytes(*count) as usize, lengths);
+    let count = u32::from_be_bytes(*count) as usize;
+    let mut rest = lengths;
     for _ in 0..count {
         read_leb128(&mut rest)?;
     }
     let (ids, rest) = rest.split_at_checked(count)?;
-    let (mut ranges, mut start) = (RangeCollector::new(window), 0);
+    let mut ranges = RangeCollector::new(window);
+    let mut start = 0;
     for &id in ids {
         if usize::from(id) >= location_count {
             return None;

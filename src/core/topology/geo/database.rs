@@ -97,8 +97,8 @@ impl GeoDatabase {
     pub fn read(name: &str, file: &dyn RandomAccessFile) -> Result<GeoDatabase, DatabaseError> {
         let read = || -> io::Result<GeoDatabase> {
             let mut reader = DatabaseReader::open(file)?;
-            let (mut section, names) =
-                (ValueSection::read(file, reader.data_range.clone())?, SubdivisionNames::new());
+            let mut section = ValueSection::read(file, reader.data_range.clone())?;
+            let names = SubdivisionNames::new();
             for first in [IpAddr::from([0; 4]), IpAddr::from([0; 16])] {
                 let decode = &mut |offsets: &[u32]| section.decode_locations(offsets, &names);
                 reader.read_prefix(Prefix::new_masked(first, 0), decode)?;
@@ -228,7 +228,8 @@ impl<'f> DatabaseReader<'f> {
     ) -> io::Result<Vec<LocationRange<A>>> {
         let DatabaseReader { tree, location_ids, interner, info, .. } = self;
         let has_locations = if prefix.address().is_ipv4() { &mut info.has_ipv4 } else { &mut info.has_ipv6 };
-        let (mut run_start, mut run_id) = (0, 0);
+        let mut run_start = 0;
+        let mut run_id = 0;
         let mut convert_runs = |runs: &mut Vec<(u128, Option<u32>)>| -> io::Result<()> {
             let offsets = runs.iter().filter_map(|run| run.1);
             let mut new: Vec<u32> = offsets.filter(|offset| !location_ids.contains_key(offset)).collect();
@@ -245,7 +246,8 @@ impl<'f> DatabaseReader<'f> {
             }
             Ok(())
         };
-        let (mut runs, mut last_offset) = (Vec::with_capacity(BATCH_LEN), None);
+        let mut runs = Vec::with_capacity(BATCH_LEN);
+        let mut last_offset = None;
         tree.walk(prefix, |first, offset| {
             info.network_count += u64::from(offset.is_some());
             if offset != last_offset {

@@ -252,7 +252,8 @@ mod tests {
     #[test]
     fn a_subnet_has_the_same_locations_and_prefixes_as_in_the_whole_table() {
         for (_, table) in BuiltinTable::ALL {
-            let (whole, decompressed) = (table.load_database(), table.decompress());
+            let whole = table.load_database();
+            let decompressed = table.decompress();
             for address in ["0.0.0.0", "1.0.0.1", "128.32.0.9", "255.255.255.255", "2607:f140::1", "ffff::"] {
                 let address = address.parse().unwrap();
                 let subnet = decompressed.read_subnet(address);

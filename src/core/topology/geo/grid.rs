@@ -46,10 +46,8 @@ impl WorldGridCell {
 
     /// Returns the cell's edges in degrees: west, north, east, south.
     pub fn bounds(self) -> [f64; 4] {
-        let (west, north) = (
-            f64::from(self.column) * CELL_WIDTH_DEGREES - 180.0,
-            NORTH_EDGE_LAT - f64::from(self.row) * CELL_HEIGHT_DEGREES,
-        );
+        let west = f64::from(self.column) * CELL_WIDTH_DEGREES - 180.0;
+        let north = NORTH_EDGE_LAT - f64::from(self.row) * CELL_HEIGHT_DEGREES;
         [west, north, west + CELL_WIDTH_DEGREES, north - CELL_HEIGHT_DEGREES]
     }
 }

@@ -41,7 +41,8 @@ impl LocationTable {
     /// Returns `None` if the input is truncated, has trailing bytes, or is inconsistent.
     pub fn decode(bytes: &[u8]) -> Option<LocationTable> {
         let reader = &mut BinaryReader(bytes);
-        let (count, byte_len) = (reader.read_u32()? as usize, usize::try_from(reader.read_u64()?).ok()?);
+        let count = reader.read_u32()? as usize;
+        let byte_len = usize::try_from(reader.read_u64()?).ok()?;
         let locations = BinaryReader(reader.read_bytes(byte_len)?);
         let (v4, v6) = (RangeColumns::parse(reader)?, RangeColumns::parse(reader)?);
         if !reader.0.is_empty() || count > byte_len {
@@ -166,7 +167,8 @@ fn encode_delta(delta: u64, writer: &mut BinaryWriter) {
 fn decode_delta(bytes: &mut std::slice::Iter<'_, u8>) -> Option<u64> {
     let first = u64::from(*bytes.next()?);
     let mut delta = 1 | (first >> 6 & 1) << 1;
-    let (mut byte, mut shift) = (first, 2);
+    let mut byte = first;
+    let mut shift = 2;
     while byte & 0x80 != 0 {
         byte = u64::from(*bytes.next()?);
         delta |= (byte & 0x7f).checked_shl(shift)?;
@@ -186,7 +188,8 @@ struct RangeColumns<'o> {
 impl<'o> RangeColumns<'o> {
     /// Reads the header, and borrows the two columns without decoding them. Returns `None` if truncated.
     fn parse(reader: &mut BinaryReader<'o>) -> Option<RangeColumns<'o>> {
-        let (count, id_width) = (reader.read_u32()? as usize, usize::from(reader.read_u8()?));
+        let count = reader.read_u32()? as usize;
+        let id_width = usize::from(reader.read_u8()?);
         let deltas = usize::try_from(reader.read_u64()?).ok()?;
         let deltas = reader.read_bytes(deltas)?;
         Some(RangeColumns {
@@ -220,7 +223,8 @@ impl<'o> RangeColumns<'o> {
         let mut ranges = Vec::with_capacity(self.count);
         let (ids, _) = self.location_ids.as_chunks::<N>();
         let mut deltas = self.deltas.iter();
-        let (mut key, mut previous_id) = (0_u64, None);
+        let mut key = 0_u64;
+        let mut previous_id = None;
         for bytes in ids {
             let mut id_bytes = [0; 4];
             id_bytes[..N].copy_from_slice(bytes);

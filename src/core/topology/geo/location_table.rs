@@ -118,7 +118,8 @@ impl LocationTable {
         is_used[0] = true;
         self.v4.iter().for_each(|range| is_used[range.location_id as usize] = true);
         self.v6.iter().for_each(|range| is_used[range.location_id as usize] = true);
-        let (mut index, mut ids) = (LocationIndex::with_capacity(is_used.len()), vec![0; is_used.len()]);
+        let mut index = LocationIndex::with_capacity(is_used.len());
+        let mut ids = vec![0; is_used.len()];
         for old_id in (0..ids.len()).filter(|id| is_used[*id]) {
             let location = transform(self.locations[old_id]);
             ids[old_id] = index.find_or_add(&location, &self.locations);
@@ -240,8 +241,11 @@ fn merge_ranges<A: Copy + Ord>(
     long.reserve_exact(short.len());
     long.extend_from_slice(&short);
     long.copy_within(..long_len, short.len());
-    let (mut long_index, mut short_index, mut len) = (short.len(), 0, 0);
-    let (mut long_id, mut short_id) = (0, 0);
+    let mut long_index = short.len();
+    let mut short_index = 0;
+    let mut len = 0;
+    let mut long_id = 0;
+    let mut short_id = 0;
     loop {
         let next = [long.get(long_index).copied(), short.get(short_index).copied()];
         let start = match next {

@@ -73,7 +73,8 @@ impl<'f> FileSection<'f> {
         if self.read_count == page_count + REREADS_MAX {
             self.pages = vec![(None, Vec::new()); page_count.next_power_of_two()];
         }
-        let (start, slot) = (number * PAGE_BYTES as u64, number as usize & (self.pages.len() - 1));
+        let start = number * PAGE_BYTES as u64;
+        let slot = number as usize & (self.pages.len() - 1);
         let len = self.size_bytes.saturating_sub(start).min((PAGE_BYTES + READ_BYTES_MAX) as u64);
         let (cached_number, bytes) = &mut self.pages[slot];
         *cached_number = None;

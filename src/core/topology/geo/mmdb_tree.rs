@@ -107,7 +107,8 @@ impl<'f> SearchTree<'f> {
             let [zero, one] = self.split_subtree(top)?;
             top = if address < one.first { zero } else { one };
         }
-        let (mut stack, mut leaf_budget) = (vec![top], u64::from(node_count) * LEAVES_PER_NODE + 1);
+        let mut stack = vec![top];
+        let mut leaf_budget = u64::from(node_count) * LEAVES_PER_NODE + 1;
         while let Some(mut subtree) = stack.pop() {
             while is_node(subtree.record) {
                 let [zero, one] = self.split_subtree(subtree)?;

@@ -35,7 +35,8 @@ pub(super) fn find_record(table: &dyn RandomAccessFile, offset: u32) -> io::Resu
     let mismatch = || format_error("the search tree points to a record that was not loaded");
     let (mut low, mut high) = (0, table.size_bytes() / ENTRY_BYTES as u64);
     while low < high {
-        let (middle, mut entry) = (low.midpoint(high), [0; ENTRY_BYTES]);
+        let middle = low.midpoint(high);
+        let mut entry = [0; ENTRY_BYTES];
         table.read_exact_at(&mut entry, middle * ENTRY_BYTES as u64)?;
         let reader = &mut BinaryReader(&entry);
         match reader.read_u32().cmp(&Some(offset)) {

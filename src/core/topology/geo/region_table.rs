@@ -96,9 +96,13 @@ fn decode_ranges<A: TryFrom<u64>>(
     location_count: usize,
     window: RangeInclusive<u64>,
 ) -> Option<Vec<LocationRange<A>>> {
-    let (mut starts, mut regions) = (&starts[..], regions.iter());
+    let mut starts = &starts[..];
+    let mut regions = regions.iter();
     let mut ranges = RangeCollector::new(window);
-    let (mut unit, mut country_offset, mut second_last, mut last) = (0, 0, 0, 0);
+    let mut unit = 0;
+    let mut country_offset = 0;
+    let mut second_last = 0;
+    let mut last = 0;
     for (index, &country) in countries.iter().enumerate() {
         if index > 0 {
             unit = read_next_start(&mut starts, unit)?;
@@ -128,7 +132,8 @@ fn decode_ranges<A: TryFrom<u64>>(
 /// advances past it. Both count /24s in IPv4 and /56s in IPv6.
 fn read_next_start(starts: &mut &[u8], previous: u64) -> Option<u64> {
     let &[byte, ref rest @ ..] = *starts else { return None };
-    let (zeros, mut skipped) = (byte >> 2, u128::from(byte & 3));
+    let zeros = byte >> 2;
+    let mut skipped = u128::from(byte & 3);
     *starts = rest;
     if skipped == 3 {
         skipped += u128::from(read_leb128(starts)?);

@@ -116,7 +116,8 @@ mod tests {
             field.map_or_else(|| "-".into(), |field| field.to_string())
         }
         let location = locations.lookup(address.parse().unwrap());
-        let (country, subdivision) = (format_field(location.country), format_field(location.subdivision));
+        let country = format_field(location.country);
+        let subdivision = format_field(location.subdivision);
         format!("{country} {subdivision} {} {}", format_field(location.point), format_field(location.asn))
     }
 
@@ -338,7 +339,8 @@ mod tests {
         #[test]
         fn uniform_prefix_is_the_widest_with_one_location(file in arb_database(), prefix in arb_prefix()) {
             let Ok(database) = GeoDatabase::parse("x", file) else { return Ok(()) };
-            let (locations, address) = (database.locations(), prefix.address());
+            let locations = database.locations();
+            let address = prefix.address();
             let network = locations.uniform_prefix(address);
             let location = *locations.lookup(address);
             let is_uniform = |prefix: Prefix| {

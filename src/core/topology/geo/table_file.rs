@@ -19,7 +19,8 @@ pub(super) fn split_header(table: &[u8]) -> Option<(&str, &[u8])> {
 
 /// Decompresses all Zstandard frames of a built-in table.
 pub(super) fn decompress_frames(table: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (mut compressed, mut frames) = (split_header(table)?.1, Vec::new());
+    let mut compressed = split_header(table)?.1;
+    let mut frames = Vec::new();
     while !compressed.is_empty() {
         let mut frame = Vec::new();
         StreamingDecoder::new(&mut compressed).ok()?.take(FRAME_BYTES_MAX).read_to_end(&mut frame).ok()?;

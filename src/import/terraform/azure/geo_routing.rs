@@ -71,7 +71,8 @@ pub(super) fn convert_performance_routing(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> SiteRouting {
     let has_choice = endpoints.len() > 1;
-    let (mut routings, mut locations) = (Vec::new(), Vec::new());
+    let mut routings = Vec::new();
+    let mut locations = Vec::new();
     for (endpoint, mut routing) in endpoints {
         if !routing.is_client_independent() {
             diagnostics.push(endpoint.reject(
@@ -115,7 +116,8 @@ pub(super) fn convert_subnet_routing(
     endpoints: Vec<(&SourceValue, SiteRouting)>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> SiteRouting {
-    let (mut combined, mut fallback) = (SiteRouting::default(), SiteRouting::default());
+    let mut combined = SiteRouting::default();
+    let mut fallback = SiteRouting::default();
     for (endpoint, routing) in endpoints {
         let networks = nested_blocks(endpoint, "subnet");
         let parsed: Option<Vec<Vec<Prefix>>> = networks.iter().map(subnet_to_prefixes).collect();
@@ -155,7 +157,9 @@ fn subnet_to_prefixes(subnet: &SourceValue) -> Option<Vec<Prefix>> {
     };
     let last =
         last.parse().ok().filter(|last: &IpAddr| last.is_ipv4() == first.is_ipv4() && *last >= first)?;
-    let (mut next, last, mut prefixes) = (Some(number(first)), number(last), Vec::new());
+    let mut next = Some(number(first));
+    let last = number(last);
+    let mut prefixes = Vec::new();
     while let Some(start) = next.filter(|start| *start <= last) {
         // The largest prefix that starts here and ends within the range.
         let host_bits = start.trailing_zeros().min((last - start).saturating_add(1).ilog2());

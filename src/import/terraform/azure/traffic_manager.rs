@@ -141,7 +141,8 @@ impl<'s> TrafficManagers<'s> {
             if self.used.contains(&profile.index) {
                 continue;
             }
-            let (value, name) = (&profile.value, profile_fqdn(profile).unwrap_or_default());
+            let value = &profile.value;
+            let name = profile_fqdn(profile).unwrap_or_default();
             let origin = default_zone.cloned().or_else(|| parse_fqdn(TRAFFIC_MANAGER_DOMAIN));
             let owner = Name::parse(
                 name.trim_end_matches(TRAFFIC_MANAGER_DOMAIN).trim_end_matches('.'),
@@ -287,7 +288,8 @@ impl<'s> TrafficManagers<'s> {
         depth: usize,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> SiteRouting {
-        let (value, name) = (&endpoint.value, string_attr(&endpoint.value, "name").unwrap_or_default());
+        let value = &endpoint.value;
+        let name = string_attr(&endpoint.value, "name").unwrap_or_default();
         consume_attrs(value, CONDITIONAL_ENDPOINT_ATTRIBUTES);
         if matches!(string_attr(value, "enabled endpoint_status"), Some("false" | "Disabled")) {
             diagnostics.push(value.reject(

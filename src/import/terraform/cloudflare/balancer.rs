@@ -203,7 +203,8 @@ fn build_geo_rules(
     default_sites: &[usize],
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<ImportedRule> {
-    let (balancer, mut rules) = (pools.balancer, Vec::new());
+    let balancer = pools.balancer;
+    let mut rules = Vec::new();
     let unknown_location = |code: &str| {
         balancer
             .warning(

@@ -108,7 +108,8 @@ fn convert_monitor(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedProbe> {
     let port = monitor.get_number::<u16>("port").filter(|port| *port > 0);
-    let (path, body) = (string_attr(monitor, "path").unwrap_or("/"), string_attr(monitor, "expected_body"));
+    let path = string_attr(monitor, "path").unwrap_or("/");
+    let body = string_attr(monitor, "expected_body");
     let (mut kind, port) = match (string_attr(monitor, "type").unwrap_or("http"), port) {
         ("http", _) => {
             (http_checks::build_http_check(false, None, path, (200, 200), body), port.unwrap_or(80))
@@ -159,8 +160,8 @@ fn convert_monitor(
     let number =
         |key: &str, default: u32| monitor.get_number(key).filter(|value| *value > 0).unwrap_or(default);
     // Cloudflare retries immediately after a timeout. Here, retries count as failures.
-    let (rounds, tries) =
-        (number("consecutive_down", 1), monitor.get_number::<u32>("retries").unwrap_or(2).saturating_add(1));
+    let rounds = number("consecutive_down", 1);
+    let tries = monitor.get_number::<u32>("retries").unwrap_or(2).saturating_add(1);
     let mut probe =
         pools::build_probe(kind, port, (number("interval", 60), number("timeout", 5), rounds), monitor);
     (probe.check.fall, probe.check.rise) = (rounds.max(tries), number("consecutive_up", 1));

@@ -49,8 +49,8 @@ fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
 
 /// `targets` has one status for each combination of the node's addresses and health checks.
 pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
-    let (problems, address_count) =
-        (group_by_problem(targets), distinct_values(targets, |target| &target.address).len());
+    let problems = group_by_problem(targets);
+    let address_count = distinct_values(targets, |target| &target.address).len();
     let healthy_secs = targets.iter().map(|target| target.health().age_s).min().unwrap_or(0);
     let unprobeable =
         targets.iter().filter(|target| target.follows_other_family).map(|target| &target.address);

@@ -46,7 +46,8 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup 
 }
 
 fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
-    let (params, count) = (&data.params, cluster.count_nodes());
+    let params = &data.params;
+    let count = cluster.count_nodes();
     let mut sources = Vec::new();
     for source in &data.status.clusters {
         let Some(failover) = &source.failover else { continue };

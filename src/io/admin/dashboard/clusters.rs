@@ -42,11 +42,12 @@ impl ClusterRow<'_> {
 
 /// Returns the clusters that pass the search and filters in the dashboard's URL, in the order that it selects.
 fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Vec<ClusterRow<'s>> {
-    let (search, wanted_region) = (SearchTerms::parse(params.get("q")), params.get("region"));
+    let search = SearchTerms::parse(params.get("q"));
+    let wanted_region = params.get("region");
     let mut rows = Vec::new();
     for cluster in &status.clusters {
-        let (badge, region) =
-            (HealthBadge::from_cluster(cluster), cluster.region.as_deref().unwrap_or_default());
+        let badge = HealthBadge::from_cluster(cluster);
+        let region = cluster.region.as_deref().unwrap_or_default();
         if !matches_state(params, badge.category) || !["", region].contains(&wanted_region) {
             continue;
         }
@@ -77,8 +78,10 @@ fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Ve
 }
 
 pub(super) fn render_clusters(data: &DashboardData) -> Markup {
-    let (status, params) = (&data.status, &data.params);
-    let (rows, total) = (select_clusters(status, params), status.clusters.len());
+    let status = &data.status;
+    let params = &data.params;
+    let rows = select_clusters(status, params);
+    let total = status.clusters.len();
     let page = ListPage::new(&rows, params, "page", CLUSTERS_PER_PAGE);
     let names: BTreeSet<&str> =
         status.clusters.iter().filter_map(|cluster| cluster.region.as_deref()).collect();
@@ -156,7 +159,8 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
 /// Returns the notes below a cluster's row: the nodes that match the search or else those with problems,
 /// which clusters took over its traffic, and why it has no clients although it is up.
 fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
-    let (cluster, params) = (row.cluster, &data.params);
+    let cluster = row.cluster;
+    let params = &data.params;
     let mut notes = Vec::new();
     if row.found_nodes.is_empty() {
         let mut nodes = NodeRow::collect(cluster);

@@ -153,7 +153,8 @@ fn group_events<'e>(
     events: impl Iterator<Item = &'e ActivityEvent>,
     max_rows: usize,
 ) -> (Vec<Vec<&'e ActivityEvent>>, bool) {
-    let (mut groups, mut has_more) = (Vec::<Vec<&ActivityEvent>>::new(), false);
+    let mut groups = Vec::<Vec<&ActivityEvent>>::new();
+    let mut has_more = false;
     for event in events {
         let is_close = |first: &ActivityEvent| first.ms.abs_diff(event.ms) < GROUPING_WINDOW_MS;
         let age = groups

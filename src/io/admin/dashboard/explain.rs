@@ -127,7 +127,8 @@ fn render_ranked_list(explanation: &AnswerExplanation) -> Markup {
     let entries = &explanation.list;
     let chosen = entries.iter().position(|entry| is_chosen(entry, explanation)).unwrap_or(0);
     let (first, rest) = entries.split_at(entries.len().min(chosen + 1 + RUNNERS_UP));
-    let (skipped, hidden) = (chosen.saturating_sub(MAX_RANKED), rest.len().saturating_sub(MAX_RANKED));
+    let skipped = chosen.saturating_sub(MAX_RANKED);
+    let hidden = rest.len().saturating_sub(MAX_RANKED);
     let show_costs = entries.iter().any(|entry| entry.display_cost_ms() > 0.0);
     html! {
         @if skipped > 0 { p.small { "The ranking is shown from position " (skipped + 1) "." } }

@@ -116,7 +116,8 @@ impl RecordedData {
 
 pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
     let view = &data.recorded.series;
-    let (axis, selected) = (TimeAxis::from_view(view), GraphPeriod::from_params(&data.params));
+    let axis = TimeAxis::from_view(view);
+    let selected = GraphPeriod::from_params(&data.params);
     let length = if axis.steps < view.range.point_count() {
         format_duration(axis.steps as u64 * view.step_s)
     } else {

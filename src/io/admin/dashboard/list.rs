@@ -105,7 +105,8 @@ impl<'l, T> ListPage<'l, T> {
     /// Renders nothing if there is only one page. `noun` names the items in the plural, and `section` is the
     /// list's HTML ID.
     pub(super) fn render_links(&self, params: &DashboardParams, noun: &str, section: &str) -> Markup {
-        let (last, skipped) = (self.total.div_ceil(self.size), (self.number - 1) * self.size);
+        let last = self.total.div_ceil(self.size);
+        let skipped = (self.number - 1) * self.size;
         let links = [("First", 1), ("Previous", self.number - 1), ("Next", self.number + 1), ("Last", last)];
         html! {
             @if last > 1 {

@@ -98,7 +98,8 @@ pub struct DashboardData {
 }
 
 pub fn render_dashboard(data: &DashboardData) -> Markup {
-    let (status, cluster) = (&data.status, data.params.get("cluster"));
+    let status = &data.status;
+    let cluster = data.params.get("cluster");
     let title = problems::tab_title(status);
     let title = if cluster.is_empty() { title } else { format!("{cluster} · {title}") };
     let head = html! {

@@ -64,8 +64,10 @@ impl<'s> NodeRow<'s> {
 }
 
 pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
-    let (params, mut rows) = (&data.params, NodeRow::collect(cluster));
-    let (total, search) = (rows.len(), SearchTerms::parse(params.get("q")));
+    let params = &data.params;
+    let mut rows = NodeRow::collect(cluster);
+    let total = rows.len();
+    let search = SearchTerms::parse(params.get("q"));
     rows.retain(|row| matches_state(params, row.badge.category) && row.matches(&search, cluster));
     let page = ListPage::new(&rows, params, "page", NODES_PER_PAGE);
     html! {

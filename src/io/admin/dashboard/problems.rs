@@ -39,7 +39,8 @@ pub(super) fn favicon_url(summary: &ProblemSummary) -> &'static str {
 }
 
 pub(super) fn render_problems(data: &DashboardData) -> Markup {
-    let (status, summary) = (&data.status, &data.status.account);
+    let status = &data.status;
+    let summary = &data.status.account;
     let has_problems = summary.problem_count() > 0;
     let is_minor = has_problems
         && summary.are_viewers_served()
@@ -62,13 +63,15 @@ pub(super) fn render_problems(data: &DashboardData) -> Markup {
 /// Renders one page of the problems (of `cluster`, if given), most severe first, followed by the resolved
 /// alerts whose notification has not been sent yet.
 pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
-    let (status, params) = (&data.status, &data.params);
+    let status = &data.status;
+    let params = &data.params;
     let resolved = status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending);
     let mut problems: Vec<&ActiveProblem> = status.account.problems.iter().chain(resolved).collect();
     if let Some(cluster) = cluster {
         problems.retain(|problem| *problem.label(AlertLabel::Cluster) == *cluster.cluster);
     }
-    let (total, search) = (problems.len(), SearchTerms::parse(params.get("problem")));
+    let total = problems.len();
+    let search = SearchTerms::parse(params.get("problem"));
     problems.retain(|problem| {
         let region = problem.region.as_deref().unwrap_or_default();
         let fields = [problem.summary.as_str(), &*problem.alert, severity_badge(problem).1, region];

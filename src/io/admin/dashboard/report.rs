@@ -154,7 +154,8 @@ fn format_position(position: f64) -> String {
 
 /// On a phone, a checkbox opens the table.
 fn render_section(section: &ReportSection, index: usize) -> Markup {
-    let (id, count) = (format!("section-{index}"), section.rows.len());
+    let id = format!("section-{index}");
+    let count = section.rows.len();
     let count_label = format!("{count} {}", if count == 1 { "row" } else { "rows" });
     let class = |cell: &str| match cell.len() {
         ..=MAX_NOWRAP_BYTES => Some("short"),

@@ -32,8 +32,10 @@ pub(super) fn log_event(payload: &EventPayload) {
             tracing::info!(target: "steerdns::server::telling", %service, family, others, "{message}");
         }
         EventPayload::Isolation { is_suspected: true, family, failed_targets, failing_canaries, .. } => {
-            let (fallen, targets) = (failed_targets.count, failed_targets.total);
-            let (canaries, of) = (failing_canaries.count, failing_canaries.total);
+            let fallen = failed_targets.count;
+            let targets = failed_targets.total;
+            let canaries = failing_canaries.count;
+            let of = failing_canaries.total;
             tracing::error!(target: "steerdns::server::telling", family, fallen, targets, canaries, of, "{message}");
         }
         EventPayload::Isolation { family, .. } => {

@@ -228,7 +228,8 @@ impl ActionState {
         backend: SharedBackend,
         form: &ActionForm,
     ) -> Result<OverridePreview, ApiError> {
-        let (action, target) = (form.action, form.target.clone());
+        let action = form.action;
+        let target = form.target.clone();
         let prediction = run_with_permit(&self.permits, move || {
             let mut preview = backend.preview_override(action, &target)?;
             let warnings = describe_overloaded_destinations(&preview.moves, &backend.status().clusters);

@@ -40,12 +40,15 @@ const MAX_CONCURRENT_LIVE_STATE_READS: usize = 1;
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, audit_permits, records_permits) =
         (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
-    let (coalescer, history_permits) =
-        (Arc::<ResponseCoalescer>::default(), Arc::new(Semaphore::new(MAX_CONCURRENT_HISTORY_READS)));
+    let coalescer = Arc::<ResponseCoalescer>::default();
+    let history_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HISTORY_READS));
     let live_state_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS));
     let share = || Arc::clone(&coalescer);
-    let (for_metrics, for_status, for_plan, for_nodes, for_overrides) =
-        (share(), share(), share(), share(), share());
+    let for_metrics = share();
+    let for_status = share();
+    let for_plan = share();
+    let for_nodes = share();
+    let for_overrides = share();
     Router::new()
         .route("/metrics", get(move |access: ReadAccess, backend| get_metrics(access, backend, for_metrics)))
         .route("/status", get(move |access: ReadAccess, backend| get_status(access, backend, for_status)))

@@ -224,7 +224,8 @@ fn validate_playlist(
     let mut stale_sequences: Vec<u64> =
         positions.stale_positions(max_age, now).map(|(next, _)| next).collect();
     stale_sequences.dedup();
-    let (stale_for, max_age) = (format_seconds(stale_for), format_seconds(max_age));
+    let stale_for = format_seconds(stale_for);
+    let max_age = format_seconds(max_age);
     if let [first, second, ..] = stale_sequences[..] {
         let reason = format!(
             "has not advanced for {stale_for} (limit {max_age}); the server alternates between stale \
@@ -274,7 +275,8 @@ mod tests {
         age: Duration,
         observations: &[(u64, MediaPlaylist)],
     ) -> Vec<Option<String>> {
-        let (start, mut positions) = (Instant::now() + age, PositionTracker::default());
+        let start = Instant::now() + age;
+        let mut positions = PositionTracker::default();
         let observe = |(second, media): &(u64, MediaPlaylist)| {
             let now = start + Duration::from_secs(*second);
             match validate_playlist(check, media, age, &mut positions, now) {
@@ -322,7 +324,8 @@ mod tests {
             headers.insert(header::LAST_MODIFIED, modified.parse().unwrap());
             playlist_age(&headers).as_secs()
         };
-        let (earlier, later) = ("Sun, 06 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:50:00 GMT");
+        let earlier = "Sun, 06 Nov 1994 08:49:37 GMT";
+        let later = "Sun, 06 Nov 1994 08:50:00 GMT";
         assert_eq!(age_secs(later, earlier), 23);
         assert_eq!(age_secs(earlier, later), 0);
         assert_eq!(age_secs(later, "yesterday"), 0);

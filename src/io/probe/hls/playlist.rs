@@ -45,7 +45,9 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     }
     let mut media =
         MediaPlaylist { sequence: 0, segments: 0, parts: 0, target_duration: Duration::ZERO, ended: false };
-    let (mut target_duration, mut expects_segment, mut expects_variant) = (None, false, false);
+    let mut target_duration = None;
+    let mut expects_segment = false;
+    let mut expects_variant = false;
     for line in lines.filter(|line| !line.is_empty()) {
         if !line.starts_with(b"#") {
             if expects_variant {
@@ -133,7 +135,8 @@ fn quoted_attribute<'t>(tag: &'t [u8], key: &[u8]) -> Option<&'t [u8]> {
 /// Yields the URI of each segment, and whether it is a gap.
 fn segments(text: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
-    let (mut expects_segment, mut is_gap) = (false, false);
+    let mut expects_segment = false;
+    let mut is_gap = false;
     lines.filter_map(move |line| {
         expects_segment |=
             line.starts_with(b"#EXTINF") && matches!(line.get(b"#EXTINF".len()), None | Some(b':'));

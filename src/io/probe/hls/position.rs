@@ -111,7 +111,8 @@ mod tests {
 
     /// Observes one position per second, and returns for each whether it is stale.
     fn observe_staleness(positions: impl IntoIterator<Item = u64>) -> Vec<bool> {
-        let (start, mut tracker) = (Instant::now(), PositionTracker::default());
+        let start = Instant::now();
+        let mut tracker = PositionTracker::default();
         let observe = |(second, position): (u64, u64)| {
             let now = start + Duration::from_secs(second);
             now - tracker.observe((position, 0), Duration::ZERO, MAX_AGE, now) > MAX_AGE
@@ -152,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_stall_during_a_probe_does_not_age_the_playlist_for_that_probe() {
-        let (start, mut tracker) = (Instant::now(), PositionTracker::default());
+        let start = Instant::now();
+        let mut tracker = PositionTracker::default();
         let now = start + Duration::from_secs(10);
         tracker.observe((1, 0), Duration::ZERO, MAX_AGE, start);
         tracker.discount_stall(Duration::from_secs(9));
@@ -168,7 +170,8 @@ mod tests {
 
     #[test]
     fn stale_playlist_is_detected_when_the_probe_interval_exceeds_max_age() {
-        let (start, mut tracker) = (Instant::now(), PositionTracker::default());
+        let start = Instant::now();
+        let mut tracker = PositionTracker::default();
         let unchanged_since: Vec<Instant> = (0..10u64)
             .map(|round| {
                 tracker.observe(

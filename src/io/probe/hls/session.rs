@@ -95,7 +95,8 @@ impl HlsSession {
             path = match client.origin.resolve_uri(location.as_bytes(), &path) {
                 Ok(path) => path,
                 Err(reason) => {
-                    let (code, location) = (status.as_u16(), uri::encode_target(location));
+                    let code = status.as_u16();
+                    let location = uri::encode_target(location);
                     let message =
                         format!("cannot follow {code} redirect from `{path}` to `{location}`: {reason}");
                     return Ok(FetchOutcome::Elsewhere(ProbeError::at_layer("status", message)));
@@ -126,7 +127,8 @@ impl HlsSession {
         let pairs =
             values.filter_map(|value| value.split(';').next()).filter(|pair| pair.len() <= MAX_COOKIE_BYTES);
         for (name, value) in pairs.filter_map(|pair| pair.split_once('=')) {
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             self.cookies.remove(name);
             if !value.is_empty() && self.cookies.len() < MAX_COOKIES {
                 self.cookies.insert(name.into(), value.into());

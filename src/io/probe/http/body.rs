@@ -39,7 +39,8 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
 
     /// Reads until `needle` appears. Fails if the body ends or reaches the size limit first.
     pub(super) async fn read_until_found(&mut self, needle: &str) -> Result<(), ProbeError> {
-        let (mut searched, mut progress) = (0, ReadProgress::Data);
+        let mut searched = 0;
+        let mut progress = ReadProgress::Data;
         loop {
             if find_bytes(&self.buffer[searched..], needle.as_bytes()).is_some() {
                 return Ok(());

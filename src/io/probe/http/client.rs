@@ -161,7 +161,8 @@ impl HttpOrigin {
         is_http2: bool,
         deadline: &ProbeDeadline,
     ) -> Result<HttpConnection, ProbeError> {
-        let (io, tasks) = (TokioIo::new(stream), ConnectionTasks::default());
+        let io = TokioIo::new(stream);
+        let tasks = ConnectionTasks::default();
         let sender = if is_http2 {
             let mut builder = http2::Builder::new(tasks.executor());
             builder
@@ -182,7 +183,8 @@ impl HttpOrigin {
             tasks.spawn_connection(connection);
             RequestSender::Http1(sender)
         };
-        let (authority, scheme) = (self.authority.clone(), self.scheme());
+        let authority = self.authority.clone();
+        let scheme = self.scheme();
         Ok(HttpConnection { sender, authority, scheme, _tasks: tasks })
     }
 }

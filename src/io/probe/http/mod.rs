@@ -105,7 +105,8 @@ fn max_body_bytes(check: &HttpCheck) -> usize {
 fn validate_status_and_headers(response: &Response<Incoming>, check: &HttpCheck) -> Result<(), ProbeError> {
     let status = response.status().as_u16();
     if !check.status.iter().any(|(first, last)| (*first..=*last).contains(&status)) {
-        let (path, expected) = (&check.path, format_status_ranges(&check.status));
+        let path = &check.path;
+        let expected = format_status_ranges(&check.status);
         return Err(ProbeError::at_layer("status", format!("{status} for `{path}` (expected {expected})")));
     }
     for (name, expected) in &check.expect_headers {

@@ -273,7 +273,8 @@ mod tests {
 
     #[test]
     fn messages_of_two_streams_may_be_interleaved() {
-        let (a, b) = (encode_message(3, 20, 0, &[1; 200]), encode_message(4, 17, 0, &[2; 200]));
+        let a = encode_message(3, 20, 0, &[1; 200]);
+        let b = encode_message(4, 17, 0, &[2; 200]);
         let mut decoder = ChunkDecoder::new();
         for bytes in [&a[..12 + 128], &b[..12 + 128], &a[12 + 128..], &b[12 + 128..]] {
             decoder.push(bytes);

@@ -112,7 +112,9 @@ struct HandshakeReply {
 /// Probes an SRT listener: performs as much of the handshake as the check requires, and publishes a short
 /// test video if configured.
 pub(super) async fn probe_srt(probe: &ProbeContext<'_>, check: &SrtCheck) -> Result<(), ProbeError> {
-    let (address, secrets, deadline) = (probe.spec.probe_addr, &probe.spec.check.secrets, &probe.deadline);
+    let address = probe.spec.probe_addr;
+    let secrets = &probe.spec.check.secrets;
+    let deadline = &probe.deadline;
     let [a, b, c, d, e, f, g, h] = super::random_bytes()?;
     // Clear the top bits: they mark a group in a socket ID, and a control packet in a sequence number.
     let socket_id = u32::from_be_bytes([a & 0x3F, b, c, d]);
@@ -205,7 +207,9 @@ impl Drop for SrtShutdownGuard {
     /// acceptance if no reply has arrived.
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (udp_socket, socket_id, received_reply) = (self.udp_socket.clone(), self.socket_id, self.reply);
+        let udp_socket = self.udp_socket.clone();
+        let socket_id = self.socket_id;
+        let received_reply = self.reply;
         runtime.spawn(async move {
             let late_reply = udp_socket.receive(|bytes| parse_conclusion_reply(bytes, socket_id));
             let reply = match received_reply {

@@ -104,7 +104,8 @@ fn validate_response(
     let mut error_code = None;
     while let Some((attribute, remainder)) = rest.split_first_chunk::<4>() {
         let [a, b, c, d] = *attribute;
-        let (name, length) = (u16::from_be_bytes([a, b]), usize::from(u16::from_be_bytes([c, d])));
+        let name = u16::from_be_bytes([a, b]);
+        let length = usize::from(u16::from_be_bytes([c, d]));
         let value = remainder.get(..length)?;
         match name {
             MESSAGE_INTEGRITY if kind == BINDING_SUCCESS => {

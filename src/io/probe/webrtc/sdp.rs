@@ -60,7 +60,9 @@ pub(super) fn build_offer(local: &IceCredentials, fingerprint: &[u8; 32]) -> Str
 /// one set of credentials is enough.
 pub(super) fn parse_answer(text: &[u8]) -> Result<SdpAnswer, &'static str> {
     let text = str::from_utf8(text).map_err(|_| "SDP answer is not valid UTF-8")?;
-    let (mut ufrag, mut password, mut candidates) = (None, None, Vec::new());
+    let mut ufrag = None;
+    let mut password = None;
+    let mut candidates = Vec::new();
     for line in text.lines() {
         let Some((name, value)) = line.strip_prefix("a=").and_then(|line| line.split_once(':')) else {
             continue;

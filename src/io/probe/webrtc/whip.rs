@@ -133,8 +133,9 @@ struct WhipSessionGuard {
 impl Drop for WhipSessionGuard {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (origin, path, headers) =
-            (self.origin.clone(), std::mem::take(&mut self.path), std::mem::take(&mut self.headers));
+        let origin = self.origin.clone();
+        let path = std::mem::take(&mut self.path);
+        let headers = std::mem::take(&mut self.headers);
         // The result is already known. A server that misses the DELETE ends the session on its own
         // (RFC 7675).
         runtime.spawn(async move {

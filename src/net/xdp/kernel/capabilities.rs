@@ -106,7 +106,8 @@ fn drop_in_current_thread(capabilities: u64) -> io::Result<()> {
 
 /// Reads the calling thread's capabilities with capget(2).
 fn get_thread_capabilities() -> io::Result<CapabilitySets> {
-    let (mut header, mut halves) = (CAP_HEADER, [[0_u32; 3]; 2]);
+    let mut header = CAP_HEADER;
+    let mut halves = [[0_u32; 3]; 2];
     // SAFETY: both have the layout that this version of capget(2) expects, and live until the call returns.
     check_syscall(unsafe { libc::syscall(libc::SYS_capget, &raw mut header, &raw mut halves) })?;
     Ok(std::array::from_fn(|set| u64::from(halves[1][set]) << 32 | u64::from(halves[0][set])))
@@ -114,7 +115,8 @@ fn get_thread_capabilities() -> io::Result<CapabilitySets> {
 
 /// Replaces the calling thread's capabilities with capset(2). Other threads are not affected.
 fn set_thread_capabilities(sets: CapabilitySets) -> io::Result<()> {
-    let (mut header, halves) = (CAP_HEADER, [0, 32].map(|shift| sets.map(|set| (set >> shift) as u32)));
+    let mut header = CAP_HEADER;
+    let halves = [0, 32].map(|shift| sets.map(|set| (set >> shift) as u32));
     // SAFETY: as in `get_thread_capabilities`.
     check_syscall(unsafe { libc::syscall(libc::SYS_capset, &raw mut header, &raw const halves) }).map(drop)
 }

@@ -97,7 +97,8 @@ impl NetDevice {
 
 /// Returns the IP addresses of all interfaces.
 pub(crate) fn list_local_addresses() -> io::Result<Vec<IpAddr>> {
-    let (mut first, mut addresses) = (ptr::null_mut(), Vec::new());
+    let mut first = ptr::null_mut();
+    let mut addresses = Vec::new();
     // SAFETY: getifaddrs(3) returns a list that is valid until it is freed. An entry's address is either null
     // or the sockaddr of its family.
     unsafe {

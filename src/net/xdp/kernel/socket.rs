@@ -92,8 +92,8 @@ impl XdpSocket {
         // SAFETY: the offsets are plain integers. Each ring was just created with RING_SIZE entries of the
         // type that linux/if_xdp.h specifies.
         let mut bound = unsafe {
-            let (offsets, fd) =
-                (get_xdp_option::<libc::xdp_mmap_offsets>(&socket, libc::XDP_MMAP_OFFSETS)?, socket.as_fd());
+            let offsets = get_xdp_option::<libc::xdp_mmap_offsets>(&socket, libc::XDP_MMAP_OFFSETS)?;
+            let fd = socket.as_fd();
             XdpSocket {
                 fill: XskRing::map_from_socket(fd, libc::XDP_UMEM_PGOFF_FILL_RING, offsets.fr)?,
                 rx: XskRing::map_from_socket(fd, libc::XDP_PGOFF_RX_RING as u64, offsets.rx)?,
@@ -122,7 +122,8 @@ impl XdpSocket {
 
     /// Returns how many frames the driver has sent and dropped, and whether others are overdue.
     pub(crate) fn transmit_progress(&self) -> TransmitProgress {
-        let (completed, dropped) = (self.completion.processed_count(), self.send_drop_count);
+        let completed = self.completion.processed_count();
+        let dropped = self.send_drop_count;
         // Some drivers report frames as sent only when many more follow, so only a shortage of frames counts.
         let is_short_of_frames = self.tx.processed_count().wrapping_sub(completed) > self.frame_count / 8 * 7;
         let is_backlogged = self.has_pending_tx() || is_short_of_frames;
@@ -181,7 +182,8 @@ impl XdpSocket {
     /// frames the interface dropped.
     pub(crate) fn flush(&mut self) -> u64 {
         self.tx.publish();
-        let (mut pending, mut dropped) = (self.tx.pending_count(), 0);
+        let mut pending = self.tx.pending_count();
+        let mut dropped = 0;
         while pending > 0 && self.tx.needs_wakeup() {
             // SAFETY: the call has no buffer and no address.
             let sent = unsafe {
@@ -229,7 +231,8 @@ impl AsFd for XdpSocket {
 /// # Safety
 /// Any memory that `value` hands to the kernel must belong exclusively to the socket.
 unsafe fn set_xdp_option<T>(socket: &Socket, name: c_int, value: &T) -> io::Result<()> {
-    let (value, len) = ((&raw const *value).cast(), size_of::<T>() as socklen_t);
+    let value = (&raw const *value).cast();
+    let len = size_of::<T>() as socklen_t;
     // SAFETY: `value` is `len` bytes long, and lives until the call returns.
     check_syscall(unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_XDP, name, value, len) }).map(drop)
 }
@@ -242,7 +245,8 @@ unsafe fn set_xdp_option<T>(socket: &Socket, name: c_int, value: &T) -> io::Resu
 unsafe fn get_xdp_option<T>(socket: &Socket, name: c_int) -> io::Result<T> {
     // SAFETY: guaranteed by the caller; `value` is `len` bytes long, and both live until the call returns.
     unsafe {
-        let (mut value, mut len) = (mem::zeroed::<T>(), size_of::<T>() as socklen_t);
+        let mut value = mem::zeroed::<T>();
+        let mut len = size_of::<T>() as socklen_t;
         check_syscall(libc::getsockopt(
             socket.as_raw_fd(),
             libc::SOL_XDP,

@@ -134,7 +134,8 @@ pub(super) fn read_routes(
     links: &[EgressLink],
     sources: &BTreeSet<SocketAddr>,
 ) -> io::Result<Vec<(SocketAddr, RouteRanges)>> {
-    let (mut routes, mut lookups) = (Vec::new(), 0);
+    let mut routes = Vec::new();
+    let mut lookups = 0;
     let (ipv4, ipv6): (Vec<SocketAddr>, _) = sources.iter().partition(|source| source.is_ipv4());
     for (family, sources) in [(libc::AF_INET as u8, ipv4), (libc::AF_INET6 as u8, ipv6)] {
         if sources.is_empty() {
@@ -179,7 +180,8 @@ fn read_prefixes(client: &mut NetlinkClient, family: u8) -> io::Result<RoutePref
         _ => (&["::", "1::", "fe80::", "fec0::", "ff00::"], u128::MAX),
     };
     let range_starts = special.iter().filter_map(|address| address.parse().ok()).map(address_key).collect();
-    let (mut prefixes, mut count) = (RoutePrefixes { range_starts, source_prefixes: BTreeSet::new() }, 0);
+    let mut prefixes = RoutePrefixes { range_starts, source_prefixes: BTreeSet::new() };
+    let mut count = 0;
     let mut header = [0; HEADER_LEN];
     header[0] = family;
     // Routes and rules have the same layout, as far as it is used here.

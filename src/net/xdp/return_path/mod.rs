@@ -178,7 +178,8 @@ fn select_by_weight<'h>(
     let total: u64 = next_hops.clone().map(|hop| u64::from(hop.weight)).sum();
     // Fibonacci hashing, scaled to the total weight.
     let hash = ((peer_key >> 64) as u64 ^ peer_key as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-    let (point, mut sum) = ((hash * total) >> 32, 0);
+    let point = (hash * total) >> 32;
+    let mut sum = 0;
     next_hops.find(|hop| {
         sum += u64::from(hop.weight);
         point < sum

@@ -48,7 +48,8 @@ impl NetlinkClient {
         header: &[u8],
         attributes: &[DefaultNla],
     ) -> io::Result<Vec<u8>> {
-        let (mut payload, mut response) = (header.to_vec(), Vec::new());
+        let mut payload = header.to_vec();
+        let mut response = Vec::new();
         attributes.emit(&mut payload).map_err(io::Error::other)?;
         self.exchange(request, 0, &payload, |message| {
             response = message.to_vec();

@@ -27,7 +27,8 @@ impl ListAnswer {
         if self.first != new.first {
             return vec![((self.first, new.first), 1.0)];
         }
-        let (losses, gains) = (self.surplus_over(new), new.surplus_over(self));
+        let losses = self.surplus_over(new);
+        let gains = new.surplus_over(self);
         let total: f64 = gains.iter().map(|(_, gain)| gain).sum();
         let moves = losses
             .iter()

@@ -199,7 +199,8 @@ impl<'s> DiffAssigner<'s> {
     /// starts, all clients of a list get the same clusters.
     fn assign_lists(&mut self, side: usize, route: &ServiceRoute) -> Rc<[ListAnswer]> {
         let DiffAssigner { sides, key_indexes, cache, .. } = self;
-        let (snapshot, spread) = (sides[side].snapshot, sides[side].spread_answers(route));
+        let snapshot = sides[side].snapshot;
+        let spread = sides[side].spread_answers(route);
         let assignments = cache.entry((side, snapshot.plan.choice_key(route), spread)).or_insert_with(|| {
             let lists = &snapshot.plan.maps[usize::from(route.map)].policy_map.lists;
             let key_index = |id: ClusterId| key_indexes[side][usize::from(id.0)];
@@ -334,8 +335,10 @@ impl MapSweep<'_> {
 
     /// `from` and `to` index the range's old and new ranked lists. `total` is the family's client count.
     fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], range: (u64, u64), total: f64) {
-        let (old_answers, new_answers) = (self.old_assignments, self.new_assignments);
-        let (old, new) = (&old_answers[from as usize], &new_answers[to as usize]);
+        let old_answers = self.old_assignments;
+        let new_answers = self.new_assignments;
+        let old = &old_answers[from as usize];
+        let new = &new_answers[to as usize];
         if old != new {
             for (key, fraction) in old.moves_to(new) {
                 self.add_range(family, key, old.first, range, total / fraction);
@@ -363,10 +366,9 @@ impl MapSweep<'_> {
         flow.share.add(share);
         flow.by_first_cluster.entry(first_cluster).or_default().add(share);
         let mut add_location = |location_id, first, last| {
-            let (share, marks) = (
-                range_share(first, last),
-                self.path_costs.each_ref().map(|path_costs| path_costs.prefix_match_id(family, first)),
-            );
+            let share = range_share(first, last);
+            let marks =
+                self.path_costs.each_ref().map(|path_costs| path_costs.prefix_match_id(family, first));
             flow.by_location.entry(location_id).or_default().add(share);
             flow.by_path.entry((location_id, marks)).or_default().add(share);
         };
@@ -422,7 +424,8 @@ fn summarize_flows(
         ipv6: share.v6,
         queries: None,
     };
-    let (mut moved, mut unanswered) = (ClientShare::default(), ClientShare::default());
+    let mut moved = ClientShare::default();
+    let mut unanswered = ClientShare::default();
     let mut moves: Vec<ConfigMove> = flows
         .into_iter()
         .map(|((from, to), flow)| {
@@ -508,7 +511,8 @@ fn top_origins(
 /// Sums each cluster's share over all services. The clients of each service count as 1 per address family.
 pub(super) fn total_cluster_shares(side: &DiffSide<'_>) -> BTreeMap<String, f64> {
     let plan = &*side.snapshot.plan;
-    let (mut assigner, mut totals) = (DiffAssigner::new([side, side]), BTreeMap::new());
+    let mut assigner = DiffAssigner::new([side, side]);
+    let mut totals = BTreeMap::new();
     for route in steered_routes(plan).values().filter(|route| route.is_steering()) {
         let assignments = assigner.assign_lists(0, route);
         for (key, share) in assigner.cluster_shares(&plan.maps[usize::from(route.map)], &assignments) {

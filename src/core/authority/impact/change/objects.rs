@@ -66,8 +66,9 @@ fn find_stale_serials(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String
     let old_records: BTreeMap<&Name, &Vec<Record>> =
         before.zones.iter().map(|(origin, records)| (origin, records)).collect();
     let messages = after.zones.iter().filter_map(|(origin, records)| {
-        let (old_records, old, new) =
-            (*old_records.get(origin)?, find_served_zone(before, origin)?, find_served_zone(after, origin)?);
+        let old_records = *old_records.get(origin)?;
+        let old = find_served_zone(before, origin)?;
+        let new = find_served_zone(after, origin)?;
         // steerdns increments the serial itself for zones that follow health or are signed.
         let needs_manual_serial = !new.secondaries.grants.is_empty() && !new.has_generated_serials();
         let sorted = |records: &[Record]| {
@@ -82,7 +83,8 @@ fn find_stale_serials(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String
             && !is_newer_serial(new.serial, old.serial)
             && sorted(old_records) != sorted(records);
         is_stale.then(|| {
-            let (old, new) = (old.serial, new.serial);
+            let old = old.serial;
+            let new = new.serial;
             format!(
                 "the serial of {origin} did not increase ({old} -> {new}), so secondaries will not \
                  transfer the change"

@@ -33,7 +33,8 @@ impl ChangeReport {
         }
         if let Some(group) = self.most_moved_group() {
             let queries = self.queries.map(|share| format!(" ({} of queries)", format_percent(share)));
-            let (share, queries) = (format_percent(self.moved), queries.unwrap_or_default());
+            let share = format_percent(self.moved);
+            let queries = queries.unwrap_or_default();
             let (bound, verb) =
                 if group.spread_answers.is_some() { ("up to ", "may move") } else { ("", "move") };
             parts.push(format!(
@@ -150,12 +151,10 @@ impl ChangeReport {
                     format!(" (**{}**)", describe_outcome(movement.gets))
                 };
                 let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
-                let (queries, added) = (
-                    queries.unwrap_or_default(),
-                    movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms")),
-                );
-                let (share, origins) =
-                    (format_percent(movement.part.share), escape_sentence(&format_origins(movement)));
+                let queries = queries.unwrap_or_default();
+                let added = movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms"));
+                let share = format_percent(movement.part.share);
+                let origins = escape_sentence(&format_origins(movement));
                 let _ = writeln!(
                     out,
                     "| {heading} | {from} | {to}{outcome} | {share} |{queries} {added} | {origins} |"
@@ -205,7 +204,8 @@ pub(super) fn abbreviate_names(names: &[String], noun: &str) -> String {
 }
 
 pub(super) fn format_unanswered(group: &ServiceMoves) -> String {
-    let (share, types) = (format_percent(group.unanswered.share), group.types.join(" and "));
+    let share = format_percent(group.unanswered.share);
+    let types = group.types.join(" and ");
     format!(
         "{share} of the clients of {} no longer get a usable answer to {types} queries",
         group.format_names()

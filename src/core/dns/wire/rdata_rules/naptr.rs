@@ -74,7 +74,9 @@ enum PreviousToken {
 /// Returns `None` if the expression is invalid.
 fn count_groups(mut text: &[u8]) -> Option<u8> {
     use PreviousToken::{Atom, GroupStart, Nothing, Unrepeatable};
-    let (mut groups, mut open, mut previous) = (0u8, 0u8, Nothing);
+    let mut groups = 0u8;
+    let mut open = 0u8;
+    let mut previous = Nothing;
     while let Some((&byte, mut rest)) = text.split_first() {
         previous = match byte {
             b'\\' => {
@@ -121,7 +123,8 @@ fn skip_bound(text: &[u8]) -> Option<&[u8]> {
 /// `text` starts after the `[`. Returns the text after the `]`, or `None` if the expression is invalid.
 fn skip_brackets(text: &[u8]) -> Option<&[u8]> {
     let mut text = text.strip_prefix(b"^").unwrap_or(text);
-    let (mut is_first, mut is_after_range) = (true, false);
+    let mut is_first = true;
+    let mut is_after_range = false;
     loop {
         (text, is_after_range) = match text {
             [b']', rest @ ..] if !is_first => return Some(rest),

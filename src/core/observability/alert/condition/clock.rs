@@ -27,10 +27,8 @@ pub fn clock_skew_condition(
         return (!behind_state_dir.is_zero())
             .then(|| AlertCondition::server_wide(AlertKind::ClockOff, summary, now));
     };
-    let (skew, direction) = (
-        format_coarse_time_span(Duration::from_secs(nodes_ahead_secs.unsigned_abs())),
-        if nodes_ahead_secs > 0 { "behind" } else { "ahead of" },
-    );
+    let skew = format_coarse_time_span(Duration::from_secs(nodes_ahead_secs.unsigned_abs()));
+    let direction = if nodes_ahead_secs > 0 { "behind" } else { "ahead of" };
     let is_harmless =
         (-MAX_AHEAD_SECS..MAX_BEHIND_SECS).contains(&nodes_ahead_secs) || !behind_state_dir.is_zero();
     let warning = if is_harmless {

@@ -90,7 +90,8 @@ pub fn evaluate_health(
     let all_clusters = describe_clusters(&snapshot.plan.inventory);
     let pools: Vec<_> =
         PoolEvaluation::evaluate_all(snapshot).into_iter().filter(|pool| pool.is_used).collect();
-    let (analyzer, mut conditions) = (ViewerImpactAnalyzer::new(snapshot), Vec::new());
+    let analyzer = ViewerImpactAnalyzer::new(snapshot);
+    let mut conditions = Vec::new();
     let outages: BTreeMap<_, _> = pools
         .iter()
         .filter_map(|pool| Some((pool.key(), detect_cluster_outage(snapshot, pool, &analyzer)?)))
@@ -113,7 +114,8 @@ pub fn evaluate_health(
                 (AlertLabel::Family, pool.family.label().into()),
                 (AlertLabel::Check, Arc::clone(pool.check_key())),
             ];
-            let (identity, since) = (AlertKey { kind: *kind, labels }, since.map_or(unix_time, to_unix_time));
+            let identity = AlertKey { kind: *kind, labels };
+            let since = since.map_or(unix_time, to_unix_time);
             conditions.push(AlertCondition {
                 place: Some(affected.clone()),
                 is_inhibited: is_inhibited_by_all_down(snapshot, pool),
@@ -298,8 +300,9 @@ fn detect_cluster_outage(
         PoolStatus::Down => (AlertKind::ClusterDown, OutageState::NoHealthyNode, last_failure()),
         PoolStatus::BelowMinNodes if pool.is_scaling_up() => return None,
         PoolStatus::BelowMinNodes => {
-            let (nodes, total, required) =
-                (pool.unavailable_nodes(), pool.node_count(), usize::from(pool.cluster.min_nodes));
+            let nodes = pool.unavailable_nodes();
+            let total = pool.node_count();
+            let required = usize::from(pool.cluster.min_nodes);
             let unavailable = nodes.iter().map(|(_, node)| Arc::clone(&node.key)).collect();
             let state = OutageState::TooFewNodes {
                 available: total.saturating_sub(nodes.len()),
@@ -462,7 +465,8 @@ fn node_condition(
     member: &PoolMember<'_>,
     analyzer: &ViewerImpactAnalyzer<'_>,
 ) -> AlertCondition {
-    let (cluster, check) = (&pool.cluster.key, pool.check_key());
+    let cluster = &pool.cluster.key;
+    let check = pool.check_key();
     let format_layer = |state: &TargetState| {
         let cause = state.health.cause().map(|cause| match state.health.status.is_partially_failing() {
             true => format!(": {}", cause.message),
@@ -504,8 +508,8 @@ fn node_condition(
         }
     };
     let target = pool.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
-    let (node, address) =
-        (&member.node.key, target.map_or_else(|| member.address.to_string(), ToString::to_string));
+    let node = &member.node.key;
+    let address = target.map_or_else(|| member.address.to_string(), ToString::to_string);
     let labels = vec![
         (AlertLabel::Cluster, Arc::clone(cluster)),
         (AlertLabel::Node, Arc::clone(node)),
@@ -525,7 +529,8 @@ fn node_condition(
 /// Describes a probe: its kind, plus its port, or its full address if that differs from the address in DNS
 /// responses.
 fn describe_probe(spec: &ProbeSpec) -> String {
-    let (kind, probe) = (spec.check.kind.as_str(), spec.probe_addr);
+    let kind = spec.check.kind.as_str();
+    let probe = spec.probe_addr;
     match (probe.ip() == spec.key.address || spec.named_host.is_some(), probe.port()) {
         (true, 0) => kind.to_owned(),
         (true, port) => format!("{kind} port {port}"),

@@ -129,7 +129,8 @@ fn override_condition(
     status: &str,
     since: Duration,
 ) -> AlertCondition {
-    let (target, verdict) = (live.target.to_string(), live.kind.keyword());
+    let target = live.target.to_string();
+    let verdict = live.kind.keyword();
     AlertCondition::new(
         AlertKey {
             kind,

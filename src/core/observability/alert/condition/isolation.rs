@@ -47,7 +47,8 @@ fn describe_isolation(snapshot: &Snapshot) -> String {
         return format!("{reason}; {effect}");
     }
     let results = || all_targets(snapshot).filter_map(|state| state.local.is_failing());
-    let (failing, total) = (results().filter(|is_failing| *is_failing).count(), results().count());
+    let failing = results().filter(|is_failing| *is_failing).count();
+    let total = results().count();
     format!(
         "this nameserver may be isolated from the network: {failing} of {total} targets are failing, as are \
     most canaries; {effect}"

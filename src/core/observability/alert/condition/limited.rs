@@ -26,8 +26,10 @@ pub(super) fn prolonged_limit_conditions(
         let pools = &snapshot.pools[usize::from(id.0)];
         let since = pools.pools.iter().filter_map(|pool| pool.limited_since).min();
         let since = since.filter(|since| now >= *since + PROLONGED_AFTER)?;
-        let (key, percent) = (&affected.cluster, 100.0 * pools.client_limit()?);
-        let (mut sources, mut targets) = (BTreeMap::new(), BTreeMap::new());
+        let key = &affected.cluster;
+        let percent = 100.0 * pools.client_limit()?;
+        let mut sources = BTreeMap::new();
+        let mut targets = BTreeMap::new();
         let limited =
             || diversions.iter().filter(|diversion| pools.pools[usize::from(diversion.kind)].pool.is_limited);
         for diversion in limited().filter(|diversion| diversion.to == id && diversion.is_failover) {

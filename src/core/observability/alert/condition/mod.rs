@@ -397,7 +397,8 @@ impl AlertCondition {
 
     /// Creates a condition whose summary states `facts`.
     pub(super) fn outage(identity: AlertKey, facts: OutageFacts, since: Duration) -> AlertCondition {
-        let (summary, is_drill) = (sanitize_line(&facts.summary(&identity)), Some(facts.is_only_drill()));
+        let summary = sanitize_line(&facts.summary(&identity));
+        let is_drill = Some(facts.is_only_drill());
         AlertCondition {
             facts: Some(Arc::new(facts)),
             is_drill,

@@ -101,15 +101,19 @@ impl<'s> PoolEvaluation<'s> {
         id: ClusterId,
         used: &BTreeSet<EvaluationKey>,
     ) -> Vec<PoolEvaluation<'s>> {
-        let (plan, pools) = (&*snapshot.plan, &snapshot.pools[usize::from(id.0)]);
-        let (cluster, mut seen, mut evaluations) = (plan.inventory.cluster(id), BTreeSet::new(), Vec::new());
+        let plan = &*snapshot.plan;
+        let pools = &snapshot.pools[usize::from(id.0)];
+        let cluster = plan.inventory.cluster(id);
+        let mut seen = BTreeSet::new();
+        let mut evaluations = Vec::new();
         for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
             let Some(check) = kind.effective_check(cluster) else { continue };
             // Kinds that differ only in the number of answers have the same members.
             if !seen.insert((check, kind.family)) {
                 continue;
             }
-            let (family, status) = (kind.family, live.pool.status);
+            let family = kind.family;
+            let status = live.pool.status;
             let target_states =
                 pools.targets.iter().filter(|target_states| target_states.target.family() == family);
             let target_states = target_states
@@ -163,7 +167,8 @@ impl<'s> PoolEvaluation<'s> {
 
     /// Returns the addresses in configuration order, including those that are still booting.
     pub(crate) fn all_members(&self) -> impl Iterator<Item = PoolMember<'s>> {
-        let (family, pools) = (self.family, self.pools);
+        let family = self.family;
+        let pools = self.pools;
         let nodes = self.cluster.nodes.iter().enumerate();
         let addresses = nodes.flat_map(move |(node_index, node)| {
             let in_family =

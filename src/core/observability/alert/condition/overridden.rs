@@ -70,7 +70,8 @@ pub(super) fn all_overridden_conditions(
 
 fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<ServiceId>) -> String {
     let label = |label| key.label(label).map_or("", |value| value);
-    let (target, verdict) = (label(AlertLabel::Target), label(AlertLabel::Verdict));
+    let target = label(AlertLabel::Target);
+    let verdict = label(AlertLabel::Verdict);
     let first = services.first().map(|id| snapshot.plan.services[id.0 as usize].owner.to_string());
     let first = first.unwrap_or_default();
     let effect = match verdict {

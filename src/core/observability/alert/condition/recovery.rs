@@ -13,7 +13,8 @@ use crate::steering::choose::PoolStatus;
 /// Returns whether the pool or service of an [outage alert](crate::observability::alert::text::outage) has enough healthy nodes in
 /// rotation, or the node of a `NodeDown` alert is healthy. The alert's condition must have cleared.
 pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
-    let (plan, label) = (&*snapshot.plan, |label| key.label(label).map_or("", |value| &**value));
+    let plan = &*snapshot.plan;
+    let label = |label| key.label(label).map_or("", |value| &**value);
     let pools_of = |id| PoolEvaluation::evaluate_cluster(snapshot, id, &BTreeSet::new());
     if key.kind == AlertKind::AllDown {
         let is_subject = |group: &ServiceGroup| {
@@ -30,7 +31,8 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             });
     }
     let Some(id) = plan.inventory.find_id(label(AlertLabel::Cluster)) else { return false };
-    let (cluster, pools) = (plan.inventory.cluster(id), &snapshot.pools[usize::from(id.0)]);
+    let cluster = plan.inventory.cluster(id);
+    let pools = &snapshot.pools[usize::from(id.0)];
     if key.kind == AlertKind::NodeDown {
         let node = label(AlertLabel::Node);
         let mut targets = pools.targets.iter().filter(|state| *state.target.spec.key.node == *node);

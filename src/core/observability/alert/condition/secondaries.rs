@@ -66,14 +66,12 @@ fn secondary_condition(
     other_zones: usize,
     since: Duration,
 ) -> AlertCondition {
-    let (address, more) = (
-        address.to_string(),
-        match other_zones {
-            0 => String::new(),
-            1 => "; 1 other zone is also affected".into(),
-            other_zones => format!("; {other_zones} other zones are also affected"),
-        },
-    );
+    let address = address.to_string();
+    let more = match other_zones {
+        0 => String::new(),
+        1 => "; 1 other zone is also affected".into(),
+        other_zones => format!("; {other_zones} other zones are also affected"),
+    };
     AlertCondition::new(
         AlertKey { kind, labels: vec![(AlertLabel::Secondary, address.as_str().into())] },
         sanitize_line(&format!("secondary {address} {description}{more}")),

@@ -119,7 +119,9 @@ fn find_differing_targets<'s>(
     for (cluster, peer_clusters) in clusters_returned_together(snapshot, route) {
         for &(target, window) in members.get(&cluster).into_iter().flatten() {
             // A target agrees with itself.
-            let (mut agreeing, mut disagreeing, mut first_peer) = (1, 0, None);
+            let mut agreeing = 1;
+            let mut disagreeing = 0;
+            let mut first_peer = None;
             for &(peer, peer_window) in peer_clusters.iter().filter_map(|id| members.get(id)).flatten() {
                 if peer.check != target.check || (peer.cluster, peer.node) == (target.cluster, target.node) {
                     continue;
@@ -145,7 +147,8 @@ fn playlists_in_rotation<'s>(
     route: &ServiceRoute,
     by_cluster: &BTreeMap<ClusterId, Vec<ListedSegments<'s>>>,
 ) -> BTreeMap<ClusterId, Vec<ListedSegments<'s>>> {
-    let (plan, mut members) = (&*snapshot.plan, BTreeMap::new());
+    let plan = &*snapshot.plan;
+    let mut members = BTreeMap::new();
     for &id in &plan.maps[usize::from(route.map)].candidates {
         let cluster = plan.inventory.cluster(id);
         let check = plan.pool_kinds[usize::from(route.kind)].effective_check(cluster);
@@ -154,7 +157,8 @@ fn playlists_in_rotation<'s>(
         if cluster.writer.is_some() && is_dynamic(snapshot, route) {
             continue;
         }
-        let (checks, slots) = (leaf_checks(&plan.checks, check), &snapshot.pool(id, route).slots);
+        let checks = leaf_checks(&plan.checks, check);
+        let slots = &snapshot.pool(id, route).slots;
         let mut playlists = playlists.clone();
         playlists.retain(|(target, _)| {
             target.family() == route.family

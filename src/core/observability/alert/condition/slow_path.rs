@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn alert_is_active_while_queries_are_rejected() {
-        let (mut monitor, start) = (SlowPathMonitor::default(), Instant::now());
+        let mut monitor = SlowPathMonitor::default();
+        let start = Instant::now();
         let mut since = |rejected, elapsed_secs| {
             let elapsed = Duration::from_secs(elapsed_secs);
             monitor.update(rejected, start + elapsed, elapsed).map(|condition| condition.since.as_secs())

@@ -70,7 +70,8 @@ mod tests {
     /// Feeds samples of (seconds, steered, unlocated) to a monitor. Returns, for each sample, the second
     /// since which the condition is active.
     fn active_since<const N: usize>(samples: [(u64, u64, u64); N]) -> [Option<u64>; N] {
-        let (mut monitor, start) = (UnlocatedMonitor::default(), Instant::now());
+        let mut monitor = UnlocatedMonitor::default();
+        let start = Instant::now();
         samples.map(|(elapsed_secs, steered, unlocated)| {
             let elapsed = Duration::from_secs(elapsed_secs);
             let condition = monitor.update(AnswerCounts { steered, unlocated }, start + elapsed, elapsed);

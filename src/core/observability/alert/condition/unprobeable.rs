@@ -49,7 +49,8 @@ pub(super) fn unprobeable_check_conditions(
     let condition = |(check, counts): (&Arc<str>, UnknownTargets<'_>)| {
         let (first, cause) = counts.first?;
         let key = &first.target.spec.key;
-        let (unknown, total) = (counts.unknown, counts.total);
+        let unknown = counts.unknown;
+        let total = counts.total;
         let summary = format!(
             "this nameserver cannot run health check \"{check}\" on {unknown} of {total} targets, \
     including {}/{} at {}{}{}",

@@ -174,7 +174,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             });
             forced.map(|(node, _)| (&*cluster.key, &*node.key))
         });
-        let (forced_up, dynamic_names) = (nodes.collect(), snapshot.name_groups());
+        let forced_up = nodes.collect();
+        let dynamic_names = snapshot.name_groups();
         let name_impacts =
             dynamic_names.all.iter().map(|group| dynamic_names_impact(snapshot, group)).collect();
         ViewerImpactAnalyzer {
@@ -214,7 +215,8 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     /// Returns the routes of configured services that have healthy clusters, none of which a rule allows for
     /// some viewers.
     pub(super) fn services_down_by_rule(&self) -> Vec<(&'s ServiceRoute, ViewerImpact)> {
-        let (plan, impacts) = (&*self.snapshot.plan, self.group_impacts());
+        let plan = &*self.snapshot.plan;
+        let impacts = self.group_impacts();
         if !impacts.iter().any(|impact| impact.is_caused_by_rule()) {
             return Vec::new();
         }
@@ -415,7 +417,8 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
 
 /// Returns `None` if all viewers of the names in `group` have a usable cluster. See [`outage_impact`].
 fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
-    let (plan, service) = (&snapshot.plan, group.service_view(snapshot));
+    let plan = &snapshot.plan;
+    let service = group.service_view(snapshot);
     let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
     let is_up = |id: &ClusterId| {
         service.has_nodes(*id)
@@ -475,7 +478,8 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
 /// Returns whether viewers are, or may be, sent to nodes that are down but have an `up` override.
 fn forced_up_impact(snapshot: &Snapshot, group: &ServiceGroup) -> ViewerImpact {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
-    let (mut has_failed, mut has_usable) = (false, false);
+    let mut has_failed = false;
+    let mut has_usable = false;
     for pools in group.candidates.iter().map(|id| &snapshot.pools[usize::from(id.0)]) {
         for state in pools.targets.iter().filter(|state| state.target.family() == family) {
             let effective = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);

@@ -135,8 +135,8 @@ mod tests {
 
     #[test]
     fn revision_changes_only_with_the_contents() {
-        let (mut queue, notification) =
-            (NotificationQueue::default(), sample_notification(AlertEvent::Fired, "a"));
+        let mut queue = NotificationQueue::default();
+        let notification = sample_notification(AlertEvent::Fired, "a");
         queue.push(Arc::clone(&notification));
         assert_eq!(queue.revision(), 1);
         queue.remove(&notification);

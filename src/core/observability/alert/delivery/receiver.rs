@@ -202,7 +202,8 @@ impl fmt::Debug for SecretString {
 /// Test fixture, also for the tests of other crates.
 impl WebhookEndpoint {
     pub fn localhost() -> WebhookEndpoint {
-        let (host, path) = ("127.0.0.1".into(), SecretString("/".into()));
+        let host = "127.0.0.1".into();
+        let path = SecretString("/".into());
         WebhookEndpoint {
             is_tls: false,
             host,

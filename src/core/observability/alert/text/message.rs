@@ -213,7 +213,8 @@ pub fn format_bot_message(
     max_bytes: usize,
 ) -> String {
     let MessageContext { server, runbook } = context;
-    let (severity, page) = (severity_label(notification), runbook.link_for(notification.kind));
+    let severity = severity_label(notification);
+    let page = runbook.link_for(notification.kind);
     let mut listed = merge_outages(notification);
     loop {
         let mut text = format!("steerdns {server}: {severity}{}\nRunbook: {page}", format_chat_text(&listed));

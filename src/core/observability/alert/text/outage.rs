@@ -142,7 +142,9 @@ fn check_of(key: &AlertKey) -> &str {
 /// Returns one sentence for each outage, with the index of its first alert. Checks that fail in different families
 /// remain separate, and an alert without facts keeps its summary.
 pub(crate) fn merge_alerts<'a>(alerts: impl Iterator<Item = AlertText<'a>>) -> Vec<(usize, String)> {
-    let (mut sentences, mut by_check, mut outages) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    let mut sentences = Vec::new();
+    let mut by_check = BTreeMap::new();
+    let mut outages = BTreeMap::new();
     for (index, (key, summary, facts)) in alerts.enumerate() {
         let Some(facts) = facts else {
             sentences.push((index, summary.to_owned()));
@@ -172,7 +174,8 @@ impl Outage<'_> {
     fn describe(&self) -> String {
         let Some(common) = self.all_facts().next() else { return String::new() };
         let families = self.families.iter().map(|family| family.name()).collect::<Vec<_>>().join(" and ");
-        let (drill, subject) = (if common.is_only_drill() { DRILL_PREFIX } else { "" }, &common.subject);
+        let drill = if common.is_only_drill() { DRILL_PREFIX } else { "" };
+        let subject = &common.subject;
         let subject_is = format!("{drill}{subject} {}", if common.is_plural { "are" } else { "is" });
         if let Some(end) = self.all_facts().filter_map(|facts| facts.end).max_by_key(|end| end.duration) {
             let checks: Vec<&str> = self.facts.keys().copied().filter(|check| !check.is_empty()).collect();

@@ -75,7 +75,8 @@ impl ReportSectionBuilder<'_> {
 
 impl<'s> AlertTable<'s> {
     fn from_report(report: &'s IncidentReport) -> AlertTable<'s> {
-        let (mut table, mut alerts) = (AlertTable::default(), report.alerts.iter().peekable());
+        let mut table = AlertTable::default();
+        let mut alerts = report.alerts.iter().peekable();
         for notification in &report.notifications {
             while let Some(alert) = alerts.next_if(|alert| alert.at <= notification.at) {
                 table.add_alert(alert);
@@ -109,7 +110,8 @@ impl<'s> AlertTable<'s> {
     }
 
     fn add_alert(&mut self, entry: &'s MergedEntry<ReportAlert>) {
-        let (record, subject) = (&entry.content, &entry.content.subject);
+        let record = &entry.content;
+        let subject = &entry.content.subject;
         if record.event == AlertEvent::Resolved {
             return self.add_resolution(entry);
         }
@@ -137,7 +139,8 @@ impl<'s> AlertTable<'s> {
     /// Ends the rows of an alert. The recovery of part of a group, or of an alert that fired before the period,
     /// gets a row of its own.
     fn add_resolution(&mut self, entry: &'s MergedEntry<ReportAlert>) {
-        let (record, subject) = (&entry.content, &entry.content.subject);
+        let record = &entry.content;
+        let subject = &entry.content.subject;
         let mut ended = Vec::new();
         for server in &entry.servers {
             let Some(firing) = self.firing.get_mut(&[&*record.alert, &subject.scope, server]) else {
@@ -168,7 +171,8 @@ impl<'s> AlertTable<'s> {
         let is_resolution = about.event == AlertEvent::Resolved;
         let existing = self.find_row(about);
         let index = existing.unwrap_or_else(|| self.add_row(entry.at, about));
-        let (row, reason) = (&mut self.rows[index], why.as_deref().unwrap_or_default());
+        let row = &mut self.rows[index];
+        let reason = why.as_deref().unwrap_or_default();
         row.servers.extend(&entry.servers);
         // Alertmanager is notified of single alerts, for which the history has only their group.
         if is_resolution && row.firing_on.is_empty() {

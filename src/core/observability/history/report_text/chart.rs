@@ -44,7 +44,8 @@ impl ChartTimeRange {
         let visible = spans.filter(|(since, until)| since.0 <= self.until_ms && until.0 >= self.since_ms);
         let mut bars: Vec<(f64, f64)> = Vec::new();
         for (since, until) in visible.collect::<BTreeSet<_>>() {
-            let (left, right) = (self.position(since.0), self.position(until.0.max(since.0)));
+            let left = self.position(since.0);
+            let right = self.position(until.0.max(since.0));
             match bars.last_mut().filter(|last| left - last.1 < 1.0 / CHART_COLUMNS as f64) {
                 Some(last) => last.1 = last.1.max(right),
                 None => bars.push((left, right)),
@@ -57,8 +58,10 @@ impl ChartTimeRange {
 impl ReportSectionBuilder<'_> {
     /// The chart covers the incident and not the whole period, and is `None` without an incident.
     pub(super) fn build_chart(&self) -> Option<ReportChart> {
-        let (report, traffic) = (self.report, &self.report.summary.traffic);
-        let (since, until) = (report.summary.since?.max(report.since), report.summary.until?);
+        let report = self.report;
+        let traffic = &self.report.summary.traffic;
+        let since = report.summary.since?.max(report.since);
+        let until = report.summary.until?;
         let margin_ms = (until.0.saturating_sub(since.0) / 20).max(1000);
         let since_ms = since.0.saturating_sub(margin_ms).max(report.since.0);
         let until_ms = until.0.saturating_add(margin_ms).min(report.until.0);

@@ -49,7 +49,8 @@ fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
 /// Describes a single event, or a total such as `inventory of cluster sin: 8 nodes draining, 8 nodes removed
 /// within 25.0 s`.
 fn describe_events(group: &[&MergedEntry<ReportEvent>]) -> String {
-    let (first, last) = (group[0], group[group.len() - 1]);
+    let first = group[0];
+    let last = group[group.len() - 1];
     let Some(first_change) = inventory_change(&first.content).filter(|_| group.len() > 1) else {
         return first.content.what.clone();
     };

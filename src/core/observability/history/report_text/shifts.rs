@@ -102,7 +102,8 @@ impl ReportSectionBuilder<'_> {
         let longest_secs = groups.iter().map(|(seconds, _)| *seconds).fold(0.0, f64::max);
         let brief_secs = BRIEF_SHIFT_SECS.min(longest_secs * BRIEF_SHIFT_FRACTION);
         // Clients that got no healthy node never share a row with those that were only rerouted.
-        let (mut rows, mut brief) = (Vec::new(), [Vec::new(), Vec::new()]);
+        let mut rows = Vec::new();
+        let mut brief = [Vec::new(), Vec::new()];
         for (seconds, group) in groups {
             match seconds < brief_secs {
                 true => brief[usize::from(group[0].key.is_failure())].push(group),

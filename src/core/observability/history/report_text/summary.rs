@@ -38,10 +38,12 @@ impl ReportSectionBuilder<'_> {
             (Some(first), _) => {
                 let causes: BTreeSet<&str> = failures.iter().map(|failure| &*failure.cause).collect();
                 let others = if causes.len() > 1 { ", among other errors" } else { "" };
-                let (nodes, cause) = (format_count(count_nodes(&failures), "node"), &first.cause);
+                let nodes = format_count(count_nodes(&failures), "node");
+                let cause = &first.cause;
                 let verb = if count_nodes(&failures) == 1 { "was" } else { "were" };
                 let keys: BTreeSet<String> = failures.iter().map(|failure| failure.cluster.clone()).collect();
-                let (count, clusters) = (keys.len(), format_name_list(keys));
+                let count = keys.len();
+                let clusters = format_name_list(keys);
                 let failure = match (self.describe_failed_clusters(), count) {
                     (Some(failed), 1) => format!("{failed}: {nodes} failed ({cause}{others})."),
                     (None, 1) => format!("{nodes} in cluster {clusters} {verb} down ({cause}{others})."),
@@ -105,7 +107,9 @@ impl ReportSectionBuilder<'_> {
                 ),
                 false => (until, summary.ended),
             };
-        let (start, end, zone) = (self.format_date_time(since), self.format_time(until), self.format_zone());
+        let start = self.format_date_time(since);
+        let end = self.format_time(until);
+        let zone = self.format_zone();
         let length = format_interval_length(since, until, has_ended);
         match has_ended {
             true => format!("{start} to {end} {zone} ({length})."),
@@ -128,7 +132,8 @@ impl ReportSectionBuilder<'_> {
             let failures = self.report.failures.iter().filter(|failure| predicate(failure));
             failures.map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
         };
-        let (late, stayed) = (count_nodes(|failure| failure.late), count_nodes(|failure| failure.stayed));
+        let late = count_nodes(|failure| failure.late);
+        let stayed = count_nodes(|failure| failure.stayed);
         let removal = self.report.summary.failover_s.map(|seconds| {
             format!(
                 "Removal from rotation took up to {seconds:.1} s from the first failed probe, and cached \
@@ -155,8 +160,8 @@ impl ReportSectionBuilder<'_> {
         if traffic.timeline.is_empty() {
             return "No clients were rerouted to another cluster.".into();
         }
-        let (mean, duration) =
-            (format_share(traffic.mean_share, traffic.basis), format_secs(traffic.duration_s));
+        let mean = format_share(traffic.mean_share, traffic.basis);
+        let duration = format_secs(traffic.duration_s);
         let amount = match traffic.peak_s < traffic.duration_s {
             true => format!(
                 "{mean} on average for {duration}, with a peak of {} for {}.",

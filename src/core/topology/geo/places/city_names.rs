@@ -53,7 +53,8 @@ pub fn find_city_in(
 
 /// A city on a border has two. Empty outside the countries with [`subdivisions`].
 pub(in crate::topology::geo) fn subdivisions_of(city: &DataCenterCity) -> impl Iterator<Item = Subdivision> {
-    let (country, code) = (city.country(), city.airport_code());
+    let country = city.country();
+    let code = city.airport_code();
     let states = tables::STATES
         .iter()
         .filter(move |(state, codes)| state.starts_with(country.code()) && is_listed(codes, code));

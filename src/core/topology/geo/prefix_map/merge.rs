@@ -97,7 +97,8 @@ pub(crate) fn encode_maps(maps: impl Iterator<Item = PrefixMap>, writer: &mut Bi
 /// Deserializes the output of [`encode_maps`]. Returns `None` if it is truncated.
 pub(crate) fn decode_maps(reader: &mut BinaryReader<'_>) -> Option<Vec<PrefixMap>> {
     let decode_member = |reader: &mut BinaryReader<'_>| {
-        let (index, prefix_count) = (reader.read_u32()? as usize, reader.read_u64()? as usize);
+        let index = reader.read_u32()? as usize;
+        let prefix_count = reader.read_u64()? as usize;
         let values = (0..reader.read_u32()?).map(|_| reader.read_u32()).collect::<Option<_>>()?;
         Some(GroupMember { index, prefix_count, values })
     };
@@ -151,7 +152,8 @@ impl MapGroup {
 
     /// Unites the classes that only former members distinguished. Every member must have a table of values.
     fn without_redundant_classes(self) -> MapGroup {
-        let (mut ids, mut old_classes) = (HashMap::<Vec<u32>, u32>::default(), Vec::new());
+        let mut ids = HashMap::<Vec<u32>, u32>::default();
+        let mut old_classes = Vec::new();
         let new_class = |class: u32| {
             *ids.entry(self.members.iter().map(|member| member.value(class)).collect()).or_insert_with(|| {
                 old_classes.push(class);
@@ -207,7 +209,8 @@ fn group_by_trie(maps: impl IntoIterator<Item = (usize, PrefixMap)>) -> Vec<Vec<
 fn ungroup(groups: Vec<MapGroup>) -> Vec<PrefixMap> {
     let mut maps = Vec::new();
     for MapGroup { trie, members } in groups {
-        let (map_count, mut shared) = (members.len(), None);
+        let map_count = members.len();
+        let mut shared = None;
         for GroupMember { index, prefix_count, values } in members {
             let map = if values.is_empty() {
                 trie.clone()
@@ -311,7 +314,8 @@ mod tests {
 
             // A reload removes some maps and adds others. It leaves nothing of the removed maps behind.
             let change = |maps: &[PrefixMap]| [&added, &maps[removed_count.min(maps.len())..]].concat();
-            let (reloaded, separate) = (merge(&change(&decoded)), change(&separate));
+            let reloaded = merge(&change(&decoded));
+            let separate = change(&separate);
             assert_equivalent(&reloaded, &separate);
             for (reloaded, fresh) in reloaded.iter().zip(merge(&separate)) {
                 prop_assert_eq!((reloaded.nodes.len(), reloaded.view.is_some()), (fresh.nodes.len(), separate.len() > 1));

@@ -137,14 +137,16 @@ impl TrieNode {
     /// the largest aligned block around `index` that fits in the run.
     #[inline]
     fn find_run(&self, index: u32) -> (u32, u32) {
-        let (word_index, bit) = ((index / 64) as usize, index % 64);
+        let word_index = (index / 64) as usize;
+        let bit = index % 64;
         let word = self.bitmap_word(word_index);
         let up_to = word << (63 - bit);
         let run_index = u32::from(self.runs_before[word_index]) + up_to.count_ones() - 1;
         // A block of 2^k networks contains no network that differs from `index` in bit k or higher.
         let max_block = |outside: u32| (bit ^ outside).ilog2();
         if word & !1 == 0 {
-            let (even, odd) = (self.bitmap_word(word_index & !1), self.bitmap_word(word_index | 1));
+            let even = self.bitmap_word(word_index & !1);
+            let odd = self.bitmap_word(word_index | 1);
             return (run_index, if even & !1 == 0 && odd == 0 { 7 } else { 6 });
         }
         let run_start = bit.saturating_sub(up_to.leading_zeros());
@@ -220,7 +222,8 @@ impl PrefixMap {
     fn get_in_trie(&self, key: u64) -> (u32, u8) {
         let entry = self.root[(key >> 48) as usize];
         let Some(mut node_index) = entry.node_index() else { return (entry.0 >> 8, entry.0 as u8) };
-        let (mut rest, mut consumed_bits) = (key << ROOT_BITS, ROOT_BITS);
+        let mut rest = key << ROOT_BITS;
+        let mut consumed_bits = ROOT_BITS;
         loop {
             let node = &self.nodes[node_index];
             let index = (rest >> (64 - NODE_BITS)) as u32;
@@ -301,8 +304,9 @@ impl PrefixMap {
         let root = read_table(reader, 1 << ROOT_BITS, |bytes| RootEntry(u32::from_le_bytes(bytes)))?;
         let count = reader.read_u32()?;
         let mut node = || {
-            let (first_run, first_child, runs_before) =
-                (reader.read_u32()?, reader.read_u32()?, reader.read_array()?);
+            let first_run = reader.read_u32()?;
+            let first_child = reader.read_u32()?;
+            let runs_before = reader.read_array()?;
             let mut word = || Some([reader.read_u32()?, reader.read_u32()?]);
             Some(TrieNode {
                 first_run,
@@ -312,7 +316,8 @@ impl PrefixMap {
             })
         };
         let nodes = (0..count).map(|_| node()).collect::<Option<_>>()?;
-        let (width, count) = (usize::from(reader.read_u8()?), reader.read_u32()? as usize);
+        let width = usize::from(reader.read_u8()?);
+        let count = reader.read_u32()? as usize;
         let entries = match width {
             2 => RunTable::Narrow(read_table(reader, count, u16::from_le_bytes)?),
             _ => RunTable::Wide(read_table(reader, count, u32::from_le_bytes)?),
@@ -484,7 +489,8 @@ impl PrefixMapBuilder {
     fn close_node(&mut self, mut full: PartialNode) {
         let to_index =
             |len: usize| u32::try_from(len).expect("the prefix map has fewer than 2^32 entries and nodes");
-        let (first_run, first_child) = (to_index(self.runs.len()), to_index(self.nodes.len()));
+        let first_run = to_index(self.runs.len());
+        let first_child = to_index(self.nodes.len());
         let mut sum = 0;
         let runs_before = full.run_starts.map(|word| {
             let runs_before = sum as u8; // At most 192 before the last word.

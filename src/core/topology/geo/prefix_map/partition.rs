@@ -55,8 +55,11 @@ impl AddressPartition {
             });
             (class < CLASSES_MAX).then_some(class as u16)
         };
-        let (mut added_starts, mut added_classes) = (Vec::new(), Vec::new());
-        let (mut runs, mut index, mut old_class) = (runs.peekable(), 0, 0);
+        let mut added_starts = Vec::new();
+        let mut added_classes = Vec::new();
+        let mut runs = runs.peekable();
+        let mut index = 0;
+        let mut old_class = 0;
         while let Some((start, value)) = runs.next() {
             let last = runs.peek().map_or(u64::MAX, |next| next.0 - 1);
             if self.starts.get(index) != Some(&start) {

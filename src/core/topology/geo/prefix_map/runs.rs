@@ -44,7 +44,8 @@ impl RunList {
             // Split the run in the middle of the smallest network that contains it. Each part needs one prefix
             // per bit of its size, unless both halves are full.
             let half_mask = u64::MAX >> 1 >> (first ^ last).leading_zeros();
-            let (left, right) = ((!first & half_mask) + 1, (last & half_mask) + 1);
+            let left = (!first & half_mask) + 1;
+            let right = (last & half_mask) + 1;
             (left.count_ones() + right.count_ones()) as usize - usize::from(left & right > half_mask)
         };
         self.starts.iter().zip(lasts).map(count).sum()
@@ -59,7 +60,8 @@ pub(crate) fn overlay_runs<'m>(
 ) -> impl Iterator<Item = (u64, u64, [u32; 2])> {
     let mut runs = [a, b].map(PrefixMap::runs);
     let mut following = runs.each_mut().map(Iterator::next);
-    let (mut next_start, mut values) = (Some(0), [0; 2]);
+    let mut next_start = Some(0);
+    let mut values = [0; 2];
     std::iter::from_fn(move || {
         let start = next_start?;
         let mut last = u64::MAX;
@@ -124,7 +126,8 @@ impl RunIter<'_> {
                 continue;
             }
             let network = cursor.word_index as u64 * 64 + u64::from(cursor.word.trailing_zeros());
-            let (key, entry) = (cursor.key | network << host_bits, self.map.entries.get_entry(cursor.entry));
+            let key = cursor.key | network << host_bits;
+            let entry = self.map.entries.get_entry(cursor.entry);
             cursor.word &= cursor.word - 1;
             cursor.entry += 1;
             match entry {

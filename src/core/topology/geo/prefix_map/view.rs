@@ -68,7 +68,8 @@ impl TrieView {
         // Children precede their parents.
         let mut node_values: Vec<u32> = Vec::with_capacity(trie.nodes.len());
         for node in trie.nodes.iter() {
-            let (mut previous, mut boundary_count) = (MIXED, 0);
+            let mut previous = MIXED;
+            let mut boundary_count = 0;
             for entry in node.first_run as usize..entries_end(node) {
                 let value = match trie.entries.get_entry(entry) {
                     RunEntry::Value(class) => values[class as usize],
@@ -80,8 +81,8 @@ impl TrieView {
             }
             node_values.push(if boundary_count == 1 { previous } else { MIXED });
         }
-        let (mut root_boundaries, mut previous) =
-            (vec![0_u64; 1 << ROOT_WORD_BITS].into_boxed_slice(), MIXED);
+        let mut root_boundaries = vec![0_u64; 1 << ROOT_WORD_BITS].into_boxed_slice();
+        let mut previous = MIXED;
         for (index, entry) in trie.root.iter().enumerate() {
             let value = match entry.node_index() {
                 Some(node) => node_values[node],
@@ -129,7 +130,8 @@ impl TrieView {
     /// which belongs to `entry`.
     #[inline(always)]
     fn block_bits(&self, entry: usize, network: u32) -> u8 {
-        let (mut before, mut after) = (entry, entry + 1);
+        let mut before = entry;
+        let mut after = entry + 1;
         let mut word = self.boundaries[before / 64] << (63 - before % 64);
         while word == 0 {
             before = (before & !63) - 1;
@@ -152,7 +154,8 @@ impl TrieView {
     /// Returns the prefix length for an address whose root entry has a single value.
     #[inline(always)]
     fn root_prefix_len(&self, key: u64) -> u8 {
-        let (word_index, bit) = ((key >> (64 - ROOT_WORD_BITS)) as usize, (key >> 48) as u32 % 64);
+        let word_index = (key >> (64 - ROOT_WORD_BITS)) as usize;
+        let bit = (key >> 48) as u32 % 64;
         let word = self.root_boundaries[word_index] | 1;
         if word == 1 {
             return self.root_word_lens[word_index];

@@ -85,7 +85,8 @@ fn summarize_moves(preview: &OverridePreview) -> String {
     let describe = |predicate: fn(&PreviewedMove) -> bool, consequence: &str| {
         let mut matching = preview.moves.iter().filter(|moved| predicate(moved)).peekable();
         matching.peek()?;
-        let (share, basis) = (format_percent(sum_shares(matching)), preview.share_basis.label());
+        let share = format_percent(sum_shares(matching));
+        let basis = preview.share_basis.label();
         Some(format!("{share} of {basis} will {consequence}."))
     };
     let sentences: Vec<String> = [

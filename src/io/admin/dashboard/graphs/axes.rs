@@ -33,7 +33,8 @@ pub(super) struct TimeTick {
 
 impl TimeAxis {
     pub(super) fn from_view(view: &SeriesView) -> TimeAxis {
-        let (range, start_secs) = (view.range, view.start_unix_s);
+        let range = view.range;
+        let start_secs = view.start_unix_s;
         TimeAxis { range, start_secs, step_secs: view.step_s as i64, steps: view.answers_per_s.len() }
     }
 

@@ -196,7 +196,8 @@ fn stack_layers(layers: &[ChartLayer], steps: usize) -> Vec<Vec<Option<f64>>> {
 fn trace_outline(values: &[Option<f64>], top: f64, shape: ChartShape) -> String {
     let scale = |value: f64| (PLOT_HEIGHT * (1.0 - value / top)).round() as u32;
     let heights: Vec<Option<u32>> = values.iter().map(|value| value.map(scale)).collect();
-    let (mut path, mut x) = (String::new(), 0);
+    let mut path = String::new();
+    let mut x = 0;
     for stretch in heights.chunk_by(|a, b| a.is_some() == b.is_some()) {
         if let Some(first_y) = stretch[0] {
             let start_y = if shape == ChartShape::Area { PLOT_HEIGHT as u32 } else { first_y };

@@ -164,7 +164,8 @@ fn combine_outages(outages: &[Range<u64>], target_count: usize) -> Vec<(Range<u6
         edges.extend([(outage.start, 1), (outage.end, -1)]);
     }
     edges.sort_unstable();
-    let (mut periods, mut down_count) = (Vec::new(), 0_isize);
+    let mut periods = Vec::new();
+    let mut down_count = 0_isize;
     for pair in edges.windows(2) {
         down_count += pair[0].1;
         if down_count > 0 && pair[0].0 < pair[1].0 {
