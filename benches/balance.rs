@@ -1,6 +1,5 @@
 //! Benchmarks one load-balancing step, in ms. The default is 10,000 ranked lists of 100 clusters: `cargo
 //! bench --bench balance [lists] [clusters]`.
-#![allow(clippy::disallowed_methods, reason = "the benchmark reads the clock")]
 #![allow(clippy::unwrap_used, reason = "allowed in benchmarks")]
 #![allow(unreachable_pub, dead_code, reason = "the tests use the remaining fixtures")]
 

@@ -11,7 +11,6 @@
 //! Runs itself under callgrind once per kind, counts only inside [`answer`], and divides by the number of
 //! responses. The latest profile of each kind stays in target/callgrind, for use with `callgrind_annotate`.
 //! The counts exclude network I/O. Queries use EDNS, names of 18 to 27 bytes, and 100,000 random /24 subnets.
-#![allow(clippy::disallowed_methods, reason = "the benchmark uses the disk")]
 
 mod support;
 

@@ -4,8 +4,6 @@
 //!
 //! Each round of each case runs in its own process, so that one load cannot affect the next.
 
-#![allow(clippy::disallowed_methods, reason = "the benchmark reads its process statistics from the kernel")]
-
 mod support;
 
 use std::fs;

@@ -4,11 +4,7 @@
 //!
 //! With `pinned`, `taskset` puts the prober on one core and the process of the probed servers on another.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "the measurement uses the real clock and sockets"
-)]
+#![allow(clippy::unwrap_used, reason = "allowed in benchmarks")]
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};

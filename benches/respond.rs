@@ -3,7 +3,6 @@
 //! Each iteration first copies the query into the buffer, as the kernel does for a datagram; `query copied`
 //! measures only that copy. The second group queries the example configuration, including steered names. It
 //! cycles through 100,000 client subnets, and uses the City database in `STEERDNS_CITY_DB` if that is set.
-#![allow(clippy::disallowed_methods, reason = "the benchmark reads the clock")]
 
 #[path = "support/mod.rs"]
 mod bench_support;

@@ -6,7 +6,6 @@
 //! direction, or according to a recorded trace.
 
 #![allow(dead_code, reason = "the benchmark and the tests each use a subset")]
-#![allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

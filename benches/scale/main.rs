@@ -14,7 +14,6 @@
 //!
 //! To time reloads with all crates optimized for speed, run
 //! `CARGO_PROFILE_RELEASE_OPT_LEVEL=3 cargo bench --profile release --bench scale -- platform`.
-#![allow(clippy::disallowed_methods, reason = "the benchmark uses the clock and the disk")]
 #![allow(unsafe_code, reason = "returns free memory to the OS before measuring, as the server does")]
 
 mod configs;

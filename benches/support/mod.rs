@@ -1,6 +1,5 @@
 //! Shared benchmark code: the example configuration with all nodes up, and queries for it.
 #![allow(dead_code, unreachable_pub, reason = "each benchmark uses a subset")]
-#![allow(clippy::disallowed_methods, reason = "the benchmark uses the clock and the disk")]
 
 use std::fmt::Write;
 use std::io;

@@ -8,7 +8,6 @@
 //! database     a GeoIP database
 //! frame        an Ethernet frame from XDP: parsing stays in bounds, and the response headers are correct
 //! ```
-#![allow(clippy::disallowed_methods, reason = "uses the clock and sockets")]
 
 mod frames;
 

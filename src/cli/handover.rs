@@ -1,5 +1,4 @@
 //! Completes a handover (`steerdns replace`) in the old server process, and keeps systemd informed of it.
-#![allow(clippy::disallowed_methods)] // I/O layer: uses timers.
 
 use std::path::Path;
 use std::time::Duration;

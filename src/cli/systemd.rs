@@ -1,5 +1,4 @@
 //! Sends notifications to systemd (sd_notify(3)). They are no-ops without systemd.
-#![allow(clippy::disallowed_methods)] // I/O layer: uses timers.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};

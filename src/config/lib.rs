@@ -17,6 +17,7 @@
 //! foreign        other programs' YAML and JSON, such as the node lists of inventories
 //! init           generates the initial configuration for `steerdns init`
 //! ```
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod clusters;
 pub mod diagnostic;

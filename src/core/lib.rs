@@ -2,6 +2,7 @@
 //!
 //! This crate performs no I/O and reads no clock. Time, bytes and randomness are arguments, so tests can run
 //! it in virtual time. It is internal to steerdns and has no stable API.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod authority;
 pub mod base;

@@ -17,6 +17,7 @@
 //!
 //! Each setting that cannot be imported gets a diagnostic with its source location and a hint. The `ledger`
 //! reports whatever no importer consumed, and `summary` counts the result. See docs/migration.md.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![allow(clippy::result_large_err)] // Parsing a file stops at the first error, so there is at most one.
 
 mod answer_differences;

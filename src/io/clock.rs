@@ -1,5 +1,4 @@
 //! The wall clock, for the I/O layers. `tests/core/repository/layering.rs` prevents the core from importing it.
-#![allow(clippy::disallowed_methods)] // It reads the clock.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

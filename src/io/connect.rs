@@ -78,7 +78,6 @@ fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "reads the paused clock")]
 mod tests {
     use super::*;
 

@@ -1,5 +1,4 @@
 //! Sends a message to a secondary over UDP, retrying until it is answered (for NOTIFY, see RFC 1996 §3.6).
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses sockets")]
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -15,6 +15,7 @@ pub mod inventory;
 pub mod load;
 pub mod logs;
 pub mod notifier;
+pub mod private_dir;
 pub mod probe;
 pub mod state;
 mod subprocess;

@@ -1,5 +1,4 @@
 //! Runs the programs that operators configure, with bounded output and without leaving processes behind.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: spawns processes")]
 
 use std::io;
 use std::pin::pin;

@@ -57,7 +57,6 @@ pub struct CachedClock {
 /// best.
 const WALL_CLOCK_MAX_AGE: Duration = Duration::from_millis(250);
 
-#[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
 impl CachedClock {
     pub fn start() -> CachedClock {
         CachedClock { refreshed_at: Instant::now(), unix_secs: read_unix_secs() }
@@ -76,7 +75,6 @@ impl CachedClock {
 
 /// Reads the system clock. Returns 0 if it is set before 1970.
 #[cold]
-#[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
 fn read_unix_secs() -> u64 {
     // If the clock is set before 1970, all cookies and signatures are invalid.
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
@@ -176,10 +174,6 @@ impl HandlerContext {
         };
         if let Some(tap) = worker.tap.as_mut().filter(|_| is_tapped) {
             let response = if let QueryAction::Respond(len) = action { &buf[..len] } else { &[] };
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "transports read the clock and pass the time to the core"
-            )]
             tap.submit(endpoints, now.instant, Instant::now(), outcome, response);
         }
         action

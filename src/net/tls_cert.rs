@@ -1,5 +1,4 @@
 //! The TLS certificate of the encrypted listeners, reloaded when its files change.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the disk and the clock.
 
 use std::fmt;
 use std::fs;

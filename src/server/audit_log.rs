@@ -186,7 +186,6 @@ impl PendingAuditEntries {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods)] // Reads the clock.
 mod tests {
     use std::time::Instant;
 

@@ -1,5 +1,4 @@
 //! Determines this server's name in its fleet, and the credentials that prove it.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the hostname and the CA key.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -9,7 +9,6 @@
 //! ```
 //!
 //! The packaged example has no clients to protect, so it leaves the baseline empty.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::net::IpAddr;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! The task that samples the counters once per second for the dashboard's graphs and the clusters' shares of
 //! traffic, and saves the graphs' time series.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

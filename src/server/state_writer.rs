@@ -8,7 +8,6 @@
 //! A single thread writes these files, so a slow disk delays nothing else. It retries a failed write until it
 //! succeeds. In the meantime, [`WriteErrorTracker`](crate::stats::write_errors::WriteErrorTracker)
 //! lists the file for `/status` and the `StateUnwritten` alert.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};

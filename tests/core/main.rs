@@ -3,10 +3,6 @@
 //! `cargo test --test core conformance::rfc4592` runs a subset. Tests that use sockets or the binary are in
 //! `program`; tests against third-party servers are in `peers`.
 #![allow(clippy::unwrap_used, reason = "allowed in tests")]
-#![allow(
-    clippy::disallowed_methods,
-    reason = "virtual time needs a starting instant, and tests read fixture files"
-)]
 
 #[path = "../../benches/probe_simulation/simulation.rs"]
 mod probing;

@@ -5,7 +5,6 @@
 //! runs it. A test whose dependency is missing is skipped with a message on standard error, or fails if
 //! `STEERDNS_REQUIRE_PEERS=1` is set.
 #![allow(clippy::unwrap_used, reason = "allowed in tests")]
-#![allow(clippy::disallowed_methods, reason = "these tests use real clocks, sockets, files and processes")]
 
 #[path = "../support/mod.rs"]
 mod support;

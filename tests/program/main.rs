@@ -1,7 +1,6 @@
 //! Tests the binary and its transports on loopback, with real sockets on ephemeral ports and mock servers
 //! that inject faults.
 #![allow(clippy::unwrap_used, reason = "allowed in tests")]
-#![allow(clippy::disallowed_methods, reason = "these tests use real clocks, sockets, files and processes")]
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,6 +1,5 @@
 //! Shared test helpers: in-memory and real servers, DNS clients, mocks and fixtures.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test binary uses a subset")]
-#![allow(clippy::disallowed_methods, reason = "these tests use real clocks, sockets, files and processes")]
 
 pub mod checks;
 pub mod config_dir;

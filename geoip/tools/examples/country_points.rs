@@ -9,7 +9,7 @@
 //! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
 //! Continents: countries-list (MIT). Only facts are taken from these sources, no text.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A developer tool may read files and panic.
+#![allow(clippy::unwrap_used)] // A developer tool may panic.
 
 mod shapes;
 

@@ -7,7 +7,7 @@
 //!
 //! Shapes: world-atlas (ISC), derived from Natural Earth (public domain). Codes: i18n-iso-countries (MIT).
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A developer tool may read files and panic.
+#![allow(clippy::unwrap_used)] // A developer tool may panic.
 
 mod shapes;
 

@@ -1,5 +1,4 @@
 //! Reads the files of a git revision as if they were on disk, by running `git`.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads files outside the repository from disk.
 
 use std::cell::RefCell;
 use std::ffi::OsStr;

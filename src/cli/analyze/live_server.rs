@@ -1,5 +1,4 @@
 //! Fetches the state of the running server, and starts simulations from it.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Simulates node failures for `drill`, `diff` and `explain`. A simulation starts either with all nodes up or
 //! from the state of a running server. The nodes given with --down are down in both cases.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
 //! `--wait` of `steerdns drain` and `down`: polls the server until the overridden nodes can be stopped.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,5 +1,4 @@
 //! `steerdns replace`: makes the running server hand over to a new process.
-#![allow(clippy::disallowed_methods)] // I/O layer: polls the server.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Creates and removes the [directory](crate::cli::support::running_demos) of a demo.
-#![allow(clippy::disallowed_methods)] // I/O layer: writes the demo's files.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};

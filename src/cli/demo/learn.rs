@@ -1,6 +1,5 @@
 //! The demo's `learn` command: access logs reveal that one carrier has a slow route, and its clients move to
 //! another cluster.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock and writes files.
 
 use std::fmt::Write as _;
 use std::fs;

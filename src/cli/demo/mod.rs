@@ -1,5 +1,4 @@
 //! `steerdns demo`: runs an interactive example with mock nodes on this machine.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub(crate) mod dirs;
 pub(crate) mod learn;

@@ -1,5 +1,4 @@
 //! `steerdns drill`: simulates a failure, or injects one into the running server.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub(crate) mod dns_client;
 pub(crate) mod real;

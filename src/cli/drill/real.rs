@@ -1,5 +1,4 @@
 //! `steerdns drill --real`: starts a drill on the running server, and measures it with DNS queries.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::io::{self, BufRead, IsTerminal, Write as _};
 use std::net::IpAddr;

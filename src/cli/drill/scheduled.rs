@@ -1,5 +1,4 @@
 //! Extra steps for scheduled drills: testing the alert receivers and writing a report.
-#![allow(clippy::disallowed_methods)] // I/O layer: writes files and sleeps.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,5 +1,4 @@
 //! `steerdns alert`: sends test alerts to the configured receivers.
-#![allow(clippy::disallowed_methods)] // I/O layer: uses timers and reads file times.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,5 +1,4 @@
 //! `steerdns report`: generates an incident report from the history.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
 use std::collections::BTreeSet;
 use std::fs::File;

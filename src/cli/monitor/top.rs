@@ -1,5 +1,4 @@
 //! `steerdns top`: a live full-screen view of the running server.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};

@@ -1,5 +1,4 @@
 //! `steerdns import`: converts the configuration of another nameserver or DNS tool.
-#![allow(clippy::disallowed_methods)] // I/O layer: writes files.
 
 use std::fs;
 use std::io::IsTerminal;

@@ -1,5 +1,4 @@
 //! Validates the files of `steerdns init` in memory, and writes them without destroying existing files.
-#![allow(clippy::disallowed_methods)] // I/O layer: writes files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -5,7 +5,6 @@
 //!   1/steerdns.toml            the first demo's `--config`, with zones/ and geoip/ next to it
 //!   1/state/control.sock       that demo's control socket
 //! ```
-#![allow(clippy::disallowed_methods)] // I/O layer: reads directories.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

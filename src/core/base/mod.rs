@@ -1,5 +1,5 @@
 //! General utilities that do not depend on DNS: parallel execution, certificate fields and expiry, editions,
-//! I/O error messages, IP addresses, locks, Markdown escaping, metrics, private directories, child processes,
+//! I/O error messages, IP addresses, locks, Markdown escaping, metrics, child processes,
 //! TLS clients, percent-encoding and the redaction of passwords in URLs.
 
 pub mod cert_expiry;
@@ -10,7 +10,6 @@ pub mod lock;
 pub(crate) mod markdown;
 pub mod metrics;
 pub(crate) mod parallel;
-pub mod private_dir;
 pub mod processes;
 pub mod redact;
 pub mod text;

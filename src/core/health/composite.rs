@@ -32,7 +32,6 @@ pub(crate) fn combine_verdicts(min_up: u8, verdicts: impl IntoIterator<Item = Ve
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use std::time::{Duration, Instant};
 

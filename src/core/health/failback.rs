@@ -273,5 +273,4 @@ fn majority_has_failed(records: impl Iterator<Item = FailbackRecord>) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

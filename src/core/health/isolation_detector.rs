@@ -191,7 +191,6 @@ fn is_majority(fraction: TargetFraction) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 

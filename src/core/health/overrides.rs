@@ -235,7 +235,6 @@ impl OverrideStore {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
     use crate::topology::cluster::StaticOverride;

@@ -202,7 +202,6 @@ impl RecentPathStats {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
     use crate::health::verdict::FailureCause;

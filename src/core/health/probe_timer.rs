@@ -466,5 +466,4 @@ fn hash_target_key(key: &TargetKey) -> u64 {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

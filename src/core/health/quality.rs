@@ -232,5 +232,4 @@ impl TargetMeasurements {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

@@ -484,7 +484,6 @@ pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<Quor
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use std::time::Instant;
 

@@ -521,5 +521,4 @@ impl VerdictTracker {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

@@ -773,5 +773,4 @@ impl HealthTableEntry {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

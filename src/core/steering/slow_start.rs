@@ -46,7 +46,6 @@ impl SlowStart {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 

@@ -1,7 +1,6 @@
 //! A TCP listener that limits the number and lifetime of connections, so that no client can exhaust the
 //! nameserver's file descriptors or memory. When all slots are in use, a new connection evicts the oldest one
 //! that is not streaming events, so idle connections cannot lock other clients out.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::io;
 use std::net::SocketAddr;

@@ -18,7 +18,7 @@ use super::backend::SharedBackend;
 use super::http::with_drain_deadline;
 use super::problem::ReceivedProblem;
 use super::routes::build_router;
-use steerdns_core::base::private_dir;
+use crate::private_dir;
 use steerdns_core::observability::legacy;
 
 /// The socket's file name in the state directory.

@@ -3,7 +3,6 @@
 //! A valid token is accepted no matter how many invalid ones came from the same address. Behind a proxy all
 //! clients share one address, so untrusted clients could otherwise lock operators out. Tokens have at least
 //! 16 characters, so they do not rely on the rate limit to resist guessing.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};

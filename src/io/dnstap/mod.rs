@@ -4,7 +4,6 @@
 //! message       query and response -> AUTH_QUERY, AUTH_RESPONSE in protobuf, one frame each -> bounded FrameQueue
 //! frame_stream  FrameQueue -> Frame Streams to the reader: handshake, frames, shutdown; reconnects automatically
 //! ```
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses the clock and sockets")]
 
 mod frame_stream;
 mod message;

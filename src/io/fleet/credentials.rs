@@ -5,7 +5,6 @@
 //! renews them long before they expire; they receive the new ones through gossip. A renewed certificate has
 //! the same key, so existing signatures stay valid. Alternatively, all servers share the CA key, and each
 //! issues its own certificate.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

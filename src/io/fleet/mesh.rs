@@ -8,7 +8,6 @@
 //!
 //! A message is dropped if its server has no link or a full queue. Gossip retransmits what matters, and must
 //! never block.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::net::{IpAddr, SocketAddr};

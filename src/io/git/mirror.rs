@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::command::{GitCommand, GitError, GitLimits, GitUser};
+use crate::private_dir;
 use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
-use steerdns_core::base::private_dir;
 
 /// The mirror's ref for the followed branch.
 const BRANCH_REF: &str = "refs/steerdns/branch";

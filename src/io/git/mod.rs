@@ -2,7 +2,6 @@
 //!
 //! Git is restricted: it runs no hooks, never prompts on a terminal, and is killed with all its child
 //! processes on timeout. A [`GitProcess`](command::GitProcess) has no timeout, and is killed when dropped.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: spawns processes and times them")]
 
 pub mod command;
 pub mod mirror;

@@ -1,5 +1,4 @@
 //! Reads files from the local file system.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,5 +1,4 @@
 //! Reports probes that could fill the connection tracking table of a stateful firewall. Linux then drops queries.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads /proc")]
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Reports secret files that are world-readable.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads file metadata.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -5,7 +5,6 @@
 //! GeoIP databases, geofeeds                     -> GeoData -> LocationTable -> Plan -> expectations
 //! ```
 //! A server caches its compiled maps and location table between loads: see [`map_cache`].
-#![allow(clippy::disallowed_methods)] // I/O layer: reads files.
 
 mod archive;
 mod cache_file;

@@ -3,7 +3,6 @@
 //! Alertmanager resolves an alert that has not been reported for a while, so the full list is resent
 //! periodically and nothing is queued. Resolutions are resent too: if Alertmanager's clock is behind, it
 //! ignores an end time that is still in its future.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses the clock and sockets")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -12,7 +12,6 @@
 //!     exec      runs a program once                  redact  removes secrets from a receiver's output
 //!     mail      sends one email to one recipient     smtp    opens the SMTP connection
 //! ```
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses the clock and sockets")]
 
 mod alertmanager;
 mod chat_bot;

@@ -167,7 +167,6 @@ impl fmt::Display for ProbeDeadline {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "blocking the thread simulates a stall")]
 mod tests {
     use super::*;
 

@@ -1,6 +1,5 @@
 //! Closes the connections of `tcp` probes gracefully, so that the target sees EOF instead of a reset, which
 //! media servers log as an error.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::io;
 use std::sync::Mutex;

@@ -1,5 +1,4 @@
 //! ICMP echo probes (RFC 792, RFC 4443). All probes of a check share one socket per address family.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses sockets")]
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket as StdSocket};

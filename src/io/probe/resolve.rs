@@ -1,5 +1,4 @@
 //! Resolves the hostname of a target that clients reach by name, the way their resolvers would.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,6 +1,5 @@
 //! The prober task: executes the actions of [`ProbeScheduler`] and reports to the publisher. It never blocks
 //! on the publisher: while the channel is full, changes accumulate for the next report.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! A clock that tracks this server's [`StallDetector`]. The prober records heartbeats on it, and its probes
 //! read it.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

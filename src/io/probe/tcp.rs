@@ -1,5 +1,4 @@
 //! Opens TCP connections for probes, and classifies socket errors as target failures or local errors.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses sockets")]
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

@@ -1,5 +1,4 @@
 //! Sends UDP requests to a single target and receives its responses.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: uses sockets")]
 
 use std::collections::VecDeque;
 use std::io;

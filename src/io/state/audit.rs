@@ -10,7 +10,7 @@ use rustix::io::retry_on_intr;
 use serde_json::Value;
 
 use super::read_bytes;
-use steerdns_core::base::private_dir;
+use crate::private_dir;
 
 pub const AUDIT_FILE: &str = "audit.jsonl";
 /// The previous audit log file. A full log is renamed to this, replacing the older one.

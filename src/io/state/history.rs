@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::audit::{open_for_append, read_last_byte};
 use super::read_bytes;
-use steerdns_core::base::private_dir;
+use crate::private_dir;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent};
 use steerdns_core::observability::history::period::ReportPeriod;

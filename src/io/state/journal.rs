@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::journal_mark::JournalMark;
 use super::{MAX_FILE_BYTES, create_private_file, read_json, write_json};
-use steerdns_core::base::private_dir;
+use crate::private_dir;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::dots::EncodedDot;
 use steerdns_core::dns::dynamic::draft::JournalDraft;

@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock, open};
 use rustix::io::Errno;
 
-use steerdns_core::base::private_dir::create_private_dir;
+use crate::private_dir::create_private_dir;
 
 /// A lock on a state directory, which is released on drop.
 ///

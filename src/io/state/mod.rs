@@ -1,6 +1,5 @@
 //! Reads and writes the state directory, which holds everything that survives a restart. Each file is written
 //! completely or not at all.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: writes files")]
 
 mod acme_legacy;
 mod alerts;
@@ -80,7 +79,7 @@ pub use series::{SERIES_FILE, SeriesFile};
 pub use verdicts::{VERDICTS_FILE, VerdictsSaver, VerdictsWrite, read_verdicts};
 pub use withdrawal::{WITHDRAWAL_FILE, read_withdrawal, write_withdrawal};
 
-use steerdns_core::base::private_dir;
+use crate::private_dir;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
 use steerdns_core::health::target::TargetKey;

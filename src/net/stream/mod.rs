@@ -286,7 +286,6 @@ async fn accept_connections(
 
 /// Reads the monotonic clock. Transports call this and pass the time to the core, which may not read clocks.
 pub(crate) fn monotonic_now() -> Instant {
-    #[expect(clippy::disallowed_methods, reason = "transports read the clock and pass the time to the core")]
     Instant::now()
 }
 

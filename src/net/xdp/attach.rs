@@ -1,6 +1,5 @@
 //! Attaches the XDP filter and one socket per queue to an interface, and keeps the filter in sync with the
 //! machine's addresses and routes.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: waits for the kernel")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,6 +1,5 @@
 //! Inspects the interface that XDP attaches to, and lists the addresses for which the filter redirects
 //! queries.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads /sys and tests addresses")]
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};

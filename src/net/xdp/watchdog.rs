@@ -42,7 +42,6 @@ impl TransmitWatchdog {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "only a starting point for virtual time")]
 mod tests {
     use super::*;
 

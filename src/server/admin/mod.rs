@@ -1,5 +1,4 @@
 //! Starts the admin listener and the control socket. `backend` connects their routes to the server.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod activity;
 pub(crate) mod backend;

@@ -1,6 +1,5 @@
 //! Computes the world map, which shows the cluster that serves each location. Client locations are read from
 //! disk for the first request, and evicted when requests stop.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};

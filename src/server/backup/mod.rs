@@ -7,7 +7,6 @@
 //!
 //! The archive is a tar of regular files, so `tar -tvf` lists it. It is not compressed, so it cannot unpack
 //! to more than its own size.
-#![allow(clippy::disallowed_methods)] // I/O layer: accesses the disk and reads the clock.
 
 mod archive;
 mod archive_fs;

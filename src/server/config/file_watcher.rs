@@ -2,7 +2,6 @@
 //!
 //! The thread polls, because OS notifications (inotify) miss changes made by another machine on a network
 //! file system, as well as replaced symlinks within a path.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant, SystemTime};

@@ -7,7 +7,6 @@
 //!
 //! A single thread runs every step with a timeout, so a network outage neither piles up work nor delays
 //! responses.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -9,7 +9,6 @@
 //!
 //! A valid configuration that removes many services or addresses raises an alert or waits for operator
 //! confirmation. See `removal_guard`.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{HashSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,7 +1,6 @@
 //! Manages the DNSSEC keys of signed zones: loads them from the state directory and generates missing ones.
 //! Keys are rechecked periodically, because commands change them, their timing expires, and rollovers wait on
 //! the parent zone.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;

@@ -1,6 +1,5 @@
 //! Tracks the DS records of signed zones at their parents. Validators trust a zone through these records, so
 //! a zone that has one must stay signed, and a rollover advances when they change.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;

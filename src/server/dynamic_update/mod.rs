@@ -10,7 +10,6 @@
 //! | --- | --- |
 //! | `initial_sync` | waits for the fleet's records after a start or a partition |
 //! | `acme_challenges`, `records` | handle `steerdns challenge` and `steerdns records` |
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod acme_challenges;
 pub(crate) mod initial_sync;

@@ -13,7 +13,6 @@
 //!
 //! None of this runs without `[fleet]`. Without credentials, the server waits until `steerdns fleet init` or
 //! `join` has written them, unless it can issue its own with a shared CA key.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod handle;
 pub(crate) mod histories;

@@ -1,5 +1,4 @@
 //! Follows the progress of `drain` and `down` overrides, for the status and the operator's reply.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! Executes operator requests that arrive through the control socket, the admin listener or a signal.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub(crate) mod drain_progress;
 pub(crate) mod drills;

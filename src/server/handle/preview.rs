@@ -1,5 +1,4 @@
 //! Previews an override for the dashboard.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use crate::error::shutting_down;
 use crate::handle::ServerHandle;

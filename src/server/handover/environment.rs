@@ -1,5 +1,4 @@
 //! Finds the executable for a handover, and detects the environments in which a handover cannot work.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads /proc.
 
 use std::env;
 use std::path::{Path, PathBuf};

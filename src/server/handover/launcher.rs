@@ -4,7 +4,6 @@
 //! The launcher is the new process's parent until the handover succeeds, and then exits, so that systemd adopts
 //! the new process before the old one names it. The launcher runs the old process's executable, so its
 //! messages never pass between releases.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads /proc.
 
 use std::env;
 use std::ffi::OsStr;

@@ -1,5 +1,4 @@
 //! Starts a server while the DNS threads of a suspended one still answer on the same sockets.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

@@ -7,7 +7,6 @@
 //!
 //! Nothing blocks on the history. Every queue is bounded, and the history itself records what a full queue
 //! dropped.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 mod countries;
 pub(crate) mod deliveries;

@@ -1,6 +1,5 @@
 //! A thread that compares each snapshot with the previous one, and records outages and traffic moves in the
 //! history.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};

@@ -5,7 +5,6 @@
 //!                                  |--> valid lists: publishing --changes--> report: log, events, state file
 //!                                  \--> outcomes: stats (status, metrics, alert)
 //! ```
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 pub(crate) mod report;
 

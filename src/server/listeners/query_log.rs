@@ -1,6 +1,5 @@
 //! Sends queries and responses to the dnstap collector and the query log, on a thread that never blocks a
 //! response.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

@@ -1,6 +1,5 @@
 //! The slow path: handles steered queries that wait for the first probes, responses that need a new
 //! signature, explanations (`_why`), and UPDATE.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;

@@ -1,5 +1,4 @@
 //! Failback: persists its state, logs client limits, and describes the effect of `clear` on clients.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::Path;
 use std::time::{Instant, SystemTime};

@@ -1,6 +1,5 @@
 //! Reconstructs overrides that were lost with a damaged state file. Until the next restart, the `StateLost`
 //! alert lists the commands that restore them.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::BTreeMap;
 use std::path::Path;

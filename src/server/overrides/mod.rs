@@ -1,5 +1,4 @@
 //! Runtime overrides: validates requests, describes their effect on clients, and persists them.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub(crate) mod failback;
 pub(crate) mod lost;

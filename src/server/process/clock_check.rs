@@ -1,6 +1,5 @@
 //! Detects a system clock that is behind, using the newest file in the state directory as a lower bound for
 //! the current time. Machines without a clock battery and restored snapshots boot with a time in the past.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

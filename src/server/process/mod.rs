@@ -14,7 +14,6 @@ use crate::error::StartError;
 use steerdns_core::base::metrics::Exposition;
 
 #[cfg(target_os = "linux")]
-#[allow(clippy::disallowed_methods, reason = "I/O layer: reads /proc")]
 pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;

@@ -13,10 +13,10 @@ use crate::error::StartError;
 use steerdns_config::diagnostic::{Diagnostic, render};
 use steerdns_config::document::SpannedValue;
 use steerdns_config::server;
-use steerdns_core::base::private_dir;
 use steerdns_io::git::command;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::lint_permissions::lint_secret_permissions;
+use steerdns_io::private_dir;
 
 /// Switches to the configured user, if any, and warns about configuration files that this user cannot read.
 /// Call this after binding the ports.
@@ -56,7 +56,6 @@ pub(crate) fn log_security_warnings(config: &server::ServerConfig) {
 
 /// Returns whether the process has capabilities beyond binding ports and opening raw sockets, which are all
 /// that a hardened container grants.
-#[allow(clippy::disallowed_methods, reason = "reads the capabilities from /proc")]
 fn has_broad_capabilities() -> bool {
     const BIND_SERVICE_AND_RAW: u64 = 1 << 10 | 1 << 13;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -124,7 +123,6 @@ pub(crate) fn resolve_git_user(configured: &server::RunAsUser) -> Option<command
 }
 
 /// Returns the files that the process can no longer read. They would cause a reload to fail.
-#[allow(clippy::disallowed_methods, reason = "opens files to check that a reload can read them")]
 fn find_unreadable_files<'f>(files: impl Iterator<Item = &'f Path>) -> Vec<&'f Path> {
     files.filter(|path| File::open(path).is_err()).collect()
 }
@@ -134,7 +132,6 @@ fn find_unreadable_files<'f>(files: impl Iterator<Item = &'f Path>) -> Vec<&'f P
 ///
 /// Commands call this before they write there. It lets the server read what they wrote, and prevents links
 /// planted by the server's user from redirecting writes to other users' files.
-#[allow(clippy::disallowed_methods, reason = "reads the owner of the state directory")]
 pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, String> {
     let state_dir = &config.state;
     if !is_root() {
@@ -162,7 +159,6 @@ pub fn switch_to_state_owner(config: &server::ServerConfig) -> Result<PathBuf, S
 }
 
 /// Creates `directory` if needed, and recursively changes its owner.
-#[allow(clippy::disallowed_methods, reason = "creates the state directory")]
 pub(crate) fn create_and_chown(directory: &Path, uid: Uid, gid: Gid) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
     // This follows a symlink on purpose, because the operator configured the path.
@@ -196,7 +192,6 @@ fn chown_recursive(directory: File, uid: Uid, gid: Gid) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "the tests create files and change their owner")]
 mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;

@@ -1,5 +1,4 @@
 //! A one-line summary of the server's state, for `systemctl status`.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,6 +1,5 @@
 //! The publishing task: feeds probe reports and requests to the [`Publisher`], publishes the resulting
 //! snapshots, and reports state changes.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 pub(crate) mod event_log;
 

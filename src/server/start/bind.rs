@@ -1,5 +1,4 @@
 //! The first phase of startup: binds the sockets, while the process still has its privileges.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use super::StartMode;
 use crate::admin::bind_admin_listener;

@@ -4,7 +4,6 @@
 //! load exceeds EARLY_SERVE_DELAY -> EarlyServer: sockets, DNS threads, a plan without location data; steered queries wait
 //! load finishes                  -> `start` takes over the EarlyServer and publishes the first complete snapshot
 //! ```
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,4 @@
 //! The second phase of startup: combines the configuration with the state directory.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use crate::alert_inputs::AlertInputs;
 use crate::config::file_watcher::WatchedFiles;

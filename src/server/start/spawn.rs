@@ -1,5 +1,4 @@
 //! The last phase of startup: publishes the first snapshot, and starts the threads and tasks.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use super::bind::BoundServer;
 use super::restore::RestoredState;

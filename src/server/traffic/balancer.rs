@@ -1,5 +1,4 @@
 //! The balancer task: once per second, reranks the ranked lists by measured latency and load.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Runs a drill: makes the probes of selected nodes fail, and records when health status and DNS responses
 //! react.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

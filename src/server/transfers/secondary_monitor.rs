@@ -1,6 +1,5 @@
 //! Polls secondaries for their serials. A lagging secondary gets another NOTIFY, and raises an alert if it
 //! still does not catch up.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -10,7 +10,6 @@
 //! instead of the answers with all nodes up. Such a zone has *generated serials*. So does a signed or dynamic
 //! zone that secondaries may transfer, because its signatures and records change without a configuration
 //! change.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};

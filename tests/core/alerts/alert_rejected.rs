@@ -22,7 +22,6 @@ fn name_set(name: &str) -> BTreeSet<Name> {
 }
 
 impl RejectionTimeline {
-    #[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
     fn new() -> RejectionTimeline {
         RejectionTimeline { monitor: RejectionMonitor::default(), now: Instant::now() }
     }

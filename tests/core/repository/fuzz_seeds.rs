@@ -1,5 +1,5 @@
 //! Runs the fuzzers' seeds and findings as plain tests.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::disallowed_methods, reason = "allowed in tests")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "allowed in tests")]
 
 #[path = "../../../fuzz/src/lib.rs"]
 #[allow(unreachable_pub, reason = "the file is also built as a library")]

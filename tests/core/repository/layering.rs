@@ -47,7 +47,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "io",
         &[
-            &["clock", "connect", "detached", "subprocess"],
+            &["clock", "connect", "detached", "private_dir", "subprocess"],
             &["admin", "dns_notify", "dnstap", "fleet", "git", "load", "logs", "notifier", "probe", "state"],
             &["inventory"],
         ],

@@ -7,7 +7,6 @@
 //! Part of the `peers` tier. With `STEERDNS_LONG=1` it takes ten minutes; `STEERDNS_SEED=7` selects another
 //! schedule.
 #![cfg(target_os = "linux")]
-#![allow(clippy::disallowed_methods, reason = "these tests use real clocks, sockets and processes")]
 
 mod backends;
 mod ground_truth;

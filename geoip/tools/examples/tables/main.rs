@@ -6,7 +6,6 @@
 //! ```
 //!
 //! Generating a table needs the `zstd` command (Debian: zstd).
-#![allow(clippy::disallowed_methods)] // A developer tool may read and write files.
 
 mod accuracy;
 mod clustering;

@@ -1,7 +1,6 @@
 //! Writes man pages, shell completions and the licenses of all linked libraries into a directory.
 //!
 //! `cargo run --package steerdns-pages --example pages -- DIRECTORY`
-#![allow(clippy::disallowed_methods, reason = "a build tool reads and writes files")]
 
 mod licenses;
 

@@ -1,5 +1,4 @@
 //! Reads the access logs for `steerdns learn`.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads files and the clock.
 
 use std::borrow::Cow;
 use std::fs::{self, File};

@@ -1,5 +1,4 @@
 //! `steerdns learn`: builds an RTT table from access logs.
-#![allow(clippy::disallowed_methods)] // I/O layer: writes the table.
 
 mod logs;
 mod progress;

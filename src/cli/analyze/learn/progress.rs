@@ -1,5 +1,4 @@
 //! Shows on a terminal how much of the access logs has been read.
-#![allow(clippy::disallowed_methods)] // I/O layer: reads the clock.
 
 use std::io::{self, IsTerminal, Read};
 use std::time::{Duration, Instant};

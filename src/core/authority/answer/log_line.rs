@@ -94,7 +94,6 @@ fn format_rcode(rcode: u16) -> Cow<'static, str> {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "tests read the real clock")]
 mod tests {
     use std::sync::Arc;
     use std::time::Instant;

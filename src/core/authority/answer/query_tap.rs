@@ -337,7 +337,6 @@ impl TapReceiver {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "tests read the real clock")]
 mod tests {
     use super::*;
 

@@ -181,7 +181,6 @@ impl fmt::Display for AddTokenError {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 

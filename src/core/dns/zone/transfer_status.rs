@@ -59,7 +59,6 @@ impl TransferLog {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use std::time::Duration;
 

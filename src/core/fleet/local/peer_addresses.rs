@@ -121,7 +121,6 @@ fn find_reported_member(peer: &FleetMember, address: &str) -> Option<Arc<str>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs an origin")]
 mod tests {
     use std::time::Duration;
 

@@ -143,7 +143,6 @@ impl OverrideStore {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
     use crate::health::overrides::{ClearScope, NodeSelector, OverrideChange};

@@ -441,5 +441,4 @@ fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAc
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests;

@@ -1,5 +1,4 @@
 //! Checks that a node delivers the segments in its HLS playlist.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! HLS probes: checks that the playlist exists and advances.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 pub(super) mod media;
 mod playlist;

@@ -1,6 +1,5 @@
 //! Extracts the load that a target reports over HTTP: always from the ORCA header, and from the body if the
 //! check configures it.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! HTTP probes: sends one request and validates the response.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 pub(super) mod body;
 pub(super) mod client;

@@ -46,7 +46,6 @@ pub(super) fn most_urgent_certificate(
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "certificates need a current time")]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 

@@ -1,5 +1,4 @@
 //! TLS configuration and handshakes for probes.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads the clock")]
 
 pub(super) mod eof;
 mod expiry;

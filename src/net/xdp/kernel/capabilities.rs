@@ -2,7 +2,6 @@
 //!
 //! Capabilities are per thread, and a thread can drop only its own. A signal therefore makes each thread drop
 //! them, as the C library does for setuid(2).
-#![allow(clippy::disallowed_methods, reason = "I/O layer: reads /proc and waits for other threads")]
 
 use std::time::{Duration, Instant};
 use std::{fs, io, mem, ptr, thread};

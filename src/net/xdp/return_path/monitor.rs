@@ -1,5 +1,4 @@
 //! Keeps the queue threads' copy of the kernel's routes and neighbors up to date.
-#![allow(clippy::disallowed_methods, reason = "I/O layer: limits the time spent on reading routes")]
 
 use std::collections::BTreeSet;
 use std::io;

@@ -63,7 +63,6 @@ impl UnlocatedMonitor {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "virtual time needs a starting instant")]
 mod tests {
     use super::*;
 

@@ -1,5 +1,4 @@
 //! Creates directories that only the server's user can access: the state directory and its subdirectories.
-#![allow(clippy::disallowed_methods)] // This module does I/O: it creates directories.
 
 use std::fs::DirBuilder;
 use std::io;
