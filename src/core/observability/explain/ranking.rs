@@ -172,7 +172,8 @@ pub(super) fn explain_ranked_list(
     let ServiceView { snapshot, route, .. } = service;
     let (clusters, start_rank) = snapshot.current_ranking(route, placement);
     let skipped_count =
-        choice.map_or(0, |choice| clusters.iter().take_while(|id| **id != choice.cluster).count());
+        clusters.iter().take_while(|id| choice.is_none_or(|choice| choice.cluster != **id)).count();
+    let chosen = choice.map(|choice| choice.reason);
     let vantage =
         snapshot.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(placement.list_index);
     let pools = snapshot.pools_for_client(route, placement);
@@ -213,12 +214,16 @@ pub(super) fn explain_ranked_list(
             && nodes.chunk_by(|a, b| a.address == b.address).all(is_booting);
         let is_absent = service.nodes.is_some() && !service.has_nodes(*id)
             || cluster.discovery.is_some() && !cluster.has_family(route.family);
-        let skipped = choice.filter(|_| rank < skipped_count).map(|choice| {
+        let skipped = (rank < skipped_count).then(|| {
             if is_absent {
                 "without nodes for this name"
             } else if is_starting {
                 "starting"
-            } else if let Some(reason) = describe_unavailability(pool, placement.slot, choice.reason) {
+            } else if pool.pool.status == PoolStatus::Drained
+                && service.cluster_state(&snapshot.pools, *id).pool.status != PoolStatus::Drained
+            {
+                "unreachable from the client's region"
+            } else if let Some(reason) = describe_unavailability(pool, placement.slot, chosen) {
                 reason
             } else if rank < usize::from(start_rank) {
                 "bypassed by load balancing"
@@ -253,18 +258,24 @@ pub(super) fn explain_ranked_list(
 }
 
 /// Returns `None` if the cluster could serve `slot`. `chosen` is the reason for the cluster that does.
-fn describe_unavailability(state: ClusterState, slot: u8, chosen: ChoiceReason) -> Option<&'static str> {
+fn describe_unavailability(
+    state: ClusterState,
+    slot: u8,
+    chosen: Option<ChoiceReason>,
+) -> Option<&'static str> {
     Some(match state.pool.status {
-        PoolStatus::Withdrawn => "out of rotation",
-        PoolStatus::Drained => "drained, or unreachable from the client's region",
-        _ if chosen == ChoiceReason::ServeAll && state.pool.is_limited => "limited after repeated failures",
-        PoolStatus::Down if chosen == ChoiceReason::ServeAll => {
-            "down, and its failures suggest a fault of its own"
+        PoolStatus::Withdrawn => "excluded by an override, or without usable nodes",
+        PoolStatus::Drained => "drained",
+        _ if chosen == Some(ChoiceReason::ServeAll) && state.pool.is_limited => {
+            "limited after repeated failures"
+        }
+        PoolStatus::Down if chosen == Some(ChoiceReason::ServeAll) => {
+            "down, and less likely to work than the chosen cluster"
         }
         PoolStatus::Down => "down",
         PoolStatus::Unknown => "not probed yet",
-        PoolStatus::BelowMinNodes => "short of available nodes",
-        PoolStatus::Up if chosen == ChoiceReason::Fallback => "waiting for other clusters to recover",
+        PoolStatus::BelowMinNodes => "below min_nodes",
+        PoolStatus::Up if chosen == Some(ChoiceReason::Fallback) => "waiting for other clusters to recover",
         PoolStatus::Up if state.pool.accepts_slot(slot) => return None,
         PoolStatus::Up if state.failback_pending.is_some() => "awaiting manual failback",
         PoolStatus::Up if state.pool.open_slots == 0 => "failing most of its probes",
