@@ -139,7 +139,8 @@ impl TargetStatus {
         if self.is_last_resort && (is_down || is_withdrawn) {
             return Some("still in rotation as a last resort");
         }
-        let counts_as_up = matches!(self.counts_as, DisplayState::Up | DisplayState::Suspect);
+        let is_forced_up = self.active_override.is_some() && !is_withdrawn;
+        let counts_as_up = is_forced_up || matches!(self.counts_as, DisplayState::Up | DisplayState::Suspect);
         (is_down && counts_as_up && !is_withdrawn).then_some("still in rotation")
     }
 
