@@ -283,7 +283,9 @@ impl PoolAdmission {
         let Some(limit) = self.limit.as_mut().filter(|limit| now >= limit.next_step_at) else { return };
         let deadline = limit.changed_at + hold_down.max;
         let is_full = is_within(limit.slow_at, STEP_INTERVAL, now);
-        if is_full && !is_settled && now < deadline {
+        // Slow start has not reached the limit.
+        let is_untested = self.slots < limit.slots;
+        if (is_full || is_untested) && !is_settled && now < deadline {
             limit.next_step_at = deadline.min(now + STEP_INTERVAL);
             return;
         }
