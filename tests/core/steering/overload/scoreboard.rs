@@ -49,9 +49,9 @@ const ROWS: &[(&str, Layout, f64, OutageScript)] = &[
         set_check_fault(sim, Some(CheckFault::SlowAndLossy));
         sim.run_for(180.0);
     }),
-    ("A cluster crashes", Layout::Random, NO_WORSE, |sim, _| restart(sim, None, 180.0)),
+    ("A cluster crashes", Layout::Random, BETTER, |sim, _| restart(sim, None, 180.0)),
     ("A crash next to a small cluster", Layout::SmallNeighbor, FAR_BETTER, crash),
-    ("A crash, and all survivors are needed", Layout::Random, NO_WORSE, |sim, clusters| {
+    ("A crash, and all survivors are needed", Layout::Random, BETTER, |sim, clusters| {
         let share = clusters[SINGAPORE].viewers / (clusters.len() - 1);
         for (index, cluster) in clusters.iter().enumerate().skip(1) {
             set_capacity(sim, index, (cluster.viewers + share) * 100 / 70 / cluster.nodes);
@@ -62,7 +62,7 @@ const ROWS: &[(&str, Layout, f64, OutageScript)] = &[
     (
         "Both standbys are needed, and viewers follow DNS at once",
         Layout::TwoStandbys,
-        NO_WORSE,
+        BETTER,
         |sim, clusters| {
             sim.follows_dns = true;
             crash(sim, clusters);
@@ -81,7 +81,7 @@ const ROWS: &[(&str, Layout, f64, OutageScript)] = &[
             sim.run_for(12.0);
         }
     }),
-    ("A surge to 140%", Layout::Random, NO_WORSE, |sim, clusters| {
+    ("A surge to 140%", Layout::Random, BETTER, |sim, clusters| {
         let ClusterSize { nodes, capacity, viewers } = clusters[SINGAPORE];
         set_capacity(sim, SINGAPORE, viewers * 100 / 140 / nodes);
         sim.run_for(180.0);
@@ -115,7 +115,7 @@ const ROWS: &[(&str, Layout, f64, OutageScript)] = &[
         sim.stop(SINGAPORE, None);
         fail_checks_later(sim, CheckFault::Status(500));
     }),
-    ("A crash during a monitor gap", Layout::Random, NO_WORSE, |sim, _| {
+    ("A crash during a monitor gap", Layout::Random, BETTER, |sim, _| {
         fail_checks_around(sim, CheckFault::MonitorGap, |sim| sim.stop(SINGAPORE, None));
     }),
     ("A node returns 502, then status pages hang", Layout::Random, NO_WORSE, |sim, _| {
