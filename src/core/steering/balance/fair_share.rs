@@ -137,7 +137,8 @@ mod tests {
             WeightedList::new(&ids, &[1.0, 2.0, 3.0], 2.0, 0).unwrap(),
             WeightedList::new(&second, &[1.0, 2.0], 1.0, 0).unwrap(),
         ];
-        let report = Some(UtilizationReport { utilization: 0.5, age: Duration::ZERO });
+        // The reports are high enough to confirm all of that demand.
+        let report = Some(UtilizationReport { utilization: 3.0, age: Duration::ZERO });
         let cluster = |capacity, open| ClusterCapacity::new(capacity, open, report).unwrap();
         let up = [u64::MAX];
         let down = [0];

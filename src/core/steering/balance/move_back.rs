@@ -112,7 +112,7 @@ mod tests {
             .unwrap()
             .with_current_costs(&current_costs, &order)
             .unwrap()];
-        let report = has_reports.then_some(UtilizationReport { utilization: 0.5, age: Duration::ZERO });
+        let report = has_reports.then_some(UtilizationReport { utilization: 1.2, age: Duration::ZERO });
         let clusters = [ClusterCapacity::new(50.0, &[u64::MAX], report).unwrap(); 2];
         let input = BalanceInput::new(&lists, &clusters).unwrap();
         let config = BalanceConfig { assumed_utilization: 1.2, ..BalanceConfig::default() };
