@@ -390,7 +390,7 @@ fn unread_zone_transfers_use_bounded_memory() {
     question.qtype = 252;
     let packet = frame_message(&question.to_bytes());
     let before = resident_memory_kib(&process);
-    let stalled: Vec<TcpStream> = (0..quick_or_full(8, 40))
+    let stalled: Vec<TcpStream> = (0..40)
         .map(|i| {
             let mut stream = connect_from([127, 5, 0, i + 1], process.addresses[0]);
             stream.write_all(&packet).unwrap();
