@@ -138,15 +138,7 @@ impl Fleet {
         if let Err(message) = self.mesh.update_credentials(Arc::clone(&credentials)) {
             readiness.raise_fault(FleetFault::UnusableCertificate, &message);
         }
-        let mut member = self.member();
-        // Another server may have taken the name by now.
-        if member
-            .peers()
-            .get(server)
-            .is_none_or(|peer| credentials.verify_member(peer.certificate()).is_none())
-        {
-            member.remove_peer(server);
-            drop(member);
+        if self.member().remove_peer(server, |certificate| credentials.verify_member(certificate).is_some()) {
             self.mesh.disconnect_peer(server, "the peer was removed from the fleet");
         }
     }

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::fleet::gossip_entry::GossipEntry;
-use steerdns_core::fleet::local::{LocalMember, MemberSettings};
+use steerdns_core::fleet::local::{LocalMember, MemberSettings, StoredFleetState};
 use steerdns_core::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, LIVENESS_TIMEOUT, sign_value};
-use steerdns_core::fleet::signing::MemberVerifier;
+use steerdns_core::fleet::signing::{Base64Bytes, MemberVerifier};
 
 use super::gossip::FakeCredentials;
 
@@ -90,7 +90,7 @@ fn silent_peer_is_unlisted_and_can_return_until_it_is_deleted() {
 #[test]
 fn removed_name_returns_only_with_a_live_run() {
     let mut ns1 = Observer::new(MemberSettings::default());
-    ns1.member.remove_peer(&"ns2".into());
+    ns1.member.remove_peer(&"ns2".into(), |_| false);
     ns1.receive_raw(CERTIFICATE_KEY, FakeCredentials::new(&"ns2".into()).certificate().to_base64());
     ns1.receive(HEARTBEAT_KEY, 2, "1000000");
     assert!(!ns1.is_peer_listed());
@@ -110,4 +110,20 @@ fn hostname_may_be_own_until_a_peer_reports_what_it_has_dialed() {
     assert!(is_missed(&ns1));
     ns1.receive("dialed", 4, r#"{"host1": "ns1"}"#);
     assert!(!is_missed(&ns1));
+}
+
+#[test]
+fn relayed_certificate_of_a_predecessor_does_not_prevent_a_removal() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    let latest = Base64Bytes(b"latest".to_vec());
+    let stored =
+        StoredFleetState { members: [("ns2".into(), latest.to_base64())].into(), ..Default::default() };
+    ns1.member = LocalMember::new(MemberSettings::default(), stored, Default::default(), ns1.time);
+    ns1.receive_raw(CERTIFICATE_KEY, FakeCredentials::new(&"ns2".into()).certificate().to_base64());
+    assert_eq!(ns1.member.peers().get("ns2").unwrap().certificate(), &latest, "a removal revokes this key");
+    ns1.member.remove_peer(&"ns2".into(), |certificate| *certificate != latest);
+    assert!(!ns1.is_peer_listed());
+    (2..4).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
+    ns1.member.remove_peer(&"ns2".into(), |certificate| *certificate != latest);
+    assert!(ns1.is_peer_listed(), "a live run is a successor");
 }
