@@ -39,6 +39,7 @@ use self::oracle::evaluate_reports;
 use self::report::ChaosLog;
 use self::schedule::{ChaosEvent, FLAPPING_CLUSTER, generate_schedule};
 use self::viewers::{AnswerError, DrainTracker, SimulatedViewers};
+use crate::support::fixture::fetch_status;
 use crate::support::mock_webhook::MockWebhook;
 use crate::support::netns::{NetworkMode, run_in_namespaces};
 use crate::support::ports::free_port;
@@ -84,7 +85,10 @@ fn viewers_stay_in_their_nearest_cluster_while_it_has_a_working_node() {
     let config = write_config(dir.path(), backends.port, hook.address);
     let server = ServerProcess::start(&config);
     wait_until("all nodes are up", || {
-        server.admin_get("/status").matches("\"verdict\":\"up\"").count() == 2 * CLUSTERS * NODES
+        let status = fetch_status(&server);
+        let clusters = status["clusters"].as_array().unwrap().iter();
+        let targets = clusters.flat_map(|cluster| cluster["targets"].as_array().unwrap());
+        targets.filter(|target| target["verdict"] == "up").count() == 2 * CLUSTERS * NODES
     });
     let mut viewers = SimulatedViewers::new(server.addresses[0]);
 
