@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::fleet::gossip_entry::GossipEntry;
-use steerdns_core::fleet::local::{LocalMember, MemberSettings, StoredFleetState};
+use steerdns_core::fleet::local::{FleetAction, LocalMember, MemberSettings, StoredFleetState};
 use steerdns_core::fleet::members::{CERTIFICATE_KEY, HEARTBEAT_KEY, LIVENESS_TIMEOUT, sign_value};
 use steerdns_core::fleet::signing::{Base64Bytes, MemberVerifier};
 
@@ -126,4 +126,18 @@ fn relayed_certificate_of_a_predecessor_does_not_prevent_a_removal() {
     (2..4).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
     ns1.member.remove_peer(&"ns2".into(), |certificate| *certificate != latest);
     assert!(ns1.is_peer_listed(), "a live run is a successor");
+}
+
+#[test]
+fn certificate_of_a_replaced_member_is_stored_at_once() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    let stored = StoredFleetState { members: [("ns2".into(), "b2xk".into())].into(), ..Default::default() };
+    ns1.member = LocalMember::new(MemberSettings::default(), stored, Default::default(), ns1.time);
+    ns1.advance_days(0);
+    let certificate = FakeCredentials::new(&"ns2".into()).certificate().to_base64();
+    ns1.receive_raw(CERTIFICATE_KEY, certificate.clone());
+    (2..4).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
+    ns1.advance_days(0);
+    let is_stored = |action: &FleetAction| matches!(action, FleetAction::Persist(state) if state.members["ns2"] == certificate);
+    assert!(ns1.member.take_actions().iter().any(is_stored));
 }
