@@ -246,8 +246,7 @@ async fn run_event_loop(
             // Handle urgent values first, because an outage can produce thousands of others.
             biased;
             Some(entry) = urgent_rx.recv() => {
-                let credentials = fleet.credentials();
-                fleet.update(|member, time| member.receive_pushed(&entry, &*credentials, time));
+                fleet.update(|member, time| member.receive_pushed(&entry, &*fleet.credentials(), time));
                 fleet.gossip_received.send_replace(());
             }
             _ = tick.tick() => {
@@ -271,9 +270,9 @@ async fn run_event_loop(
                 if count == 0 {
                     return;
                 }
-                let credentials = fleet.credentials();
+                // Credentials from before the member is locked could accept a certificate that was just revoked.
                 for entry in entries.drain(..) {
-                    fleet.update(|member, time| member.receive_gossiped(&entry, &*credentials, time));
+                    fleet.update(|member, time| member.receive_gossiped(&entry, &*fleet.credentials(), time));
                 }
                 fleet.gossip_received.send_replace(());
             }
