@@ -47,7 +47,7 @@ impl Fleet {
             )));
         }
         let guard = self.lock_commands().await;
-        let (name, key) = {
+        let (name, keys) = {
             let credentials = self.credentials();
             let member = self.member();
             let names: Vec<_> = member.peers().iter().map(|(name, _)| name).collect();
@@ -58,19 +58,20 @@ impl Fleet {
                     _ => format!("unknown nameserver `{server}`; expected {}", format_list(&names, "or")),
                 })
             })?;
-            let key = credentials.extract_public_key(peer.certificate());
-            (
-                Arc::clone(name),
-                key.ok_or_else(|| {
-                    AdminError::conflict(format!(
-                        "cannot remove `{server}`: this nameserver has never received that member's \
-                         certificate"
-                    ))
-                })?,
-            )
+            let certificates = peer.known_certificates().into_iter();
+            let keys: BTreeSet<_> =
+                certificates.filter_map(|certificate| credentials.extract_public_key(certificate)).collect();
+            (Arc::clone(name), keys)
         };
-        self.revoke_member(&name, &key);
-        let propagation = guard.propagate(FleetCommand::Removed { server: name, key }, who, reason).await;
+        if keys.is_empty() {
+            return Err(AdminError::conflict(format!(
+                "cannot remove `{server}`: this nameserver has never received that member's certificate"
+            )));
+        }
+        keys.iter().for_each(|key| self.revoke_member(&name, key));
+        let commands =
+            keys.into_iter().map(|key| FleetCommand::Removed { server: Arc::clone(&name), key }).collect();
+        let propagation = guard.propagate(commands, who, reason).await;
         Ok(format!(
             "removed {server} from the fleet and revoked its certificate; if `peers` lists it, \
              delete its address there before the next restart\n{propagation}"
@@ -143,12 +144,15 @@ impl<'f> CommandGuard<'f> {
     /// Makes all members stay on the Git commit `pin`, or follow the branch again if it is `None`. Returns a line
     /// for the operator.
     pub(crate) async fn propagate_rollback(self, pin: Option<&CommitPin>, who: &str, reason: &str) -> String {
-        self.propagate(FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) }, who, reason).await
+        self.propagate(vec![FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) }], who, reason)
+            .await
     }
 
-    async fn propagate(self, command: FleetCommand, who: &str, reason: &str) -> String {
+    async fn propagate(self, commands: Vec<FleetCommand>, who: &str, reason: &str) -> String {
         let (fleet, subjects) = self
-            .issue(who, reason, |member, issuer, time| vec![member.issue_command(command, issuer, time)])
+            .issue(who, reason, |member, issuer, time| {
+                commands.into_iter().map(|command| member.issue_command(command, issuer, time)).collect()
+            })
             .await;
         fleet.report_propagation(&subjects).await
     }

@@ -120,7 +120,11 @@ fn relayed_certificate_of_a_predecessor_does_not_prevent_a_removal() {
         StoredFleetState { members: [("ns2".into(), latest.to_base64())].into(), ..Default::default() };
     ns1.member = LocalMember::new(MemberSettings::default(), stored, Default::default(), ns1.time);
     ns1.receive_raw(CERTIFICATE_KEY, FakeCredentials::new(&"ns2".into()).certificate().to_base64());
-    assert_eq!(ns1.member.peers().get("ns2").unwrap().certificate(), &latest, "a removal revokes this key");
+    assert_eq!(
+        ns1.member.peers().get("ns2").unwrap().known_certificates(),
+        [&latest, &Base64Bytes(b"ns2".to_vec())],
+        "a removal revokes both keys"
+    );
     ns1.member.remove_peer(&"ns2".into(), |certificate| *certificate != latest);
     assert!(!ns1.is_peer_listed());
     (2..4).for_each(|stamp| ns1.receive(HEARTBEAT_KEY, stamp, "1000000"));
