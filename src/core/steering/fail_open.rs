@@ -1,6 +1,6 @@
 //! Decides which nodes to prefer while all of them fail their health check.
 //!
-//! A node that still [responds](crate::health::responsiveness) probably serves its clients if the cause is shared, such
+//! A node that still responds probably serves its clients if the cause is shared, such
 //! as a stopped monitor stream. If its response differs from that of the others, it is probably broken itself. Without
 //! evidence, no node is preferred, and each client gets its nearest cluster.
 
