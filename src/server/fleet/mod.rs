@@ -270,7 +270,7 @@ async fn run_event_loop(
                 if count == 0 {
                     return;
                 }
-                // Credentials from before the member is locked could accept a certificate that was just revoked.
+                // Read the credentials under the member lock, so that a concurrent revocation applies to the next entry.
                 for entry in entries.drain(..) {
                     fleet.update(|member, time| member.receive_gossiped(&entry, &*fleet.credentials(), time));
                 }

@@ -118,7 +118,7 @@ impl ClusterPools {
 }
 
 impl PoolSnapshot {
-    /// Leaves the fields empty that do not follow from `health` and its `state`.
+    /// Fields that cannot be derived from `health` and `state` are left empty.
     pub(crate) fn new(
         cluster: &Cluster,
         family: IpFamily,
