@@ -58,7 +58,7 @@ impl Snapshot {
     }
 
     /// Makes the choice for the service's own name.
-    #[inline]
+    #[inline(always)]
     fn choose_primary_cluster(
         &self,
         pools: &[Arc<ClusterPools>],
