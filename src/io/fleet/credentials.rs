@@ -311,11 +311,11 @@ impl MemberVerifier for FleetCredentials {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberIdentity {
     pub name: Arc<str>,
-    key: MemberPublicKey,
+    pub(super) key: MemberPublicKey,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct MemberPublicKey(Base64Bytes);
+pub(super) struct MemberPublicKey(pub(super) Base64Bytes);
 
 impl PublicKeyData for MemberPublicKey {
     fn der_bytes(&self) -> &[u8] {
@@ -387,6 +387,7 @@ fn expiry_date() -> (i32, u8, u8) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::mesh::FleetMesh;
 
     #[test]
     fn certified_member_is_identified_by_certificate_and_signature() {
@@ -489,5 +490,17 @@ mod tests {
             assert!(invalid.is_locked_out() && !member.is_locked_out());
             assert!(!member.adopt_renewed_certificate(&invalid.certificate));
         }
+    }
+
+    #[test]
+    fn revocation_outlasts_a_renewal() {
+        let ca = FleetCredentials::create_fleet("ns1").unwrap();
+        let removed = ca.issue_credentials("ns2").unwrap().certificate;
+        let expired = Arc::new(with_validity(&ca, &ca, 2021));
+        let (mesh, _inbox) = FleetMesh::new(expired, None, |_: &Arc<str>| {}).unwrap();
+        mesh.revoke_key("ns2", &ca.extract_public_key(&removed).unwrap());
+        assert_eq!(mesh.adopt_renewed_certificate(&ca.certificate), Ok(true));
+        assert_eq!(mesh.credentials().certificate, ca.certificate);
+        assert_eq!(mesh.credentials().verify_member(&removed), None);
     }
 }

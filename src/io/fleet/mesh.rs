@@ -82,6 +82,8 @@ struct HelloFrame {
 /// An established connection to another server.
 struct PeerLink {
     id: u64,
+    /// The public key in the peer's certificate.
+    key: Base64Bytes,
     send_queue: mpsc::Sender<Arc<[u8]>>,
     supports_push: bool,
     supports_rpc: bool,
@@ -149,11 +151,29 @@ impl FleetMesh {
         Ok((Arc::new(mesh), messages))
     }
 
-    /// Switches to renewed credentials for all future connections.
-    pub fn update_credentials(&self, credentials: Arc<FleetCredentials>) -> Result<(), String> {
-        let tls = credentials.build_tls_config()?;
-        *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = (credentials, tls);
-        Ok(())
+    pub fn credentials(&self) -> Arc<FleetCredentials> {
+        Arc::clone(&self.credentials.read().unwrap_or_else(PoisonError::into_inner).0)
+    }
+
+    /// Applies [`FleetCredentials::adopt_renewed_certificate`] to all future connections.
+    pub fn adopt_renewed_certificate(&self, renewed: &Base64Bytes) -> Result<bool, String> {
+        let mut current = self.credentials.write().unwrap_or_else(PoisonError::into_inner);
+        let mut updated = FleetCredentials::clone(&current.0);
+        let is_adopted = updated.adopt_renewed_certificate(renewed);
+        if is_adopted {
+            let tls = updated.build_tls_config()?;
+            *current = (Arc::new(updated), tls);
+        }
+        Ok(is_adopted)
+    }
+
+    /// Rejects the public `key` from now on, and closes the link to `peer` if it was authenticated with that key.
+    pub fn revoke_key(&self, peer: &str, key: &Base64Bytes) {
+        let mut current = self.credentials.write().unwrap_or_else(PoisonError::into_inner);
+        Arc::make_mut(&mut current.0).removed.insert(key.clone());
+        // `register_link` locks the links before the credentials.
+        drop(current);
+        self.disconnect_peer_if(peer, "the peer was removed from the fleet", |link| link.key == *key);
     }
 
     /// Queues a message for server `to`. Drops it if there is no link or the link's queue is full.
@@ -203,7 +223,14 @@ impl FleetMesh {
     }
 
     pub fn disconnect_peer(&self, from: &str, reason: &str) {
-        let Some(link) = lock_ignore_poison(&self.links).remove(from) else { return };
+        self.disconnect_peer_if(from, reason, |_| true);
+    }
+
+    fn disconnect_peer_if(&self, from: &str, reason: &str, is_affected: impl Fn(&PeerLink) -> bool) {
+        let link = match lock_ignore_poison(&self.links).entry(from.into()) {
+            Entry::Occupied(entry) if is_affected(entry.get()) => entry.remove(),
+            _ => return,
+        };
         let address = link.address.map_or(IpAddr::from([0, 0, 0, 0]), |address| address.ip());
         self.log_rejection(address, &format!("{reason} (nameserver {from})"));
     }
@@ -350,7 +377,7 @@ impl FleetMesh {
         });
         let (stream, to) = handshake.await.map_err(|_| "timed out after 10s".to_owned())??;
         let stream = TlsStream::from(stream);
-        let peer_name =
+        let (peer_name, _) =
             self.authenticate_peer(&stream).ok_or("the peer's certificate is not valid for this fleet")?;
         let peer = DialedPeer { name: peer_name, socket: to };
         lock_ignore_poison(&self.dialed).insert(address.to_owned(), Some(peer));
@@ -362,11 +389,12 @@ impl FleetMesh {
         self.credentials.read().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
-    /// Returns the name of the peer from its certificate, or `None` if it is not a valid fleet member.
-    fn authenticate_peer(&self, stream: &TlsStream<TcpStream>) -> Option<Arc<str>> {
+    /// Returns the peer's name and public key, or `None` if it is not a valid fleet member.
+    fn authenticate_peer(&self, stream: &TlsStream<TcpStream>) -> Option<(Arc<str>, Base64Bytes)> {
         let leaf = stream.get_ref().1.peer_certificates()?.first()?;
-        let credentials = Arc::clone(&self.credentials.read().unwrap_or_else(PoisonError::into_inner).0);
-        credentials.verify_member(&Base64Bytes(leaf.to_vec())).map(|member| member.name)
+        self.credentials()
+            .verify_member(&Base64Bytes(leaf.to_vec()))
+            .map(|member| (member.name, member.key.0))
     }
 
     /// `is_outbound` is whether this server dialed.
@@ -376,7 +404,7 @@ impl FleetMesh {
         remote: SocketAddr,
         is_outbound: bool,
     ) {
-        let Some(peer) = self.authenticate_peer(&stream) else {
+        let Some((peer, key)) = self.authenticate_peer(&stream) else {
             return self.log_rejection(remote.ip(), "the peer's certificate is not valid for this fleet");
         };
         if peer == self.name {
@@ -410,7 +438,7 @@ impl FleetMesh {
         let link_id = self.next_link_id.fetch_add(1, Ordering::Relaxed);
         if !self.register_link(
             &peer,
-            PeerLink { id: link_id, send_queue, supports_push, supports_rpc, is_preferred, address },
+            PeerLink { id: link_id, key, send_queue, supports_push, supports_rpc, is_preferred, address },
         ) {
             return;
         }
@@ -464,10 +492,12 @@ impl FleetMesh {
     }
 
     /// Replaces any existing link to `peer`. If both servers dial at once, the connection dialed by the
-    /// server with the lower name wins; returns `false` if `link` loses for that reason.
+    /// server with the lower name wins; returns `false` if `link` loses for that reason, or if its key was
+    /// revoked during the handshake.
     fn register_link(&self, peer: &Arc<str>, link: PeerLink) -> bool {
         let mut links = lock_ignore_poison(&self.links);
-        let is_accepted = links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
+        let is_accepted = !self.credentials().removed.contains(&link.key)
+            && links.get(peer).is_none_or(|last| link.is_preferred || !last.is_preferred);
         if is_accepted {
             links.insert(Arc::clone(peer), link);
         }
@@ -532,5 +562,39 @@ mod tests {
             assert_eq!(mesh.server_at(address).as_deref(), expected);
             assert!(lock_ignore_poison(&mesh.dialed).contains_key(address), "its dialer still runs");
         }
+    }
+
+    /// Starts ns1, and connects to it as ns2 without sending the hello frame. Also returns the key of ns2.
+    async fn start_handshake() -> (Arc<FleetMesh>, TlsStream<TcpStream>, Base64Bytes) {
+        let ns1 = FleetCredentials::create_fleet("ns1").unwrap();
+        let ns2 = ns1.issue_credentials("ns2").unwrap();
+        let (mesh, _inbox) = FleetMesh::new(Arc::new(ns1), None, |_: &Arc<str>| {}).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        tokio::spawn(Arc::clone(&mesh).accept_loop(listener));
+        let tls = ns2.build_tls_config().unwrap();
+        let mut stream = TlsConnector::from(tls.client).connect(tls.server_name, socket).await.unwrap();
+        read_frame(&mut stream).await.expect("the hello frame of ns1");
+        (mesh, stream.into(), ns2.extract_public_key(&ns2.certificate).unwrap())
+    }
+
+    #[tokio::test]
+    async fn revocation_closes_only_the_link_that_uses_the_key() {
+        let (mesh, mut stream, key) = start_handshake().await;
+        write_frame(&mut stream, b"{}").await.unwrap();
+        read_frame(&mut stream).await.expect("a keepalive");
+        mesh.revoke_key("ns2", &Base64Bytes(b"predecessor".to_vec()));
+        assert_eq!(mesh.connected_peers().len(), 1);
+        mesh.revoke_key("ns2", &key);
+        assert_eq!(mesh.connected_peers(), []);
+    }
+
+    #[tokio::test]
+    async fn peer_that_is_revoked_during_its_handshake_gets_no_link() {
+        let (mesh, mut stream, key) = start_handshake().await;
+        mesh.revoke_key("ns2", &key);
+        write_frame(&mut stream, b"{}").await.unwrap();
+        assert!(read_frame(&mut stream).await.is_err(), "the connection is closed");
+        assert_eq!(mesh.connected_peers(), []);
     }
 }

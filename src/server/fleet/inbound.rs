@@ -10,7 +10,6 @@ use crate::error::SHUTTING_DOWN;
 use crate::overrides::OverrideEffect;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
-use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::fleet::commands::{CommandEnvelope, FleetCommand};
 use steerdns_core::fleet::join_state::FleetFault;
 use steerdns_core::fleet::local::inbound::{CommandEffect, ReceivedCommand};
@@ -124,23 +123,14 @@ impl Fleet {
     /// values.
     pub(super) fn revoke_member(&self, server: &Arc<str>, key: &Base64Bytes) {
         let readiness = &self.shared.stats.state.readiness;
-        let credentials = {
-            let mut current = lock_ignore_poison(&self.credentials);
-            if current.extract_public_key(&current.certificate).as_ref() == Some(key) {
-                return readiness
-                    .raise_fault(FleetFault::NotJoined, "this nameserver was removed from the fleet");
-            }
-            let mut updated = (**current).clone();
-            updated.removed.insert(key.clone());
-            *current = Arc::new(updated);
-            Arc::clone(&current)
-        };
-        if let Err(message) = self.mesh.update_credentials(Arc::clone(&credentials)) {
-            readiness.raise_fault(FleetFault::UnusableCertificate, &message);
+        let credentials = self.credentials();
+        if credentials.extract_public_key(&credentials.certificate).as_ref() == Some(key) {
+            return readiness
+                .raise_fault(FleetFault::NotJoined, "this nameserver was removed from the fleet");
         }
-        if self.member().remove_peer(server, |certificate| credentials.verify_member(certificate).is_some()) {
-            self.mesh.disconnect_peer(server, "the peer was removed from the fleet");
-        }
+        self.mesh.revoke_key(server, key);
+        self.member()
+            .remove_peer(server, |certificate| self.credentials().verify_member(certificate).is_some());
     }
 }
 

@@ -67,7 +67,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Fleet {
     shared: ServerContext,
     settings: files::FleetConfig,
-    credentials: Mutex<Arc<FleetCredentials>>,
     signer: FleetSigner,
     gossip: GossipHandle,
     mesh: Arc<FleetMesh>,
@@ -133,7 +132,6 @@ pub(crate) async fn run_fleet(
 
 /// What a server needs to join its fleet, built from valid credentials.
 struct JoinContext {
-    credentials: Arc<FleetCredentials>,
     signer: FleetSigner,
     mesh: Arc<FleetMesh>,
     inbox: mpsc::Receiver<PeerMessage>,
@@ -154,8 +152,8 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
     };
     let port = settings.listen.map(|listen| listen.port());
     let signer = credentials.signer()?;
-    let (mesh, inbox) = FleetMesh::new(Arc::clone(&credentials), port, on_connect)?;
-    Ok(JoinContext { credentials, signer, mesh, inbox, gossip })
+    let (mesh, inbox) = FleetMesh::new(credentials, port, on_connect)?;
+    Ok(JoinContext { signer, mesh, inbox, gossip })
 }
 
 /// Starts gossip and the background tasks, then handles the peers' values, and publishes this server's
@@ -168,7 +166,7 @@ async fn run_event_loop(
     context: JoinContext,
     handle: &FleetHandle,
 ) {
-    let JoinContext { credentials, signer, mesh, inbox, gossip: gossip_cell } = context;
+    let JoinContext { signer, mesh, inbox, gossip: gossip_cell } = context;
     let ((urgent_tx, mut urgent_rx), (gossip_tx, mut gossip_rx)) =
         (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let send_mesh = Arc::clone(&mesh);
@@ -202,7 +200,6 @@ async fn run_event_loop(
     let fleet = Arc::new(Fleet {
         shared,
         settings,
-        credentials: Mutex::new(credentials),
         signer,
         gossip,
         mesh,
@@ -394,7 +391,7 @@ impl Fleet {
     }
 
     fn credentials(&self) -> Arc<FleetCredentials> {
-        Arc::clone(&lock_ignore_poison(&self.credentials))
+        self.mesh.credentials()
     }
 
     fn publish_certificate(&self) {
@@ -444,19 +441,14 @@ impl Fleet {
     }
 
     fn install_certificate(&self, renewed: &Base64Bytes) {
-        let mut updated = (*self.credentials()).clone();
-        if !updated.adopt_renewed_certificate(renewed) {
-            return;
-        }
-        let updated = Arc::new(updated);
         let readiness = &self.shared.stats.state.readiness;
-        if let Err(reason) = self.mesh.update_credentials(Arc::clone(&updated)) {
-            return readiness.raise_fault(FleetFault::UnusableCertificate, &reason);
+        match self.mesh.adopt_renewed_certificate(renewed) {
+            Ok(true) => readiness.clear_fault(FleetFault::UnusableCertificate),
+            Ok(false) => return,
+            Err(reason) => return readiness.raise_fault(FleetFault::UnusableCertificate, &reason),
         }
-        readiness.clear_fault(FleetFault::UnusableCertificate);
-        *lock_ignore_poison(&self.credentials) = Arc::clone(&updated);
         tracing::info!(target: "steerdns::server::fleet", "renewed this nameserver's fleet certificate");
-        let text = serde_json::to_string_pretty(&*updated).unwrap_or_default();
+        let text = serde_json::to_string_pretty(&*self.credentials()).unwrap_or_default();
         self.persist_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
         self.publish_certificate();
     }
