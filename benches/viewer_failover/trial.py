@@ -81,8 +81,9 @@ class Trial:
                 time.sleep(0.5)
                 since = time.monotonic() - RECOVERED_SECS
                 if since > settled_at and not encoder.freezes_since(since):
-                    for client in [client for client in self._playbacks if self._is_finished(client, since)]:
-                        self._finish_client(client, start, result)
+                    for client in list(self._playbacks):
+                        if self._is_finished(client, since):
+                            self._finish_client(client, start, result)
                     # Lag no longer matters much to the clients that are still frozen.
                     observers.close()
             for client in list(self._playbacks):
