@@ -26,6 +26,7 @@ UNSTEERED_CLIENTS: list[Client] = [client for client in Client if client not in 
 # The scenarios and the clients for each nameserver.
 MATRIX: dict[Server, tuple[list[Scenario], list[Client]]] = {
     Server.STEERDNS: (list(Scenario), list(Client)),
+    Server.STEERDNS_NO_BACKUP: (CLUSTER_FAULTS, FFMPEG_CLIENTS),
     Server.STEERDNS_SPREAD: (CLUSTER_FAULTS, UNSTEERED_CLIENTS),
     Server.GDNSD: (CLUSTER_FAULTS, FFMPEG_CLIENTS),
     Server.GDNSD_TUNED: ([*CLUSTER_FAULTS, Scenario.LOSS], FFMPEG_CLIENTS),

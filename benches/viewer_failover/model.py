@@ -28,6 +28,7 @@ class Server(Enum):
     """A nameserver and its settings. The values are the labels in the report."""
 
     STEERDNS = "steerdns"
+    STEERDNS_NO_BACKUP = "steerdns, no backup hostname"
     STEERDNS_SPREAD = "steerdns, spread_answers = 2"
     GDNSD = "gdnsd, default"
     GDNSD_TUNED = "gdnsd, tuned"

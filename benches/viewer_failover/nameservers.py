@@ -21,7 +21,7 @@ CLUSTERS = {cluster: ",".join(node.address for node in select_nodes(cluster)) fo
 # It has no default TTL for a service, so the default variant uses the default of steerdns.
 GDNSD_SETTINGS = {
     Server.GDNSD: ("", "20"),
-    Server.GDNSD_TUNED: ("interval = 2, timeout = 1, down_thresh = 2, ok_thresh = 2, up_thresh = 3", "5/5"),
+    Server.GDNSD_TUNED: ("interval = 2, timeout = 1, down_thresh = 2, ok_thresh = 1, up_thresh = 3", "5/5"),
     Server.GDNSD_AGGRESSIVE: ("interval = 2, timeout = 1, down_thresh = 1, ok_thresh = 1, up_thresh = 1", "2/1"),
 }
 
