@@ -385,9 +385,8 @@ fn expiry_date() -> (i32, u8, u8) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use crate::fleet::mesh::FleetMesh;
 
     #[test]
     fn certified_member_is_identified_by_certificate_and_signature() {
@@ -463,7 +462,11 @@ mod tests {
         assert!(second.build_tls_config().is_ok());
     }
 
-    fn with_validity(ca: &FleetCredentials, member: &FleetCredentials, year: i32) -> FleetCredentials {
+    pub(crate) fn with_validity(
+        ca: &FleetCredentials,
+        member: &FleetCredentials,
+        year: i32,
+    ) -> FleetCredentials {
         let key = KeyPair::try_from(&*ca.authority_key.as_ref().unwrap().0).unwrap();
         let mut params = CertificateParams::new([format!("{}{SERVER_NAME_SUFFIX}", member.name)]).unwrap();
         params.not_before = date_time_ymd(year, 1, 1);
@@ -490,17 +493,5 @@ mod tests {
             assert!(invalid.is_locked_out() && !member.is_locked_out());
             assert!(!member.adopt_renewed_certificate(&invalid.certificate));
         }
-    }
-
-    #[test]
-    fn revocation_outlasts_a_renewal() {
-        let ca = FleetCredentials::create_fleet("ns1").unwrap();
-        let removed = ca.issue_credentials("ns2").unwrap().certificate;
-        let expired = Arc::new(with_validity(&ca, &ca, 2021));
-        let (mesh, _inbox) = FleetMesh::new(expired, None, |_: &Arc<str>| {}).unwrap();
-        mesh.revoke_key("ns2", &ca.extract_public_key(&removed).unwrap());
-        assert_eq!(mesh.adopt_renewed_certificate(&ca.certificate), Ok(true));
-        assert_eq!(mesh.credentials().certificate, ca.certificate);
-        assert_eq!(mesh.credentials().verify_member(&removed), None);
     }
 }

@@ -548,6 +548,7 @@ async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::credentials::tests::with_validity;
 
     #[tokio::test]
     async fn peer_is_discarded_only_if_its_address_resolves_elsewhere() {
@@ -596,5 +597,17 @@ mod tests {
         write_frame(&mut stream, b"{}").await.unwrap();
         assert!(read_frame(&mut stream).await.is_err(), "the connection is closed");
         assert_eq!(mesh.connected_peers(), []);
+    }
+
+    #[test]
+    fn revocation_outlasts_a_renewal() {
+        let ca = FleetCredentials::create_fleet("ns1").unwrap();
+        let removed = ca.issue_credentials("ns2").unwrap().certificate;
+        let expired = Arc::new(with_validity(&ca, &ca, 2021));
+        let (mesh, _inbox) = FleetMesh::new(expired, None, |_: &Arc<str>| {}).unwrap();
+        mesh.revoke_key("ns2", &ca.extract_public_key(&removed).unwrap());
+        assert_eq!(mesh.adopt_renewed_certificate(&ca.certificate), Ok(true));
+        assert_eq!(mesh.credentials().certificate, ca.certificate);
+        assert_eq!(mesh.credentials().verify_member(&removed), None);
     }
 }
