@@ -81,6 +81,7 @@ class Trial:
                 time.sleep(0.5)
                 since = time.monotonic() - RECOVERED_SECS
                 if since > settled_at and not encoder.freezes_since(since):
+                    # Stopping a client takes time, in which the next one may freeze.
                     for client in list(self._playbacks):
                         if self._is_finished(client, since):
                             self._finish_client(client, start, result)
