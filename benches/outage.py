@@ -3,6 +3,7 @@
 
 Two servers of a fleet run on loopback, with 10,000 dead nodes and 64 receivers of alerts. From before the first alert until after the last,
 an operator drains a cluster at one server and clears that again. Each time counts from the start of the command to the other's new answer.
+The script fails if any of these times exceeds the 2 seconds that docs/fleet.md states.
 
 Once the notifications have ended, the outage continues without commands. The script prints each server's share of one core in both phases,
 without the threads that probe, and its CPU time for one `/status` request. It also prints the part that the publisher thread uses, which
@@ -27,6 +28,7 @@ from loopback import accept_probes, free_ports
 
 CLUSTERS, NODES, RECEIVERS = 100, 100, 64
 PATIENCE_S = 60
+MAX_PROPAGATION_S = 2
 STATUS_REQUESTS = 10
 # Notifications have ended when none was accepted for this long. It exceeds the delay between two servers' turns.
 QUIET_S = 8
@@ -192,6 +194,9 @@ def main() -> None:
         with print_cpu_shares("in the steady state", pids):
             time.sleep(options.steady_seconds)
         print_status_cost(one, pids[0])
+
+    if max(took) > MAX_PROPAGATION_S:
+        sys.exit(f"a command took {max(took):.2f} s to reach the other server, but the limit is {MAX_PROPAGATION_S} s")
 
 
 if __name__ == "__main__":
