@@ -1,10 +1,9 @@
 //! State shared by all probes of a check.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::OnceLock;
 
 use super::error::ProbeError;
 use super::graceful_close::GracefulCloser;
-use super::hls::pace::NodePaces;
 use super::http::client::alpn_protocols;
 use super::icmp::IcmpSockets;
 use super::resolve::TargetResolver;
@@ -22,7 +21,6 @@ pub struct SharedCheckState {
     resolver: TargetResolver,
     closer: GracefulCloser,
     wrapping_key: OnceLock<WrappingKey>,
-    pub(super) playlist_paces: Arc<Mutex<NodePaces>>,
 }
 
 impl SharedCheckState {

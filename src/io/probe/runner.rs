@@ -10,11 +10,10 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::check_state::SharedCheckState;
-use super::hls::pace::PlaylistPaces;
 use super::run_probe;
 use super::stall_clock::StallClock;
 use super::target_state::TargetProbeState;
-use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::health::check::HealthCheck;
 use steerdns_core::health::drill::DrilledNodes;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::{
@@ -76,7 +75,6 @@ pub async fn run_prober(
     let mut prober = ProbeRunner {
         scheduler: ProbeScheduler::new(now),
         check_states: HashMap::new(),
-        playlist_paces: PlaylistPaces::default(),
         target_states: HashMap::new(),
         tasks: JoinSet::new(),
         start_permits: Arc::new(Semaphore::new(MAX_STARTS_PER_BATCH.into())),
@@ -125,7 +123,6 @@ struct ProbeRunner {
     scheduler: ProbeScheduler,
     /// The shared state of each check, by check key.
     check_states: HashMap<Arc<str>, (Arc<HealthCheck>, Arc<SharedCheckState>)>,
-    playlist_paces: PlaylistPaces,
     /// The state of each target, by target number.
     target_states: HashMap<u64, Arc<TargetProbeState>>,
     tasks: JoinSet<FinishedProbe>,
@@ -179,20 +176,11 @@ impl ProbeRunner {
                     {
                         check_state
                     }
-                    _ => {
-                        let mut check_state = SharedCheckState::new(&spec.check);
-                        if let CheckKind::Hls(hls) = &spec.check.kind {
-                            check_state.playlist_paces = self.playlist_paces.for_playlist(&hls.resource);
-                        }
-                        Arc::new(check_state)
-                    }
+                    _ => Arc::new(SharedCheckState::new(&spec.check)),
                 };
                 self.check_states.insert(key.clone(), (spec.check.clone(), check_state));
             }
         }
-        drop(old);
-        self.playlist_paces.discard_unused();
-
         let mut work = PendingWork::default();
         let now = self.record_heartbeat();
         self.scheduler.set_targets(list, now, &mut work.actions);

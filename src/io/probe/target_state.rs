@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use super::error::ProbeError;
 use super::hls::media::SegmentCursor;
-use super::hls::pace::PaceTracker;
 use super::hls::position::PositionTracker;
 use super::hls::session::HlsSession;
 use super::http::load::CounterSample;
@@ -29,7 +28,6 @@ pub struct TargetProbeState {
     pub(super) last_load_sample: Mutex<Option<CounterSample>>,
     /// The positions of the target's playlist at earlier probes.
     pub(super) playlist_positions: Mutex<PositionTracker>,
-    pub(super) playlist_pace: Mutex<PaceTracker>,
     /// `None` before the first HLS probe has ended.
     pub(super) hls_session: Mutex<Option<HlsSession>>,
     pub(super) segment_cursor: Mutex<SegmentCursor>,

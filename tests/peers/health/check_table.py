@@ -53,8 +53,7 @@ class BrokenNode(Node):
     """A node that works until the file `broken` appears in its directory, and its server receives `fault_signal`."""
 
     fault_signal: signal.Signals | None = None
-    # How fast the playlist advances after the fault.
-    speed: float = 1
+    stalls: bool = False
     down_within_secs: int = DETECT_SECS
 
 
@@ -100,6 +99,7 @@ HEALTHY = (
     Node("bursts", position=lambda now: now - now % (2 * SEGMENT_SECS)),
     Node("constant-delay", position=lambda now: now - 30),
     Node("catches-up", position=lambda now: now - now % 20 if now % 20 < 3 else now),
+    Node("slow-source", position=lambda now: 0.7 * now),
     Node("restarts", position=lambda now: now % 30),
     Node("mediamtx", None),
     Node("distant-mediamtx", None, host=NODES[1]),
@@ -111,8 +111,7 @@ BROKEN = (
     BrokenNode("frozen", fault_signal=signal.SIGSTOP),
     BrokenNode("frozen-mediamtx", None, fault_signal=signal.SIGSTOP),
     BrokenNode("bad-gateway", when_broken("return 502")),
-    BrokenNode("stalled-playlist", speed=0, down_within_secs=DETECT_SECS + STALL_SECS),
-    BrokenNode("half-speed", speed=0.5, down_within_secs=WATCH_SECS - 2),
+    BrokenNode("stalled-playlist", stalls=True, down_within_secs=DETECT_SECS + STALL_SECS),
     BrokenNode("missing-segments", on_segments(LOSE)),
     BrokenNode("distant-missing-segments", on_segments(LOSE), host=NODES[2]),
     BrokenNode("variables-missing-segments", on_segments(LOSE), segment_suffix=".{$type}", playlist_tags=DEFINE_TAG),
@@ -134,12 +133,9 @@ def write_playlists(nodes: tuple[Node, ...]) -> None:
     """Acts as the packager of the nginx nodes, forever."""
     while True:
         for node in nodes:
-            position = node.position(time.monotonic())
-            if isinstance(node, BrokenNode) and Path(node.name, "broken").exists():
-                if not node.speed:
-                    continue
-                position -= (1 - node.speed) * (time.time() - Path(node.name, "broken").stat().st_mtime)
-            first = int(position / node.segment_secs)
+            if isinstance(node, BrokenNode) and node.stalls and Path(node.name, "broken").exists():
+                continue
+            first = int(node.position(time.monotonic()) / node.segment_secs)
             header = f"#EXTM3U\n#EXT-X-TARGETDURATION:{node.segment_secs}\n#EXT-X-MEDIA-SEQUENCE:{first}\n{node.playlist_tags}"
             segments = (f"#EXTINF:{node.segment_secs}.0,\n{first + index}{node.segment_suffix}\n" for index in range(5))
             draft = Path(node.name, "draft")

@@ -1,7 +1,6 @@
 //! HLS probes: checks that the playlist exists and advances.
 
 pub(super) mod media;
-pub(super) mod pace;
 mod playlist;
 pub(super) mod position;
 mod segments;
@@ -12,8 +11,7 @@ use std::time::{Duration, Instant};
 use hyper::header::{self, HeaderMap};
 
 use self::media::check_segments;
-use self::pace::{PaceTracker, PlaylistLag};
-use self::playlist::{HlsPlaylist, MediaPlaylist, expand_variables, segment_durations};
+use self::playlist::{HlsPlaylist, MediaPlaylist, expand_variables};
 use self::position::PositionTracker;
 use self::segments::segment_window;
 use self::session::{FetchOutcome, HlsResponse, HlsSession, MAX_SESSION_AGE};
@@ -55,12 +53,7 @@ pub(super) async fn probe_hls(
     }
     loop {
         let has_state = session.has_state();
-        let started = Instant::now();
         let result = play(probe, check, &mut client, &mut session, details).await;
-        if result.is_err() {
-            lock_ignore_poison(&probe.target_state.playlist_pace).record_failure(started);
-        }
-
         let failure = result.as_ref().err().map(|(kind, _)| *kind);
         let is_over = match failure {
             None => false,
@@ -135,14 +128,7 @@ async fn play(
     {
         let mut positions = lock_ignore_poison(&probe.target_state.playlist_positions);
         positions.discount_stall(probe.deadline.stall_time());
-        let validity = validate_playlist(check, &media, fetched.age, &mut positions, Instant::now());
-
-        // A stall has its own failure, and must not delay the recovery.
-        let mut pace = lock_ignore_poison(&probe.target_state.playlist_pace);
-        validity.inspect_err(|_| *pace = PaceTracker::default()).map_err(unplayable)?;
-        // A new session would hide the lag for a while.
-        validate_pace(probe, check, &media, &fetched.text, &mut pace)
-            .map_err(|error| (HlsFailure::Node, error))?;
+        validate_playlist(check, &media, fetched.age, &mut positions, Instant::now()).map_err(unplayable)?;
     }
     let warning = if check.segments {
         let playlist = (&fetched.text[..], &fetched.path[..], &media);
@@ -223,7 +209,7 @@ fn validate_playlist(
             format!("stream ended (EXT-X-ENDLIST) before segment {}", media.next_sequence()),
         ));
     }
-    let max_age = max_age(check, media);
+    let max_age = check.max_age.unwrap_or(media.target_duration.saturating_mul(MAX_STALE_TARGET_DURATIONS));
     let is_first = positions.is_unobserved();
     let unchanged_since = positions.observe((media.next_sequence(), media.parts), age, max_age, now);
     let stale_for = now.saturating_duration_since(unchanged_since);
@@ -256,36 +242,6 @@ fn validate_playlist(
         "has not advanced for {stale_for} (limit {max_age}); still waiting for segment {next}{parts}"
     );
     Err(ProbeError::at_layer(LAYER, reason))
-}
-
-fn validate_pace(
-    probe: &ProbeContext<'_>,
-    check: &HlsCheck,
-    media: &MediaPlaylist,
-    text: &[u8],
-    pace: &mut PaceTracker,
-) -> Result<(), ProbeError> {
-    if !check.live {
-        return Ok(());
-    }
-    let durations = segment_durations(text).unwrap_or_default();
-    let tolerance =
-        max_age(check, media).max(media.target_duration.saturating_mul(MAX_STALE_TARGET_DURATIONS));
-    let mut paces = lock_ignore_poison(&probe.check_state.playlist_paces);
-    let node = (probe.spec.probe_addr, &mut *paces);
-    let Some(PlaylistLag { media_time, clock_time }) =
-        pace.observe(media.next_sequence(), &durations, tolerance, node, Instant::now())
-    else {
-        return Ok(());
-    };
-
-    let (media_time, clock_time) = (format_seconds(media_time), format_seconds(clock_time));
-    let reason = format!("is falling behind, with only {media_time} of new media in {clock_time}");
-    Err(ProbeError::at_layer(LAYER, reason).after_response())
-}
-
-fn max_age(check: &HlsCheck, media: &MediaPlaylist) -> Duration {
-    check.max_age.unwrap_or(media.target_duration.saturating_mul(MAX_STALE_TARGET_DURATIONS))
 }
 
 /// Formats `duration` with one decimal place, such as `2.5 s`.

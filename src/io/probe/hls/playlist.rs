@@ -95,18 +95,6 @@ pub(super) fn playable_segments(text: &[u8]) -> impl Iterator<Item = (u64, &[u8]
     (0..).zip(segments(text)).filter_map(|(index, (uri, is_gap))| (!is_gap).then_some((index, uri)))
 }
 
-/// Returns the duration of each segment, or `None` if one is invalid. A whole number of seconds may be rounded, so half
-/// a second is added.
-pub(super) fn segment_durations(text: &[u8]) -> Option<Vec<Duration>> {
-    let parse = |value: &[u8]| {
-        let number = std::str::from_utf8(value.split(|byte| *byte == b',').next()?).ok()?.trim();
-        let rounding = if number.contains('.') { 0.0 } else { 0.5 };
-        let seconds = number.parse::<f64>().ok().filter(|seconds| *seconds > 0.0)?;
-        Duration::try_from_secs_f64(seconds + rounding).ok()
-    };
-    text.split(|byte| *byte == b'\n').filter_map(|line| line.strip_prefix(b"#EXTINF:")).map(parse).collect()
-}
-
 /// Returns the URI in the last `EXT-X-MAP` tag (RFC 8216 §4.3.2.5), without which no new viewer can play fMP4.
 pub(super) fn initialization_uri(text: &[u8]) -> Option<&[u8]> {
     let tag = text.rsplit(|byte| *byte == b'\n').find(|line| line.starts_with(b"#EXT-X-MAP:"))?;
