@@ -11,7 +11,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::records::FailureOnset;
 use super::certificate::CertificateExpiry;
 use super::check::{CheckKind, HealthCheck};
 use super::composite::combine_verdicts;
@@ -67,7 +66,6 @@ struct HealthTableEntry {
     is_held_out: bool,
     /// When that last ended.
     released_at: Option<Instant>,
-    onset: FailureOnset,
     /// Whether a reload put this target in place of one with another probe.
     is_replacement: bool,
     /// When the address recovered from a failure under an earlier check, which the tracker has not seen.
@@ -408,7 +406,6 @@ impl HealthTable {
         (entry.status, entry.fleet_verdict) = (simulated, None);
         entry.inherited_recovery = None;
         entry.use_local_status();
-        self.track_failure_onset(target, now);
         saved
     }
 

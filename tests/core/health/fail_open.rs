@@ -73,13 +73,14 @@ fn nodes_that_respond_are_preferred_within_and_between_clusters() {
 }
 
 #[test]
-fn earlier_failure_is_preferred_only_if_its_response_is_shared() {
+fn symptoms_decide_whichever_cluster_failed_first() {
     for (first, first_cause, second, second_cause, expected) in [
         ("sin", "502", "fra", "playlist", &FRANKFURT[..]),
         ("sin", "502", "fra", "404", &FRANKFURT[..]),
         ("sin", "connect", "fra", "500", &FRANKFURT[..]),
         ("fra", "503", "sin", "request", &SINGAPORE[..]),
-        ("fra", "playlist", "sin", "request", &SINGAPORE[..]),
+        ("fra", "playlist", "sin", "request", &FRANKFURT[..]),
+        ("sin", "request", "fra", "playlist", &FRANKFURT[..]),
         ("sin", "500", "fra", "500", &SINGAPORE[..]),
         ("sin", "404", "fra", "503", &SINGAPORE[..]),
     ] {

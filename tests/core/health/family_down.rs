@@ -202,6 +202,30 @@ fn address_that_cannot_be_probed_follows_the_other_family() {
 }
 
 #[test]
+fn address_that_cannot_be_probed_fails_open_like_the_other_family() {
+    let causes = [
+        FailureCause::http_status(404, "404"),
+        FailureCause::http_status(502, "502"),
+        FailureCause::new("request", "no response"),
+        FailureCause::refused("connect"),
+    ];
+    for (first, second) in causes.iter().flat_map(|first| causes.iter().map(move |second| (first, second))) {
+        let mut sim = server_with_ipv4_up("");
+        sim.record_result_for_all(&node_targets(&sim, IpFamily::V6), &ProbeResult::Unsent("no route".into()));
+        let (singapore, frankfurt): (Vec<_>, Vec<_>) = node_targets(&sim, IpFamily::V4)
+            .into_iter()
+            .partition(|target| &*target.spec.key.cluster == "sin");
+        fail_targets(&mut sim, &singapore, first);
+        fail_targets(&mut sim, &frankfurt, second);
+
+        let [a, aaaa] =
+            ["A", "AAAA"].map(|rtype| response_lines(&sim, &TestQuery::new(PLAY, rtype), 0).join("\n"));
+        let expected = if a.contains("203.0.113.11") { "2001:db8:2::11" } else { "2001:db8:1::11" };
+        assert!(aaaa.contains(expected), "{first} and {second}:\n{a}\n{aaaa}");
+    }
+}
+
+#[test]
 fn alert_says_that_an_address_follows_the_other_family() {
     let mut sim = server_with_ipv4_up("");
     sim.record_result_for_all(&node_targets(&sim, IpFamily::V6), &ProbeResult::Unsent("no route".into()));

@@ -23,15 +23,16 @@ impl HealthTable {
     pub(crate) fn follow_other_family(&mut self, id: TargetId) -> bool {
         let known = self.other_family_entries(id).filter(|other| !other.is_unprobeable);
         let best = known.max_by_key(|other| other.member_verdict().verdict != Verdict::Down);
-        let Some((member, status, first_success)) =
-            best.map(|other| (other.member_verdict(), other.record.status.clone(), other.first_success))
-        else {
-            return false;
-        };
+        let Some(other) = best else { return false };
+        let member = other.member_verdict();
+        let record = other.record.clone();
+        let first_success = other.first_success;
+
         let entry = &mut self.entries[id.0 as usize];
         entry.fleet_verdict = Some(FleetVerdict { member, split_since: None });
-        entry.record.is_responding = Some(member.is_responding);
-        (entry.followed_status, entry.first_success) = (Some(status), first_success);
+        entry.record.copy_symptom(&record);
+        entry.followed_status = Some(record.status);
+        entry.first_success = first_success;
         true
     }
 

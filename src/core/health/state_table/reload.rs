@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use super::records::FailureOnset;
 use super::{HealthTable, HealthTableEntry};
 use crate::health::first_success::{FirstSuccess, UpHistory};
 use crate::health::probe_details::SelfReport;
@@ -107,7 +106,6 @@ impl HealthTableEntry {
             first_success,
             is_held_out: false,
             released_at: None,
-            onset: FailureOnset::default(),
             is_replacement: false,
             inherited_recovery: None,
         }
@@ -120,8 +118,8 @@ impl HealthTableEntry {
         }
 
         self.is_replacement = true;
-        self.record = self.record.clone().with_symptom_of(&old.record);
-        self.onset = old.onset;
+        // The old symptom applies until the new check has failed too.
+        self.record.copy_symptom(&old.record);
         self.fleet_verdict = old.fleet_verdict;
         self.inherited_recovery = old.member_verdict().recovered_at;
     }
