@@ -58,7 +58,7 @@ impl TestFleet {
             let line = run(&["fleet", "add", &format!("ns{number}")], 1);
             run(&["fleet", "join", line.trim()], number);
         }
-        fleet.servers = (1..=count).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+        fleet.servers = (1..=count).map(|number| start_member(&fleet.config_path(number))).collect();
         fleet.wait_until_converged();
         fleet
     }
@@ -93,6 +93,11 @@ impl TestFleet {
             format!("{:?}", self.singapore_answers())
         });
     }
+}
+
+/// Starts a server whose commands wait for the peers' confirmation even on a slow machine.
+fn start_member(config: &std::path::Path) -> ServerProcess {
+    ServerProcess::start_with_env(config, &[("STEERDNS_TEST_PROPAGATION_SECS", "30")])
 }
 
 #[test]
@@ -131,7 +136,7 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     let output = fleet.servers[0].cli_stdout(&["clear", "sin/sin-1"]);
     assert!(output.contains("propagated to "), "{output}");
     fleet.servers[1].cli_stdout(&["drain", "sin-2", "--why", "disk", "--for", "2h"]);
-    fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
+    fleet.servers.insert(0, start_member(&fleet.config_path(1)));
     fleet.wait_for_answers(&["192.0.2.11"]);
     fleet.wait_until_converged();
     let audit = fleet.servers[0].cli_stdout(&["audit"]);
@@ -139,7 +144,7 @@ fn commands_replicate_to_all_nameservers_including_one_that_was_offline() {
     // The overrides survive a restart of the whole fleet.
     let count = fleet.servers.len();
     fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
-    fleet.servers = (1..=count).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.servers = (1..=count).map(|number| start_member(&fleet.config_path(number))).collect();
     fleet.wait_for_answers(&["192.0.2.11"]);
     let overrides = fleet.servers[0].cli_stdout(&["overrides"]);
     assert!(overrides.starts_with("sin/sin-2  drain  expires in 1h59m"), "{overrides}");
@@ -158,7 +163,7 @@ fn drains_that_are_confirmed_during_a_handover_reach_the_fleet() {
     fleet
         .fixture
         .write_file("ns2/steerdns.toml", &config.replacen("127.0.0.1:0", &free_port().to_string(), 1));
-    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.servers = (1..=2).map(|number| start_member(&fleet.config_path(number))).collect();
     fleet.wait_until_converged();
     let (ns1, ns2) = (&fleet.servers[0], &fleet.servers[1]);
     let drain = |node: &str| ns2.run_cli(&["drain", node, "--reason", "disk"]).status.success();
@@ -195,7 +200,7 @@ fn member_that_is_listed_in_its_own_peers_logs_no_warning() {
     fleet.fixture.write_file("ns1/steerdns.toml", &config);
     let sync_path = fleet.fixture.path("ns1/state/fleet-sync.json");
     let _ = std::fs::remove_file(&sync_path);
-    let server = ServerProcess::start(&fleet.config_path(1));
+    let server = start_member(&fleet.config_path(1));
     wait_until("the server has dialed itself", || {
         let sync = serde_json::from_slice::<Value>(&std::fs::read(&sync_path).unwrap_or_default());
         sync.is_ok_and(|sync| sync["has_reached_all_peers"] == true)
@@ -220,7 +225,7 @@ fn peer_that_was_never_reached_is_listed_and_delays_a_drain() {
     let config = std::fs::read_to_string(fleet.config_path(2)).unwrap();
     let config = config.replace("peers = [", &format!("peers = [\"{closed}\", "));
     fleet.fixture.write_file("ns2/steerdns.toml", &config);
-    let ns2 = ServerProcess::start(&fleet.config_path(2));
+    let ns2 = start_member(&fleet.config_path(2));
     // Between its first values from ns1 and the report of their link, ns2 assumes that the address is its own.
     wait_until("ns2 lists ns1", || {
         let servers = fetch_status(&ns2)["fleet"]["servers"].as_array().cloned().unwrap_or_default();
@@ -247,7 +252,7 @@ fn own_address_behind_nat_is_not_missing() {
         .replace(&public.to_string(), &format!("127.0.0.2:{}", public.port()))
         .replace("peers = [", &format!("peers = [\"{public}\", "));
     fleet.fixture.write_file("ns2/steerdns.toml", &config);
-    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.servers = (1..=2).map(|number| start_member(&fleet.config_path(number))).collect();
     fleet.wait_until_converged();
 }
 
@@ -292,13 +297,13 @@ fn nameserver_that_restarts_behind_its_earlier_clock_is_accepted_again() {
         fleet.servers[1].cli_stdout(&["drain", target, "--why", "disk"]);
         fleet.wait_for_answers(addresses);
     };
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     drain_on_ns2(&fleet, "sin-1", &["192.0.2.12"]);
 
     // ns2 crashes, and the later clock is lost from its state file.
     drop(fleet.servers.pop());
     std::fs::write(&path, saved).unwrap();
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     drain_on_ns2(&fleet, "sin-2", &["203.0.113.11"]);
     fleet.servers[1].wait_for_log(0, "advanced this nameserver's logical clock");
     fleet.wait_until_converged();
@@ -314,7 +319,7 @@ fn drain_waits_for_a_nameserver_that_lacks_the_override() {
     let message = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.code() == Some(1) && message.contains("the override to reach ns2"), "{message}");
     let restarted_at = unix_now();
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     fleet.servers[0].cli_stdout(&drain("2m"));
     assert!(unix_now() >= restarted_at + Duration::from_secs(5), "the TTL counts from the last nameserver");
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 2]);
@@ -326,7 +331,7 @@ fn drain_does_not_finish_on_a_nameserver_that_cannot_join_its_fleet() {
     fleet.servers[0].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
     fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
     std::fs::remove_file(fleet.fixture.path("ns1/state/fleet.json")).unwrap();
-    let server = ServerProcess::start(&fleet.config_path(1));
+    let server = start_member(&fleet.config_path(1));
     wait_until("the drain waits for the fleet", || {
         let status = fetch_status(&server);
         status["overrides"][0]["progress"]["pending_servers"] == json!(["the rest of the fleet"])
@@ -369,7 +374,7 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     let both = vec![(json!("up"), Value::Null), (json!("drain"), json!(start_time))];
     assert_eq!(list_overrides(&fleet.servers[1]), both);
     assert!(fleet.servers.pop().unwrap().stop().success());
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     fleet.wait_until_converged();
     assert_eq!(list_overrides(&fleet.servers[1]), both, "after a restart");
     let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
@@ -402,7 +407,7 @@ fn corrupt_key_is_replaced_with_a_peers_copy() {
         files.into_iter().find(|path| path.extension().is_some_and(|end| end == "private")).unwrap();
     let original = std::fs::read_to_string(&private).unwrap();
     std::fs::write(&private, &original[..original.len() / 2]).unwrap();
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     wait_until("ns2 signs with the fleet's key", || keys(&fleet.servers[1]).first() == Some(&before));
     assert_eq!(std::fs::read_to_string(&private).unwrap(), original);
     let quarantined =
@@ -415,7 +420,7 @@ fn nameserver_that_lost_its_certificate_alerts_until_it_rejoins() {
     let mut fleet = TestFleet::start(2, "[alert]\nhold = \"100ms\"\n");
     assert!(fleet.servers.pop().unwrap().stop().success());
     std::fs::write(fleet.fixture.path("ns2/state/fleet.json"), "{ \"name\": \"ns").unwrap();
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     let detached = &fleet.servers[1];
     let is_alone = || fetch_status(detached)["alerts"].to_string().contains("is running standalone");
     wait_until("the alert is raised", is_alone);
@@ -606,7 +611,7 @@ fn fleet_stays_connected_while_hundreds_of_nodes_alert_to_three_receivers() {
     fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload"]));
     hook.wait_for_requests(3 * 14);
 
-    // On a busy machine, `drain` may stop waiting before the peer confirms. benches/outage.py measures the speed.
+    // benches/outage.py limits how long these commands take.
     for (issuer, peer, cluster) in [(0, 1, "c1"), (1, 0, "c2")] {
         let output = fleet.servers[issuer].cli_stdout(&["drain", cluster, "--reason", "it is one of many"]);
         assert!(output.contains("\npropagated to ") && !output.contains("cannot be reached"), "{output}");
@@ -634,7 +639,7 @@ fn outbound_only_nameservers_form_a_fleet_over_ipv6_through_one_listener() {
             &config.replace(&format!("\"{first}\""), &format!("\"[::1]:{}\"", first.port())),
         );
     }
-    fleet.servers = (1..=3).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.servers = (1..=3).map(|number| start_member(&fleet.config_path(number))).collect();
     fleet.wait_until_converged();
     let output = fleet.servers[1].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
     assert!(output.ends_with("all 3 nameservers in the fleet\n"), "{output}");
@@ -656,7 +661,7 @@ fn manual_failback_applies_on_all_nameservers_including_one_that_was_offline() {
     fleet.fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
     let message = "cluster sin has recovered and is awaiting manual failback";
     fleet.servers.iter().for_each(|server| _ = server.wait_for_log(0, message));
-    fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
+    fleet.servers.insert(0, start_member(&fleet.config_path(1)));
     fleet.servers[0].wait_for_log(0, message);
     assert_eq!(fleet.singapore_answers(), [["203.0.113.11"]; 3]);
     let output = fleet.servers[0].cli_stdout(&["clear", "sin"]);
@@ -678,7 +683,7 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     wait_until("ns3 reports it", || fetch_status(&removed)["fleet"]["outside"].is_string());
     removed.cli_stdout(&["drain", "sin", "--why", "theft"]);
     fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
-    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.servers = (1..=2).map(|number| start_member(&fleet.config_path(number))).collect();
     fleet.servers[0].wait_for_log(0, "closed a fleet connection");
     fleet.wait_until_converged();
     assert_eq!(fleet.singapore_answers(), [["192.0.2.11", "192.0.2.12"]; 2]);
@@ -689,7 +694,7 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     let added = run_steerdns(&["fleet", "add", "ns3"], &fleet.config_path(1));
     let line = String::from_utf8(added.stdout).unwrap();
     assert!(run_steerdns(&["fleet", "join", line.trim()], &fleet.config_path(3)).status.success());
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(3)));
+    fleet.servers.push(start_member(&fleet.config_path(3)));
     fleet.wait_until_converged();
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
 }
@@ -703,7 +708,7 @@ fn removed_ca_nameserver_readmits_itself_with_one_command() {
 
     fleet.servers.remove(0).stop();
     assert!(run_steerdns(&["fleet", "add", "ns1"], &fleet.config_path(1)).status.success());
-    fleet.servers.insert(0, ServerProcess::start(&fleet.config_path(1)));
+    fleet.servers.insert(0, start_member(&fleet.config_path(1)));
     fleet.wait_until_converged();
     assert!(run_steerdns(&["fleet", "add", "ns3"], &fleet.config_path(1)).status.success());
 }
@@ -785,6 +790,6 @@ fn override_stays_with_its_machine_and_ends_with_it_even_on_a_stopped_nameserver
     wait_until("the override ends", || fetch_status(&fleet.servers[0])["overrides"] == json!([]));
     // The stopped nameserver never sees a list without the address.
     list_edge(&fleet.fixture, "127.0.1.1");
-    fleet.servers.push(ServerProcess::start(&fleet.config_path(2)));
+    fleet.servers.push(start_member(&fleet.config_path(2)));
     fleet.wait_for_answers(&["127.0.1.1"]);
 }

@@ -2,7 +2,7 @@
 
 use crate::support::nginx;
 use crate::support::ports::{free_port, shut_down_listener};
-use crate::support::probing::TIMEOUT_SLACK;
+use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, TIMEOUT_SLACK, timeout_for_result};
 use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::stall_detector::Deadline;
 use std::future::Future;
@@ -30,8 +30,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
-/// Deadline of a single probe; generous, because machines stall.
-const PROBE_DEADLINE: Duration = Duration::from_secs(2);
 /// The `timeout` of the health checks.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -75,13 +73,17 @@ fn rtmp_kind() -> CheckKind {
     CheckKind::Rtmp(RtmpCheck { app: "live".into(), host: None, play: None, publish: None })
 }
 
-/// Runs one probe. Panics if the probe exceeds its deadline.
 async fn probe_to_result(kind: CheckKind, addr: SocketAddr) -> ProbeResult {
+    probe_to_result_within(kind, addr, LONG_TIMEOUT).await
+}
+
+/// Runs one probe. Panics if the probe overruns `timeout`.
+async fn probe_to_result_within(kind: CheckKind, addr: SocketAddr, timeout: Duration) -> ProbeResult {
     let spec = probe_spec(kind, addr);
     let prepared = SharedCheckState::new(&spec.check);
     let started = Instant::now();
-    let (result, _) = run_probe(&spec, &prepared, &TargetProbeState::default(), PROBE_DEADLINE).await;
-    assert!(started.elapsed() < PROBE_DEADLINE + TIMEOUT_SLACK, "outlived its deadline");
+    let (result, _) = run_probe(&spec, &prepared, &TargetProbeState::default(), timeout).await;
+    assert!(started.elapsed() < timeout + TIMEOUT_SLACK, "outlived its deadline");
     if let ProbeResult::Succeeded(elapsed) = result {
         assert!(elapsed <= started.elapsed());
     }
@@ -90,7 +92,11 @@ async fn probe_to_result(kind: CheckKind, addr: SocketAddr) -> ProbeResult {
 
 /// Runs one probe, and returns `succeeded` or a description of the failure.
 async fn probe_to_text(kind: CheckKind, addr: SocketAddr) -> String {
-    match probe_to_result(kind, addr).await {
+    probe_to_text_within(kind, addr, LONG_TIMEOUT).await
+}
+
+async fn probe_to_text_within(kind: CheckKind, addr: SocketAddr, timeout: Duration) -> String {
+    match probe_to_result_within(kind, addr, timeout).await {
         ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => "succeeded".into(),
         ProbeResult::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
@@ -195,15 +201,14 @@ async fn every_probe_kind_reports_a_closed_port_as_refused() {
 async fn silent_server_fails_at_the_deadline_and_the_layer_is_reported() {
     let tls = unverified_tls();
     let addr = spawn_silent_server().await;
-    assert_eq!(
-        probe_to_text(CheckKind::Http(default_http()), addr).await,
-        "request: no response within 2000 ms"
-    );
-    assert_eq!(
-        probe_to_text(CheckKind::Https(default_http(), tls), addr).await,
-        "tls: no response within 2000 ms"
-    );
-    assert_eq!(probe_to_text(rtmp_kind(), addr).await, "handshake: no response within 2000 ms");
+    for (kind, layer) in [
+        (CheckKind::Http(default_http()), "request"),
+        (CheckKind::Https(default_http(), tls), "tls"),
+        (rtmp_kind(), "handshake"),
+    ] {
+        let message = probe_to_text_within(kind, addr, EXPIRING_TIMEOUT).await;
+        assert_eq!(message, format!("{layer}: no response within 2000 ms"));
+    }
 }
 
 /// A server that is slow under load is not down.
@@ -380,7 +385,6 @@ async fn http_failures_are_reported() {
             default_http(),
             "request: no response within 2000 ms",
         ),
-        (spawn_flooding_server("", "HTTP/1.1 100 Continue\r\n\r\n").await, default_http(), "request: "),
         (
             spawn_replying_server("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nali").await,
             wants_body(),
@@ -399,9 +403,13 @@ async fn http_failures_are_reported() {
         ),
     ];
     for (index, (addr, config, expected)) in cases.into_iter().enumerate() {
-        let message = probe_to_text(CheckKind::Http(config), addr).await;
+        let message = probe_to_text_within(CheckKind::Http(config), addr, timeout_for_result(expected)).await;
         assert!(message.starts_with(expected), "{index}: {message} is not {expected}");
     }
+
+    let endless = spawn_flooding_server("", "HTTP/1.1 100 Continue\r\n\r\n").await;
+    let message = probe_to_text_within(CheckKind::Http(default_http()), endless, EXPIRING_TIMEOUT).await;
+    assert!(message.starts_with("request: "), "{message}");
 }
 
 /// Starts an RTMP server that completes the handshake and then sends `bytes`, endlessly if `repeats` is set.
@@ -478,7 +486,8 @@ async fn rtmp_failures_are_reported() {
         ),
     ];
     for (index, (addr, expected)) in cases.into_iter().enumerate() {
-        assert_eq!(probe_to_text(rtmp_kind(), addr).await, expected, "{index}");
+        let message = probe_to_text_within(rtmp_kind(), addr, timeout_for_result(expected)).await;
+        assert_eq!(message, expected, "{index}");
     }
 }
 

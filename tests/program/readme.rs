@@ -1,7 +1,7 @@
 //! Replays the dig sessions in the READMEs against the demo that their first command starts, and serves
 //! their configuration example.
 
-use crate::support::{is_full_run, report_missing};
+use crate::support::{is_timed_run, report_missing};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{IpAddr, UdpSocket};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -220,7 +220,7 @@ fn replay_sessions(readme: &str) {
                     .nth(1)
                     .unwrap_or_else(|| panic!("{reply}"));
                 let seconds: f64 = seconds.trim_end_matches('s').parse().unwrap();
-                assert!(!is_full_run() || seconds < 20.0, "within the TTL: {reply}");
+                assert!(!is_timed_run() || seconds < 20.0, "within the TTL: {reply}");
             }
         }
     }

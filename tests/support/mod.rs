@@ -77,6 +77,11 @@ pub fn is_full_run() -> bool {
     std::env::var("STEERDNS_FULL").as_deref() == Ok("1") || std::env::var_os("STEERDNS_LONG").is_some()
 }
 
+/// Returns whether limits on real time apply. `./check timed` sets `STEERDNS_TIMED`, and runs one test at a time.
+pub fn is_timed_run() -> bool {
+    std::env::var("STEERDNS_TIMED").as_deref() == Ok("1")
+}
+
 /// Selects the size of a test, such as its number of seeds, by [`is_full_run`].
 pub fn quick_or_full<T>(quick: T, full: T) -> T {
     if is_full_run() { full } else { quick }

@@ -12,13 +12,22 @@ use steerdns_io::probe::check_state::SharedCheckState;
 use steerdns_io::probe::{TargetProbeState, run_probe};
 
 /// How far a probe may overrun its timeout on a machine that other tests keep busy.
-pub const TIMEOUT_SLACK: Duration = Duration::from_secs(10);
+pub const TIMEOUT_SLACK: Duration = LONG_TIMEOUT;
 
 /// The timeout for probes that expect no response.
 pub const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The timeout for probes that expect a response. It is long because machines stall.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The timeout for probes that must get part of the way, and then time out.
+pub const EXPIRING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the timeout for a probe whose result should be `expected`. It is long unless the probe must time out.
+pub fn timeout_for_result(expected: &str) -> Duration {
+    let expiry = format!("within {} ms", EXPIRING_TIMEOUT.as_millis());
+    if expected.ends_with(&expiry) { EXPIRING_TIMEOUT } else { LONG_TIMEOUT }
+}
 
 /// Builds the spec for a check of `kind` on the node `sin-1` (192.0.2.11), probed at `probe_addr`.
 pub fn probe_spec(kind: CheckKind, probe_addr: SocketAddr) -> ProbeSpec {

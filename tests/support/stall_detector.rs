@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::is_full_run;
+use super::is_timed_run;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
 /// Shorter delays are normal.
@@ -60,8 +60,8 @@ impl Drop for StallDetector {
     }
 }
 
-/// A limit on real time, which grows by the machine's stalls. Only a [full run](is_full_run) enforces it,
-/// because a plain `cargo test` must pass on a machine of any speed.
+/// A limit on real time, which grows by the machine's stalls. Only a [timed run](is_timed_run) enforces it,
+/// because tests that run together slow each other down. Add the test to `TIMED_TESTS` in `check`.
 pub(crate) struct Deadline {
     detector: StallDetector,
     started: Instant,
@@ -78,7 +78,7 @@ impl Deadline {
         let elapsed = self.started.elapsed();
         let stalled = self.detector.stall_time(self.started, Instant::now());
         assert!(
-            !is_full_run() || elapsed < self.limit + stalled,
+            !is_timed_run() || elapsed < self.limit + stalled,
             "{action} took {elapsed:?}, including {stalled:?} of machine stalls"
         );
     }

@@ -26,12 +26,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::probing::TIMEOUT_SLACK;
+use super::probing::{LONG_TIMEOUT, TIMEOUT_SLACK};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, crypto::ring};
-
-/// The default probe timeout. It is generous because machines stall.
-pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the spec for a check of `kind` at `address`. It has the defaults of clusters.toml, except that the
 /// deadline is not extended after connecting.
@@ -56,7 +53,7 @@ impl TestProber {
             prepared: SharedCheckState::new(&spec.check),
             spec,
             state: TargetProbeState::default(),
-            timeout: DEFAULT_TIMEOUT,
+            timeout: LONG_TIMEOUT,
         }
     }
 

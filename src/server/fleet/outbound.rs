@@ -92,7 +92,7 @@ impl Fleet {
 
     /// Waits for the peers, and returns a line for the operator that says which of them have the commands.
     async fn report_propagation(&self, subjects: &[String]) -> String {
-        self.wait_for_propagation(subjects, PROPAGATION_TIMEOUT).await;
+        self.wait_for_propagation(subjects, propagation_timeout()).await;
         self.member().describe_propagation(subjects, Instant::now())
     }
 }
@@ -166,5 +166,13 @@ impl<'f> CommandGuard<'f> {
             .save_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands))
             .await;
         (fleet, subjects)
+    }
+}
+
+/// Returns [`PROPAGATION_TIMEOUT`]. Tests raise it in a debug build, so that they pass on a machine of any speed.
+fn propagation_timeout() -> Duration {
+    match std::env::var("STEERDNS_TEST_PROPAGATION_SECS").map(|secs| secs.parse()) {
+        Ok(Ok(secs)) if cfg!(debug_assertions) => Duration::from_secs(secs),
+        _ => PROPAGATION_TIMEOUT,
     }
 }

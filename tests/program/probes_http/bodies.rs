@@ -261,7 +261,7 @@ async fn unfinished_body_does_not_delay_a_load_probe() {
     });
     let kind = load_check(LoadMetric::Json("/x".into()), 1.0, false);
     let started = std::time::Instant::now();
-    let prober = TestProber::new(kind, addr).with_timeout(Duration::from_secs(20));
+    let prober = TestProber::new(kind, addr).with_timeout(2 * TEST_TIMEOUT);
     assert_eq!(prober.probe().await, result_without_load("timed out reading the response body"));
-    assert!(started.elapsed() < Duration::from_secs(10));
+    assert!(started.elapsed() < TEST_TIMEOUT);
 }

@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::support::checks::{CheckCase, wait_for_cases, write_cases};
 use crate::support::fixture::ServerFixture;
+use crate::support::probing::timeout_for_result;
 use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{
     BufferedRequest, TestProber, generate_certificate, ok_response, probe_once, root_pem, start_web_server,
@@ -81,8 +82,7 @@ async fn ended_empty_and_invalid_playlists_are_reported() {
     ];
     for (text, expected) in cases {
         let addr = spawn_text_server(&Arc::new(Mutex::new(text))).await;
-        let prober =
-            TestProber::new(CheckKind::Hls(live_hls("/")), addr).with_timeout(Duration::from_secs(5));
+        let prober = TestProber::new(CheckKind::Hls(live_hls("/")), addr);
         assert_eq!(prober.probe_result().await, expected);
     }
     let recorded = HlsCheck { live: false, ..live_hls("/") };
@@ -319,7 +319,8 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
         ),
     ];
     for (addr, tags, expected) in cases {
-        assert_eq!(probe_once(flv_check(tags), addr).await, expected);
+        let prober = TestProber::new(flv_check(tags), addr).with_timeout(timeout_for_result(expected));
+        assert_eq!(prober.probe_result().await, expected);
     }
 }
 

@@ -6,6 +6,7 @@ use steerdns_core::health::check::{CheckKind, CheckTlsConfig, HttpCheck};
 use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT};
 use crate::support::web::{
     TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
     start_web_server, tls_acceptor, tls_settings,
@@ -127,6 +128,7 @@ async fn expired_certificate_counts_as_a_response_but_a_silent_listener_does_not
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     for (addr, expected) in [(responding, true), (frozen.local_addr().unwrap(), false)] {
         let cause = TestProber::new(CheckKind::Tls(tls_settings(Some(&root_pem(&expired))), vec![]), addr)
+            .with_timeout(if expected { LONG_TIMEOUT } else { EXPIRING_TIMEOUT })
             .failure()
             .await;
         assert_eq!((cause.layer, cause.has_response), ("tls", expected));

@@ -5,8 +5,9 @@ use steerdns_core::health::check::{CheckKind, HttpCheck, HttpVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::support::probing::EXPIRING_TIMEOUT;
 use crate::support::web::{
-    BufferedRequest, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
+    BufferedRequest, TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
     start_web_server, status_response, tls_acceptor, tls_settings,
 };
 
@@ -93,7 +94,8 @@ async fn http2_failures_are_reported() {
         while matches!(stream.read(&mut buf).await, Ok(1..)) {}
     })
     .await;
-    assert_eq!(probe_once(CheckKind::Http(http2()), silent).await, "request: no response within 2000 ms");
+    let prober = TestProber::new(CheckKind::Http(http2()), silent).with_timeout(EXPIRING_TIMEOUT);
+    assert_eq!(prober.probe_result().await, "request: no response within 2000 ms");
     let http1_only = spawn_tcp_server(|mut stream| async move {
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         let mut buf = [0; 4096];
@@ -123,9 +125,8 @@ async fn ping_flood_does_not_block_the_probe() {
         }
     })
     .await;
-    let result =
-        probe_once(CheckKind::Http(HttpCheck { version: HttpVersion::Http2, ..default_http_check() }), addr)
-            .await;
+    let kind = CheckKind::Http(HttpCheck { version: HttpVersion::Http2, ..default_http_check() });
+    let result = TestProber::new(kind, addr).with_timeout(EXPIRING_TIMEOUT).probe_result().await;
     assert!(result.starts_with("request: "), "{result}");
     closed_rx.recv().await.unwrap();
 }

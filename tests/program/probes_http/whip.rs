@@ -15,6 +15,7 @@ use steerdns_core::health::http_resource::{HttpResource, WhipCheck};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
+use crate::support::probing::timeout_for_result;
 use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{BufferedRequest, TestProber, probe_once, start_web_server, status_response};
 
@@ -151,7 +152,7 @@ async fn probe_sends_options_by_default() {
 #[tokio::test]
 async fn session_passes_ice_despite_packet_loss_and_is_deleted() {
     let mut server = MockWhipServer::start(IceBehavior::Respond, LOCAL_CANDIDATE).await;
-    let prober = TestProber::new(whip_check(true), server.addr).with_timeout(Duration::from_secs(10));
+    let prober = TestProber::new(whip_check(true), server.addr);
     assert_eq!(prober.probe_result().await, "succeeded");
     server.assert_session_deleted().await;
 }
@@ -192,7 +193,9 @@ async fn failed_session_is_deleted() {
         (over_tcp, "ice: SDP answer has no UDP candidate for 127.0.0.1 (candidates: none)"),
     ];
     for (mut server, expected) in cases {
-        let result = probe_once(whip_check(true), server.addr).await;
+        let prober =
+            TestProber::new(whip_check(true), server.addr).with_timeout(timeout_for_result(expected));
+        let result = prober.probe_result().await;
         assert!(result.contains(expected), "{result}");
         server.assert_session_deleted().await;
     }

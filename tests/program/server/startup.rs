@@ -3,7 +3,7 @@
 use crate::support::report_skipped;
 use std::io::Read;
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::encrypted::query_over_stream;
@@ -15,9 +15,9 @@ use crate::support::retry_interrupted;
 use crate::support::server_process::{
     ServerProcess, TEST_TIMEOUT, connect_udp, run_steerdns, udp_exchange, wait_until, wait_until_equal,
 };
+use crate::support::stall_detector::Deadline;
 
-/// How long steered queries wait for the first probe results, plus slack for a busy machine. Shorter than the
-/// check's timeout.
+/// How long steered queries wait for the first probe results, plus slack. Shorter than the check's timeout.
 const MAX_WARMUP: Duration = Duration::from_secs(1 + 19);
 
 #[test]
@@ -39,7 +39,8 @@ fn static_names_resolve_immediately_and_steered_ones_after_a_second_of_probing()
     // Returns whether the static response arrived while the steered one was still pending.
     let static_came_first = || {
         let server = fixture.start_server();
-        let (started, steered) = (Instant::now(), connect_udp(server.addresses[0]));
+        let deadline = Deadline::start(MAX_WARMUP);
+        let steered = connect_udp(server.addresses[0]);
         steered.send(&play_query(SINGAPORE).to_bytes()).unwrap();
         let static_response = server.query(&TestQuery::new("ns1.live.example.com.", "A"));
         assert_eq!(static_response.answers(), ["ns1.live.example.com. 3600 A 192.0.2.53"]);
@@ -54,7 +55,7 @@ fn static_names_resolve_immediately_and_steered_ones_after_a_second_of_probing()
             2,
             "nodes with unknown health are served if no node is up"
         );
-        assert!(started.elapsed() < MAX_WARMUP, "{:?}", started.elapsed());
+        deadline.assert_met("answering a steered query");
         static_came_first
     };
     // Retry, because the machine may stall for that second.

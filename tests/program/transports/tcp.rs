@@ -349,7 +349,8 @@ fn one_client_cannot_starve_another() {
         let batch: Vec<u8> = (0..1000).flat_map(|n| with_length_prefix(&build_query(n, "a"))).collect();
         scope.spawn(|| {
             let batch = batch;
-            while !done.load(Ordering::Relaxed) && started.elapsed() < TIMEOUT {
+            // The flood outlasts the other client's read timeout, so that client fails if it has to wait for the end.
+            while !done.load(Ordering::Relaxed) && started.elapsed() < 2 * TIMEOUT {
                 (&writer).write_all(&batch).unwrap();
             }
             let _ = writer.shutdown(Shutdown::Write);
