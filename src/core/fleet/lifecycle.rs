@@ -71,6 +71,8 @@ pub struct Lifecycle {
     /// Whether the old process of a handover may still answer. It would lack new records, so updates must wait.
     pub has_predecessor: bool,
     pub join: JoinState,
+    /// Whether this machine was removed from its fleet or replaced, so that no drain reaches it.
+    pub is_revoked: bool,
     /// The progress of a new member.
     pub first_sync: FirstSyncStage,
     /// The operator's request to fail `/readyz`.
@@ -153,6 +155,8 @@ impl Lifecycle {
             Some("shutting down")
         } else if self.withdrawal.is_some() {
             Some("withdrawn by an operator")
+        } else if self.is_revoked {
+            Some("no longer a member of its fleet")
         } else if let Some(cause) = self.first_sync.cause() {
             Some(cause)
         } else if self.phase != ServerPhase::Serving {

@@ -308,6 +308,8 @@ pub struct Quorum {
     /// The vantage points that share this region's probes, including this one.
     pub region_probers: Vec<Arc<str>>,
     /// When the quorum was built, which places the Unix times in the peers' details on the monotonic clock.
+    ///
+    /// If this is set, the votes expire unless the publisher receives the quorum again every few seconds.
     pub built_at: Option<CurrentTime>,
 }
 

@@ -78,6 +78,9 @@ const HANDOFF_GRACE: Duration = Duration::from_secs(30);
 const RESTORED_HANDOFF_GRACE: Duration = Duration::from_secs(5);
 /// How long after a failure the votes from before it may still count: they must arrive, or their member must time out.
 const OUTDATED_VOTE_PERIOD: Duration = Duration::from_secs(7);
+/// Peers that are seen within this time after startup are assumed to have been running before this server. Their votes
+/// count at once, although they are outdated if the peer has just resumed from a pause.
+pub(crate) const DISCOVERY_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 struct FleetVerdict {
@@ -444,7 +447,7 @@ impl HealthTable {
         let has_reached = tracker.failure_timeline().last_success.is_some();
         let seen_at = tracker.went_down_at().filter(|_| has_reached);
         let restored_at = entry.failure_restored_at.filter(|_| passing_peers + usize::from(has_reached) < 2);
-        let failed_at = entry.failed_at.max(seen_at).max(restored_at)?;
+        let failed_at = entry.failed_at.max(seen_at).max(restored_at.map(|at| at + DISCOVERY_PERIOD))?;
         Some(failed_at + OUTDATED_VOTE_PERIOD)
             .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
     }

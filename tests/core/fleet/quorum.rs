@@ -13,6 +13,7 @@ use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
 use crate::support::dns_client::TestQuery;
+use crate::support::sim_fleet::exchange_votes;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
 const CLUSTERS: &str = r#"
@@ -264,4 +265,59 @@ fn peers_that_lack_a_cluster_leave_no_gap_in_its_probes() {
             .any(|state| state.is_probed_by_peers)
     };
     assert!(!is_delegated("fra"));
+}
+
+fn start_fleet(size: usize) -> Vec<SimServer> {
+    let mut servers: Vec<SimServer> = (0..size).map(|_| start_server()).collect();
+    servers.iter_mut().for_each(SimServer::bring_all_up);
+    (0..2).for_each(|_| exchange_votes(&mut servers, |_, details| details));
+    servers
+}
+
+fn fail_first_node(sim: &mut SimServer) {
+    sim.bring_down(&sim.select_targets("sin/sin-1", None)[0]);
+}
+
+#[test]
+fn own_probes_decide_once_the_votes_are_no_longer_renewed() {
+    let mut servers = start_fleet(3);
+    let sim = &mut servers[0];
+    let quorum = Arc::clone(&sim.snapshot.quorum);
+    fail_first_node(sim);
+    for _ in 0..30 {
+        sim.advance(Duration::from_secs(1));
+        assert_eq!(query_play(sim).0.len(), 2, "the peers outvote this server");
+        sim.handle_event(PublisherEvent::QuorumChanged(Arc::clone(&quorum)));
+    }
+
+    (0..6).for_each(|_| sim.advance(Duration::from_secs(1)));
+    assert_eq!(query_play(sim).0, ["192.0.2.12"]);
+
+    sim.handle_event(PublisherEvent::QuorumChanged(quorum));
+    assert_eq!(query_play(sim).0.len(), 2, "the votes count again");
+}
+
+#[test]
+fn pause_of_the_process_does_not_expire_the_votes() {
+    let mut servers = start_fleet(3);
+    servers[1..].iter_mut().for_each(fail_first_node);
+    exchange_votes(&mut servers, |_, details| details);
+    for secs in [1, 60, 1, 1] {
+        servers[0].advance(Duration::from_secs(secs));
+        assert_eq!(query_play(&servers[0]).0, ["192.0.2.12"]);
+    }
+}
+
+#[test]
+fn dead_node_that_only_peers_probed_stays_out_when_their_votes_expire() {
+    let mut servers = start_fleet(5);
+    servers.iter_mut().for_each(fail_first_node);
+    exchange_votes(&mut servers, |_, details| details);
+    for sim in &mut servers {
+        for _ in 0..10 {
+            sim.advance(Duration::from_secs(1));
+            assert_eq!(query_play(sim).0, ["192.0.2.12"]);
+        }
+        assert_eq!(sim.publisher().build_probe_list().targets.len(), 6);
+    }
 }

@@ -24,10 +24,15 @@ use crate::health::state_table::records::PeerDetails;
 use crate::health::target::TargetId;
 use crate::topology::cluster::ClusterId;
 
+/// How long the peers' votes last without a renewal of the quorum. They last as long in a partition.
+const QUORUM_LIFETIME_SECS: u32 = 5;
+
 /// The publisher's view of the fleet. The default is a standalone server.
 #[derive(Debug, Default)]
 pub(super) struct PublisherFleet {
     pub(super) quorum: Arc<Quorum>,
+    /// Counts only the seconds in which the publisher ran, so that a pause of the whole process expires nothing.
+    quorum_age_secs: u32,
     voter_regions: RegionIndexes,
     /// Which targets this nameserver probes.
     pub(super) probe_shares: ProbeAssignment,
@@ -95,6 +100,11 @@ fn compute_probe_shares(
 impl Publisher {
     /// Also marks the affected clusters dirty, and updates the probe shares.
     pub(super) fn apply_quorum(&mut self, quorum: Arc<Quorum>, now: Instant) {
+        self.fleet.quorum_age_secs = 0;
+        if Arc::ptr_eq(&self.fleet.quorum, &quorum) {
+            return;
+        }
+
         let previous = std::mem::replace(&mut self.fleet.quorum, quorum);
         let quorum = Arc::clone(&self.fleet.quorum);
         self.fleet.voter_regions = quorum.region_indexes(&self.plan.settings.vantages);
@@ -121,6 +131,24 @@ impl Publisher {
         self.needs_publish |= self.dirty.len() > before;
         self.reconcile_failbacks(now);
         self.reassign_probes(now);
+    }
+
+    /// Call this once a second. If the fleet's task has stopped, this server's own probes decide, as in a partition.
+    pub(super) fn age_quorum(&mut self, now: Instant) {
+        let Quorum { name, region, built_at: Some(_), .. } = &*self.fleet.quorum else { return };
+        self.fleet.quorum_age_secs += 1;
+        if self.fleet.quorum_age_secs <= QUORUM_LIFETIME_SECS {
+            return;
+        }
+
+        let without_peers = Quorum {
+            name: Arc::clone(name),
+            region: Arc::clone(region),
+            peers: Vec::new(),
+            region_probers: vec![Arc::clone(name)],
+            built_at: None,
+        };
+        self.apply_quorum(Arc::new(without_peers), now);
     }
 
     /// Makes this nameserver probe the nodes of a drill until they have recovered, even if that is otherwise left to

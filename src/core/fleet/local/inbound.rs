@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::outbound::{CommandIssuer, override_command};
+use super::outbound::{CommandIssuer, DIRECT_SEND_MAX_AGE, override_command};
 use super::{COMMAND_PREFIX, FleetAction, LocalMember};
 use crate::authority::snapshot::Snapshot;
 use crate::base::time::{CurrentTime, duration_to_millis};
@@ -19,6 +19,9 @@ use crate::health::overrides::{
 };
 use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
 use crate::topology::cluster::OverrideKind;
+
+/// How many ended commands one call stores. Each costs two signature checks, while the votes wait for the member.
+const ENDED_BATCH_LEN: usize = 50;
 
 /// A peer's command that is news to this member.
 #[derive(Debug)]
@@ -94,7 +97,8 @@ impl LocalMember {
             return Some(cancellation);
         }
 
-        loop {
+        let mut ended_count = 0;
+        while ended_count < ENDED_BATCH_LEN {
             let text = self.received_commands.pop_front()?;
             let Some(signed) = SignedCommand::parse_and_verify(&text, verifier, time.unix_time) else {
                 continue;
@@ -113,6 +117,12 @@ impl LocalMember {
             }
 
             self.learn_removal(&signed, verifier, time);
+            if self.is_only_history(&signed.envelope, time) {
+                self.store_ended_command(&signed, time);
+                ended_count += 1;
+                continue;
+            }
+
             let (wins, conflict) = match self.commands.merge_command(signed.clone()) {
                 MergeOutcome::Ignored => continue,
                 MergeOutcome::Applied => (true, None),
@@ -126,6 +136,9 @@ impl LocalMember {
             self.running_imports += usize::from(wins);
             return Some(ReceivedCommand { signed, wins, conflict });
         }
+
+        self.actions.push(FleetAction::ApplyCommands);
+        None
     }
 
     /// Stores and republishes a received command, which peers take to mean that it is in effect here.
@@ -135,7 +148,15 @@ impl LocalMember {
             return self.drop_command(&signed.envelope.subject, time);
         }
 
-        self.publish_command(signed, time);
+        // Challenges are applied concurrently, so a later command may have replaced this one.
+        if self.commands.command_for(&signed.envelope.subject) == Some(signed) {
+            self.publish_command(signed, time);
+        }
+        self.persist_commands(time);
+    }
+
+    pub(super) fn persist_commands(&mut self, time: CurrentTime) {
+        self.has_unsaved_commands = false;
         let commands = self.commands_to_store(time);
         self.actions.push(FleetAction::PersistCommands(commands));
     }
@@ -243,6 +264,33 @@ impl LocalMember {
         self.running_imports > 0 || !self.received_commands.is_empty()
     }
 
+    /// Returns whether the command is about an override that has ended, and that this member does not have.
+    fn is_only_history(&self, envelope: &CommandEnvelope, time: CurrentTime) -> bool {
+        let Ok(CommandEffect::Override(change)) = self.command_effect(envelope, time) else { return false };
+        let has_ended = match &change {
+            OverrideChange::Set(runtime) => runtime.until.is_some_and(|until| until <= time.instant),
+            // A recent `clear` may have released a manual failback, which belongs in the audit log.
+            OverrideChange::Clear(..) => envelope.age(time.unix_ms(), 0) > DIRECT_SEND_MAX_AGE,
+        };
+
+        let stored = self.commands.command_for(&envelope.subject);
+        let is_unaffected = |snapshot: &Arc<Snapshot>| {
+            let mut overrides = snapshot.overrides.iter().chain(&snapshot.scheduled);
+            !overrides.any(|runtime| change.removes_override(runtime.identity()))
+        };
+        has_ended
+            && stored.is_none_or(|stored| stored.envelope.command.is_cancellation())
+            && self.published_votes.snapshot.as_ref().is_some_and(is_unaffected)
+    }
+
+    fn store_ended_command(&mut self, signed: &SignedCommand, time: CurrentTime) {
+        let outcome = self.commands.merge_command(signed.clone());
+        if let MergeOutcome::Applied | MergeOutcome::Conflict { wins: true, .. } = outcome {
+            self.publish_command(signed, time);
+            self.has_unsaved_commands = true;
+        }
+    }
+
     fn is_void(&self, signed: &SignedCommand) -> bool {
         self.registry.is_void(&signed.author, signed.envelope.clock)
     }
@@ -279,8 +327,7 @@ impl LocalMember {
     fn drop_command(&mut self, subject: &str, time: CurrentTime) {
         self.commands.remove_command(subject);
         self.actions.push(FleetAction::Delete(format!("{COMMAND_PREFIX}{subject}")));
-        let commands = self.commands_to_store(time);
-        self.actions.push(FleetAction::PersistCommands(commands));
+        self.persist_commands(time);
         self.requeue_missing_commands(time);
     }
 

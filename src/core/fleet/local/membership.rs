@@ -186,7 +186,7 @@ impl LocalMember {
 
     fn apply_registry(&mut self, verifier: &dyn MemberVerifier, time: CurrentTime) {
         self.actions.push(FleetAction::EnforceMembership);
-        self.peers.discard_revoked(&self.registry, verifier);
+        self.peers.apply_registry(&self.registry, verifier);
         self.may_have_void_commands = true;
         self.actions.push(FleetAction::ApplyCommands);
 

@@ -16,7 +16,7 @@ use crate::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
 use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange, RuntimeOverride};
 
 /// A command newer than this is sent [directly](GossipPriority::Immediate) to the peers.
-const DIRECT_SEND_MAX_AGE: Duration = Duration::from_secs(60);
+pub(super) const DIRECT_SEND_MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Who issues a command and why, and the credentials to sign it with.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::{LocalMember, REGION_KEY};
+use super::{HEARTBEAT_INTERVAL, LocalMember, REGION_KEY};
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::base::time::CurrentTime;
@@ -24,7 +24,7 @@ const PUSHED_CLUSTERS_MAX: usize = 32;
 /// The snapshot whose votes were last published.
 #[derive(Debug, Default)]
 pub(super) struct PublishedVotes {
-    snapshot: Option<Arc<Snapshot>>,
+    pub(super) snapshot: Option<Arc<Snapshot>>,
     /// The [`fingerprint_targets`] of each cluster under the plan of `snapshot`, by cluster key.
     fingerprints: HashMap<Arc<str>, u64>,
 }
@@ -85,7 +85,7 @@ impl LocalMember {
         votes.encode()
     }
 
-    /// Rebuilds the quorum, and returns it if it has changed.
+    /// Rebuilds the quorum, and returns it if it has changed or must be [renewed](Quorum::built_at).
     pub fn update_quorum(&mut self, time: CurrentTime) -> Option<Arc<Quorum>> {
         let now = time.instant;
         // A peer that has been reachable since our startup was not partitioned, so its votes are current.
@@ -113,10 +113,14 @@ impl LocalMember {
         }
         region_probers.sort_unstable();
         let quorum = Quorum { name: own_name, region, peers, region_probers, built_at: self.quorum.built_at };
-        (*self.quorum != quorum).then(|| {
+
+        if *self.quorum != quorum {
             self.quorum = Arc::new(Quorum { built_at: Some(time), ..quorum });
-            Arc::clone(&self.quorum)
-        })
+        } else if now < self.quorum_renewed_at + HEARTBEAT_INTERVAL {
+            return None;
+        }
+        self.quorum_renewed_at = now;
+        Some(Arc::clone(&self.quorum))
     }
 
     fn publish_failbacks(&mut self, failbacks: &FailbackRecords, time: CurrentTime) {

@@ -109,3 +109,56 @@ fn timed_drain_stays_on_a_member_with_a_fast_clock() {
     assert_eq!(pair.members[1].applied_commands, 1);
     assert!(pair.has_published_command(1));
 }
+
+#[test]
+fn new_member_only_stores_the_commands_that_have_ended() {
+    let drain = |target: String, until_ms| FleetCommand::Override {
+        target,
+        addresses: Vec::new(),
+        verdict: "drain".into(),
+        until_ms,
+    };
+    let mut pair = Pair::with_command(drain("sin".into(), None));
+    let Process { membership, credentials, .. } = &mut pair.members[0];
+    let member = &mut membership.as_mut().unwrap().member;
+    let issuer = CommandIssuer { who: "ana", reason: "", signer: credentials, verifier: credentials };
+    for number in 0..60 {
+        let expired = drain(format!("fra/expired-{number}"), Some(pair.times[0].unix_ms() + 1000));
+        member.issue_command(expired, issuer, pair.times[0]);
+        member.issue_command(
+            FleetCommand::clear_override(format!("fra/cleared-{number}"), None),
+            issuer,
+            pair.times[0],
+        );
+    }
+
+    pair.times.iter_mut().for_each(|time| time.unix_time += DAY);
+    pair.members[1] = start_member(1, &Disk::default(), pair.times[1]);
+    pair.members[1].run_member(false, pair.times[1]);
+    pair.run();
+
+    let joined = &pair.members[1];
+    assert_eq!(joined.files.commands.len(), 121);
+    assert_eq!(
+        (joined.applied_commands, joined.snapshot.overrides.len(), joined.snapshot.expired.len()),
+        (1, 1, 0)
+    );
+}
+
+#[test]
+fn old_clear_still_ends_the_drain_of_a_returning_member() {
+    let mut pair = Pair::with_command(FleetCommand::Override {
+        target: "sin".into(),
+        addresses: Vec::new(),
+        verdict: "drain".into(),
+        until_ms: None,
+    });
+    let Process { membership, credentials, .. } = &mut pair.members[0];
+    let issuer = CommandIssuer { who: "ana", reason: "", signer: credentials, verifier: credentials };
+    let clear = FleetCommand::clear_override("sin".into(), None);
+    membership.as_mut().unwrap().member.issue_command(clear, issuer, pair.times[0]);
+
+    pair.times.iter_mut().for_each(|time| time.unix_time += DAY);
+    pair.run();
+    assert!(pair.members[1].snapshot.overrides.is_empty());
+}

@@ -110,7 +110,13 @@ impl NameserverFleet {
         };
         if self.in_transit.front().is_some_and(|(arrives_at, _)| *arrives_at <= now) {
             self.deliver_gossip(time());
+        } else {
+            for server in &mut self.servers {
+                let renewal = PublisherEvent::QuorumChanged(Arc::clone(&server.snapshot.quorum));
+                server.publisher.handle_event(renewal, now);
+            }
         }
+
         let has_peers = self.servers.len() > 1;
         let mut has_changed = false;
         for (server, latest) in self.servers.iter_mut().zip(&mut self.latest_gossip) {
