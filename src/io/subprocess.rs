@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::sync::Semaphore;
 
 use steerdns_core::base::processes::{COMMAND_PATH, ProcessGroupGuard};
+
+/// Limits the threads that a hung disk can block.
+static SPAWN_PERMITS: Semaphore = Semaphore::const_new(4);
 
 /// The first bytes of a program's stdout and stderr.
 #[derive(Default)]
@@ -42,8 +46,17 @@ pub(crate) fn isolated_command(program: &str) -> Command {
     command
 }
 
-/// Starts `command` in a process group of its own.
-pub(crate) fn spawn_piped(mut command: Command) -> io::Result<(Child, SubprocessPipes)> {
+/// Starts `command` in a process group of its own. Loading a program reads the disk, so another thread does that.
+pub(crate) async fn spawn_piped(command: Command) -> io::Result<(Child, SubprocessPipes)> {
+    let permit = SPAWN_PERMITS.acquire().await;
+    let spawn = move || {
+        let _permit = permit;
+        spawn_piped_blocking(command)
+    };
+    tokio::task::spawn_blocking(spawn).await?
+}
+
+fn spawn_piped_blocking(mut command: Command) -> io::Result<(Child, SubprocessPipes)> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).spawn()?;
     let pipes = SubprocessPipes {
         group: ProcessGroupGuard::from_leader(child.id()),

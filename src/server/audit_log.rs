@@ -60,22 +60,42 @@ impl AuditLog {
         self.append_blocking(&actor.audit_entry(unix_now(), action, request, result));
     }
 
-    fn append_blocking(&self, entry: &Value) {
+    /// Like [`AuditLog::record_blocking`], but does not wait for the disk.
+    pub(crate) fn record_in_background(
+        &self,
+        action: &str,
+        actor: &AuditActor,
+        request: &Value,
+        result: &Result<String, String>,
+    ) {
+        let entry = actor.audit_entry(unix_now(), action, request, result);
+        self.state_writer.enqueue_with_callback(AUDIT_FILE, self.queue_entry(&entry), move |result| {
+            if result.is_err() {
+                log_unwritten_entry(&entry);
+            }
+        });
+    }
+
+    /// Returns the function that writes the queue.
+    fn queue_entry(&self, entry: &Value) -> impl FnMut() -> Result<(), String> + Send + use<> {
         self.history_writer.record_audit_entry(entry);
-        {
-            let mut pending = lock_ignore_poison(&self.pending.entries);
-            pending.push_back(entry.clone());
-            let excess = pending.len().saturating_sub(MAX_PENDING_ENTRIES);
-            pending.drain(..excess);
-        }
+
+        let mut entries = lock_ignore_poison(&self.pending.entries);
+        entries.push_back(entry.clone());
+        let excess = entries.len().saturating_sub(MAX_PENDING_ENTRIES);
+        entries.drain(..excess);
+
         let state_dir = self.state_dir.clone();
         let pending = Arc::clone(&self.pending);
-        if self.state_writer.write_blocking(AUDIT_FILE, move || pending.append_to_log(&state_dir)).is_ok() {
+        move || pending.append_to_log(&state_dir)
+    }
+
+    fn append_blocking(&self, entry: &Value) {
+        if self.state_writer.write_blocking(AUDIT_FILE, self.queue_entry(entry)).is_ok() {
             return;
         }
         if !self.state_writer.has_exited() {
-            tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry (will retry): {entry}");
-            return;
+            return log_unwritten_entry(entry);
         }
         // During a handover, the old process still rejects dynamic updates. It can write this one file next to
         // the new process, because each append locks it.
@@ -126,7 +146,7 @@ impl AuditLog {
         result
     }
 
-    pub(crate) fn record_invalid_tokens(self: &Arc<AuditLog>, misuse: AuthFailureReport) {
+    pub(crate) fn record_invalid_tokens(&self, misuse: AuthFailureReport) {
         let AuthFailureReport {
             client: from,
             required_role: permission,
@@ -148,10 +168,7 @@ impl AuditLog {
         }
         tracing::warn!(target: "steerdns::server::clerk", %from, "{message}");
         let actor = AuditActor::new("unknown".into(), from.to_canonical().to_string());
-        let audit_log = Arc::clone(self);
-        tokio::task::spawn_blocking(move || {
-            audit_log.record_blocking("token", &actor, &Value::Null, &Err(message))
-        });
+        self.record_in_background("token", &actor, &Value::Null, &Err(message));
     }
 
     pub(crate) fn read_recent(&self, count: usize) -> Result<Vec<Value>, AdminError> {
@@ -172,17 +189,26 @@ impl AuditLog {
 }
 
 impl PendingAuditEntries {
-    /// Appends the queued entries, oldest first. After an error, the unwritten entries stay queued.
+    /// Appends the queued entries, oldest first. After an error, they stay queued.
     fn append_to_log(&self, state_dir: &Path) -> Result<(), String> {
         let _write_guard = lock_ignore_poison(&self.write_lock);
-        loop {
-            // Do not hold the queue's lock during disk I/O.
-            let next = lock_ignore_poison(&self.entries).front().cloned();
-            let Some(next) = next else { return Ok(()) };
-            state::append_audit_entry(state_dir, &next).map_err(|error| error.to_string())?;
-            lock_ignore_poison(&self.entries).pop_front();
+        let mut batch = std::mem::take(&mut *lock_ignore_poison(&self.entries));
+        if batch.is_empty() {
+            return Ok(());
         }
+
+        let result = state::append_audit_entries(state_dir, batch.make_contiguous());
+        if result.is_err() {
+            let mut entries = lock_ignore_poison(&self.entries);
+            batch.append(&mut entries);
+            *entries = batch;
+        }
+        result.map_err(|error| error.to_string())
     }
+}
+
+fn log_unwritten_entry(entry: &Value) {
+    tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry (will retry): {entry}");
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@
 //! | `requests` | the channels to the publishing task and the git sync thread |
 //! | `history`, `overrides`, `removal_guard` | the history for reports; overrides and manual failback; destructive reloads |
 //! | `alert_inputs`, `state_writer` | what alerting needs from a reload; writes the state directory |
+//! | `disk_thread` | the time limit for writes |
 //! | `process` | threads, privileges, resource limits, process metrics, the clock check, and the status line |
 //! | `backup`, `stats` | saves and restores archives; the metrics and shared state behind `/metrics`, `/status` and `/readyz` |
 //! | `error`, `identity`, `write_permit` | shared errors; the server's name and credentials; releases the state directory |
@@ -40,6 +41,7 @@ mod audit_log;
 pub mod backup;
 pub mod config;
 mod context;
+mod disk_thread;
 pub mod dnssec;
 pub mod dynamic_update;
 mod error;

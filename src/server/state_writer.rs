@@ -5,8 +5,8 @@
 //!                                                                  ^---- retry until it succeeds --/
 //! ```
 //!
-//! A single thread writes these files, so a slow disk delays nothing else. It retries a failed write until it
-//! succeeds. In the meantime, [`WriteErrorTracker`](crate::stats::write_errors::WriteErrorTracker)
+//! A single thread writes these files, so a slow disk delays nothing else. It retries a write that fails or times
+//! out until it succeeds. In the meantime, [`WriteErrorTracker`](crate::stats::write_errors::WriteErrorTracker)
 //! lists the file for `/status` and the `StateUnwritten` alert.
 
 use std::collections::BTreeMap;
@@ -14,17 +14,21 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
+
+use crate::disk_thread::{DiskThread, WRITE_TIMEOUT, timeout_error};
 use crate::error::SHUTTING_DOWN;
 use crate::stats::ServerStats;
 use crate::write_permit::WritePermit;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_io::admin::error::AdminError;
 use steerdns_io::clock::unix_now;
 
 /// Initial and maximum delay before retrying a failed write. The delay doubles after each failure.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 /// Writes one file. The closure owns the content.
-type WriteFn = Box<dyn FnMut() -> Result<(), String> + Send>;
+type WriteFn = Arc<Mutex<dyn FnMut() -> Result<(), String> + Send>>;
 /// Called with the result of the first write attempt.
 type WriteCallback = Box<dyn FnOnce(&Result<(), String>) + Send>;
 
@@ -34,6 +38,16 @@ pub(crate) struct StateWriter {
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Guards the writes that [`StateWriter::shutdown`] does not wait for.
     pub(crate) permit: Arc<WritePermit>,
+}
+
+/// Reports the first attempt at a queued write. Dropping it does not cancel the write.
+#[derive(Debug)]
+pub(crate) struct WriteHandle(oneshot::Receiver<Result<(), String>>);
+
+impl WriteHandle {
+    pub(crate) async fn wait(self) -> Result<(), String> {
+        self.0.await.unwrap_or_else(|_| Err(SHUTTING_DOWN.into()))
+    }
 }
 
 #[derive(Default)]
@@ -46,6 +60,8 @@ struct WriteQueue {
 struct WriteQueueState {
     /// Pending writes, by file name.
     pending: BTreeMap<&'static str, PendingWrite>,
+    /// Whether the last attempt timed out.
+    is_stalled: bool,
     is_shutting_down: bool,
     /// Whether the thread has exited, so that nothing will be written anymore.
     has_exited: bool,
@@ -78,10 +94,18 @@ impl StateWriter {
         stats: &Arc<ServerStats>,
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
     ) -> StateWriter {
+        StateWriter::start_with_timeout(stats, WRITE_TIMEOUT, spawn)
+    }
+
+    pub(crate) fn start_with_timeout(
+        stats: &Arc<ServerStats>,
+        timeout: Duration,
+        spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
+    ) -> StateWriter {
         let queue = Arc::<WriteQueue>::default();
         let thread_queue = Arc::clone(&queue);
         let stats = Arc::clone(stats);
-        let thread = spawn(Box::new(move || run_writer(&thread_queue, &stats)));
+        let thread = spawn(Box::new(move || run_writer(&thread_queue, timeout, &stats)));
         StateWriter { queue, thread: Mutex::new(thread), permit: Arc::default() }
     }
 
@@ -91,7 +115,7 @@ impl StateWriter {
         file: &'static str,
         write: impl FnMut() -> Result<(), String> + Send + 'static,
     ) {
-        self.push_write(file, Box::new(write), None);
+        self.push_write(file, Arc::new(Mutex::new(write)), None);
     }
 
     /// Calls `callback` with the result of the first attempt.
@@ -101,7 +125,17 @@ impl StateWriter {
         write: impl FnMut() -> Result<(), String> + Send + 'static,
         callback: impl FnOnce(&Result<(), String>) + Send + 'static,
     ) {
-        self.push_write(file, Box::new(write), Some(Box::new(callback)));
+        self.push_write(file, Arc::new(Mutex::new(write)), Some(Box::new(callback)));
+    }
+
+    pub(crate) fn enqueue_with_handle(
+        &self,
+        file: &'static str,
+        write: impl FnMut() -> Result<(), String> + Send + 'static,
+    ) -> WriteHandle {
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue_with_callback(file, write, move |result| _ = sender.send(result.clone()));
+        WriteHandle(receiver)
     }
 
     /// Blocks until the first attempt completes, and returns its result. A failed write is still retried.
@@ -124,13 +158,24 @@ impl StateWriter {
             return;
         }
         // Callers waiting for the replaced content now wait for the new content, which supersedes it.
-        let previous = state.pending.remove(file).map(|previous| previous.callbacks).unwrap_or_default();
-        let callbacks = previous.into_iter().chain(callback).collect();
+        let previous = state.pending.remove(file);
+        // A file that keeps changing must not lose its turn on a slow disk.
+        let due = previous.as_ref().map_or(now, |previous| previous.due.min(now));
+        let callbacks =
+            previous.into_iter().flat_map(|previous| previous.callbacks).chain(callback).collect();
         state.pending.insert(
             file,
-            PendingWrite { write, callbacks, queued_at: now, due: now, retry_delay: RETRY_BACKOFF.0 },
+            PendingWrite { write, callbacks, queued_at: now, due, retry_delay: RETRY_BACKOFF.0 },
         );
         self.queue.changed.notify_one();
+    }
+
+    /// Rejects an `action` that would hang with the disk. A disk that merely fails its writes passes.
+    pub(crate) fn ensure_responding(&self, action: &str) -> Result<(), AdminError> {
+        if self.queue.lock().is_stalled {
+            return Err(AdminError::storage(format!("cannot {action}: {}", timeout_error())));
+        }
+        Ok(())
     }
 
     pub(crate) fn has_exited(&self) -> bool {
@@ -161,8 +206,9 @@ impl Drop for WriterExitGuard<'_> {
 }
 
 /// Performs the queued writes and retries failed ones with backoff, until shutdown.
-fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
+fn run_writer(queue: &WriteQueue, timeout: Duration, stats: &ServerStats) {
     let _exit_guard = WriterExitGuard(queue);
+    let mut disk = DiskThread::start();
     let mut state = queue.lock();
     loop {
         let now = Instant::now();
@@ -179,10 +225,21 @@ fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
             }
             Some((name, _)) => {
                 let Some(mut file) = state.pending.remove(name) else { continue };
+                let is_last_attempt = state.is_shutting_down;
                 drop(state);
-                let is_written = attempt_write(name, &mut file, stats);
+
+                if is_last_attempt {
+                    disk.wait_until_idle();
+                }
+                let write = Arc::clone(&file.write);
+                let attempt =
+                    disk.run(timeout, move || Ok(write.lock().unwrap_or_else(PoisonError::into_inner)()));
+                queue.lock().is_stalled = attempt.is_err();
+                let result = attempt.unwrap_or_else(|error| Err(error.to_string()));
+                report_attempt(name, &mut file, &result, stats);
+
                 let mut state = queue.lock();
-                if !is_written && !state.is_shutting_down && !state.pending.contains_key(name) {
+                if result.is_err() && !is_last_attempt && !state.pending.contains_key(name) {
                     file.due = Instant::now() + file.retry_delay;
                     file.retry_delay = (2 * file.retry_delay).min(RETRY_BACKOFF.1);
                     state.pending.insert(name, file);
@@ -193,11 +250,14 @@ fn run_writer(queue: &WriteQueue, stats: &ServerStats) {
     }
 }
 
-/// Records the result in `stats`, and passes it to the waiting callbacks. Returns whether the write
-/// succeeded.
-fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStats) -> bool {
-    let result = (file.write)();
-    match &result {
+/// Records the result in `stats`, and passes it to the waiting callbacks.
+fn report_attempt(
+    name: &'static str,
+    file: &mut PendingWrite,
+    result: &Result<(), String>,
+    stats: &ServerStats,
+) {
+    match result {
         Ok(()) => {
             if stats.state.write_errors.record_success(name, file.queued_at) {
                 tracing::info!(
@@ -216,8 +276,7 @@ fn attempt_write(name: &'static str, file: &mut PendingWrite, stats: &ServerStat
             }
         }
     }
-    file.callbacks.drain(..).for_each(|callback| callback(&result));
-    result.is_ok()
+    file.callbacks.drain(..).for_each(|callback| callback(result));
 }
 
 #[cfg(test)]
@@ -229,8 +288,31 @@ mod tests {
 
     fn start_test_writer() -> (Arc<ServerStats>, StateWriter) {
         let stats = Arc::new(ServerStats::new(Instant::now()));
-        let writer = StateWriter::start(&stats, |body| Some(spawn_named("test", body)));
+        let writer =
+            StateWriter::start_with_timeout(&stats, Duration::MAX, |body| Some(spawn_named("test", body)));
         (stats, writer)
+    }
+
+    #[test]
+    fn writes_fail_while_the_disk_hangs_and_the_newest_content_is_saved_afterward() {
+        let stats = Arc::new(ServerStats::new(Instant::now()));
+        let writer =
+            StateWriter::start_with_timeout(&stats, Duration::ZERO, |body| Some(spawn_named("test", body)));
+        let (unblock_tx, unblock_rx) = channel::<()>();
+        let hung = writer.write_blocking("a.json", move || unblock_rx.recv().or(Ok(())));
+        assert!(hung.is_err() && writer.ensure_responding("test").is_err());
+
+        let (written_tx, written_rx) = channel();
+        for number in 0..100 {
+            let written_tx = written_tx.clone();
+            let write = move || written_tx.send(number).map_err(|error| error.to_string());
+            assert_eq!(writer.write_blocking("b.json", write), hung);
+        }
+        assert_eq!(stats.state.write_errors.faults().len(), 2);
+
+        drop(unblock_tx);
+        writer.shutdown();
+        assert_eq!(written_rx.try_recv(), Ok(99));
     }
 
     #[test]

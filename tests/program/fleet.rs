@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
+use steerdns_io::state::FLEET_STATE_FILE;
 
 use crate::dashboard_actions::{OPERATE_TOKEN, submit_form};
 use crate::server::handover::replace;
@@ -681,6 +682,8 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     fleet.wait_until_converged();
     // The fleet ignores commands from the removed server, even after a restart.
     wait_until("ns3 reports it", || fetch_status(&removed)["fleet"]["outside"].is_string());
+    assert_eq!([&removed, &fleet.servers[0]].map(|server| server.metric("steerdns_ready")), [0.0, 1.0]);
+    assert!(!removed.run_cli(&["fleet", "remove", "ns1", "--why", "theft"]).status.success());
     removed.cli_stdout(&["drain", "sin", "--why", "theft"]);
     fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
     fleet.servers = (1..=2).map(|number| start_member(&fleet.config_path(number))).collect();
@@ -697,6 +700,52 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     fleet.servers.push(start_member(&fleet.config_path(3)));
     fleet.wait_until_converged();
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+}
+
+#[test]
+fn rebuilt_fleet_does_not_list_a_lost_member() {
+    let mut fleet = TestFleet::start(2, "");
+    let stored = fleet.fixture.path("ns1/state").join(FLEET_STATE_FILE);
+    wait_until("ns1 saves its peer", || {
+        std::fs::read_to_string(&stored).is_ok_and(|text| text.contains("\"ns2\":"))
+    });
+    fleet.servers.drain(..).for_each(|server| assert!(server.stop().success()));
+
+    std::fs::remove_file(fleet.fixture.path("ns1/state/fleet.json")).unwrap();
+    assert!(run_steerdns(&["fleet", "init"], &fleet.config_path(1)).status.success());
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(1)));
+    fleet.wait_until_converged();
+}
+
+#[test]
+fn member_whose_disk_hangs_still_fails_over_and_exchanges_drains() {
+    let mut fleet = TestFleet::start(2, "");
+    fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
+    // Opening a pipe blocks until it has a reader.
+    let pipe = fleet.fixture.path("ns1/state/overrides.json.new");
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+
+    fleet.servers[1].cli_stdout(&["drain", "sin-2", "--why", "disk"]);
+    fleet.wait_for_answers(&["192.0.2.11"]);
+    fleet.servers[1].cli_stdout(&["clear", "sin-2"]);
+    fleet.fixture.backends[0].close();
+    fleet.wait_for_answers(&["192.0.2.12"]);
+
+    let sick = &fleet.servers[0];
+    for command in [&["drain", "sin-2", "--why", "unsaved"][..], &["replace"]] {
+        let output = sick.run_cli(command);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("the disk is not responding"), "{output:?}");
+    }
+    fleet.wait_for_answers(&["203.0.113.11"]);
+    let has_alert = || fetch_status(sick)["wrong"].to_string().contains("StateUnwritten");
+    wait_until("the member reports its disk", has_alert);
+
+    let moved = fleet.fixture.path("pipe");
+    std::fs::rename(&pipe, &moved).unwrap();
+    std::fs::read(&moved).unwrap();
+    wait_until("the alert ends", || !has_alert());
+    assert!(std::fs::read_to_string(pipe.with_extension("")).unwrap().contains("unsaved"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use hyper::{Request, Response, StatusCode};
 use url::{Host, Position, Url};
 
 use super::file::read_file;
-use super::{MAX_LIST_BYTES, oversized_message};
+use super::{FETCH_TIMEOUT, MAX_LIST_BYTES, oversized_message};
 use crate::notifier::http::{connect_tcp, convert_hyper_error, exchange};
 use crate::notifier::tls;
 use steerdns_config::read::secrets::parse_bearer_token;
@@ -24,8 +24,11 @@ pub(super) async fn download_list(
     let Some(path) = &endpoint.token_file else {
         return send_request(endpoint, &endpoint.headers, interval).await;
     };
-    match read_file(path)
-        .await
+
+    // If the disk hangs, the request still has most of the time.
+    let read = tokio::time::timeout(FETCH_TIMEOUT / 10, read_file(path)).await;
+    match read
+        .unwrap_or_else(|_| Err("reading the file timed out".into()))
         .and_then(|bytes| parse_bearer_token(&bytes).map_err(|reason| format!("the file {reason}")))
     {
         Ok(token) => {

@@ -81,7 +81,7 @@ async fn run_program(
         DeliveryError::Transient(format!("{description} `{program}`: {error}"))
     };
     let (mut child, pipes) =
-        spawn_piped(build_command(program, config)).map_err(|error| to_error("cannot start", error))?;
+        spawn_piped(build_command(program, config)).await.map_err(|error| to_error("cannot start", error))?;
     let exit = timeout(config.timeout, child.wait());
     let input = input + "\n";
     let status = pipes.exchange_until(exit, input.as_bytes(), OUTPUT_LIMITS, captured).await;

@@ -131,7 +131,7 @@ async fn run_command(
     check: &ExecCheck,
     output: &mut CapturedOutput,
 ) -> Result<ExitStatus, ProbeError> {
-    let (mut child, pipes) = spawn_piped(build_command(spec, check)).map_err(|error| {
+    let (mut child, pipes) = spawn_piped(build_command(spec, check)).await.map_err(|error| {
         let program = check.command.first().map_or("", String::as_str);
         local_error(&format!("cannot run `{program}`: {error}"))
     })?;

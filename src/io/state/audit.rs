@@ -22,23 +22,29 @@ const MAX_LOCK_ATTEMPTS: usize = 10;
 
 /// Appends an entry to the audit log and syncs it to disk.
 pub fn append_audit_entry(directory: &Path, entry: &Value) -> io::Result<()> {
+    append_audit_entries(directory, std::slice::from_ref(entry))
+}
+
+/// Appends all entries or none.
+pub fn append_audit_entries(directory: &Path, entries: &[Value]) -> io::Result<()> {
     let path = directory.join(AUDIT_FILE);
-    let mut line = entry.to_string();
-    line.push('\n');
+    let mut lines: String = entries.iter().map(|entry| entry.to_string() + "\n").collect();
+
     private_dir::create_private_dir(directory)?;
     let mut file = open_and_lock(&path)?;
     let mut size = file.metadata()?.len();
-    if size > 0 && size + line.len() as u64 > MAX_LOG_BYTES {
+    if size > 0 && size + lines.len() as u64 > MAX_LOG_BYTES {
         fs::rename(&path, directory.join(ROTATED_FILE))?;
         file = open_and_lock(&path)?;
         size = file.metadata()?.len();
     }
     if size > 0 && read_last_byte(&mut file)? != b'\n' {
         // A power failure left an incomplete line.
-        line.insert(0, '\n');
+        lines.insert(0, '\n');
     }
-    let result = file.write_all(line.as_bytes()).and_then(|()| file.sync_data());
-    // On failure, remove the partial line, because the caller writes the entry again.
+
+    let result = file.write_all(lines.as_bytes()).and_then(|()| file.sync_data());
+    // On failure, remove what was written, because the caller writes the entries again.
     result.inspect_err(|_| _ = file.set_len(size))
 }
 

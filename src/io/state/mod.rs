@@ -39,7 +39,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use acme_legacy::LEGACY_CHALLENGES_FILE;
 pub use acme_legacy::{LegacyChallenge, read_legacy_challenges};
 pub use alerts::{ALERTS_FILE, read_alerts, write_alerts};
-pub use audit::{AUDIT_FILE, append_audit_entry, read_audit_entries};
+pub use audit::{AUDIT_FILE, append_audit_entries, append_audit_entry, read_audit_entries};
 pub use commits::{
     COMMITS_FILE, StoredCommits, read_commits, recover_good_commits_from_audit, recover_pin_from_audit,
     write_commits,

@@ -109,6 +109,14 @@ impl ServerBackend {
             ChangeRequest::Withdraw(request) => withdraw_server(&self.context, &request, audit).await?,
             ChangeRequest::Announce(request) => announce_server(&self.context, &request, audit).await?,
             ChangeRequest::Replace(request) => {
+                // A handover stops the health checks, and then waits for the disk.
+                if let Err(error) = self.context.state_writer.ensure_responding("replace the server") {
+                    self.context
+                        .audit_log
+                        .record("replace", audit.actor, audit.params, Err(error.to_string()))
+                        .await;
+                    return Err(error);
+                }
                 return handle.handover.request_handover(&request, audit).await.map(ChangeResponse::Replace);
             }
             ChangeRequest::StartDrill(request) => {

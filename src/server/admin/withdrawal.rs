@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use crate::context::ServerContext;
-use crate::error::shutting_down;
 use crate::overrides::sanitize_line;
 use steerdns_core::observability::alert::condition::withdrawal::Withdrawal;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
@@ -63,12 +62,10 @@ async fn save_withdrawal(context: &ServerContext, outcome: &str) -> Result<Strin
         let withdrawal = stats.state.readiness.withdrawal();
         state::write_withdrawal(&state_dir, withdrawal.as_ref()).map_err(|error| error.to_string())
     };
-    let state_writer = Arc::clone(&context.state_writer);
-    match tokio::task::spawn_blocking(move || state_writer.write_blocking(WITHDRAWAL_FILE, write)).await {
-        Ok(Ok(())) => Ok(outcome.into()),
-        Ok(Err(error)) => Err(AdminError::storage(format!(
+    match context.state_writer.enqueue_with_handle(WITHDRAWAL_FILE, write).wait().await {
+        Ok(()) => Ok(outcome.into()),
+        Err(error) => Err(AdminError::storage(format!(
             "{outcome}, but a restart would undo the change because it could not be saved: {error}"
         ))),
-        Err(_) => Err(shutting_down()),
     }
 }

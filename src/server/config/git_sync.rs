@@ -25,6 +25,7 @@ use crate::requests::{ExpectationMode, PublisherRequest, PublisherSender, Reload
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
+use steerdns_config::server::git::CURRENT_LINK;
 use steerdns_core::observability::alert::condition::git_sync::{
     FetchFailure, GitSyncState, RejectedCommit, short_commit_id,
 };
@@ -375,7 +376,11 @@ impl GitSync {
         let reload_report = result.map_err(|rejection| summarize_rejection(&rejection, &tree))?;
         self.status.active_commit = id.clone();
         self.status.rejected = None;
-        if let Err(error) = self.mirror.set_active_commit(id) {
+
+        let mirror = self.mirror.clone();
+        let commit = Arc::clone(id);
+        let write = move || mirror.set_active_commit(&commit).map_err(|error| error.to_string());
+        if let Err(error) = self.state_writer.write_blocking(CURRENT_LINK, write) {
             tracing::error!(
                 target: "steerdns::server::following",
                 "failed to record the active commit, so a restart would revert to the previous commit: \

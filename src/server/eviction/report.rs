@@ -1,7 +1,5 @@
 //! Reports the steps of evictions in the log, the event stream, the audit log and the metrics.
 
-use std::sync::Arc;
-
 use serde_json::json;
 
 use crate::context::ServerContext;
@@ -39,10 +37,7 @@ pub(super) fn report_event(context: &ServerContext, event: &EvictionEvent) {
     };
     context.stats.metrics.evictions.record(hook, outcome);
     if let Some(result) = result {
-        let audit_log = Arc::clone(&context.audit_log);
-        tokio::task::spawn_blocking(move || {
-            audit_log.record_blocking("evict", &AuditActor::system("eviction"), &subject, &result);
-        });
+        context.audit_log.record_in_background("evict", &AuditActor::system("eviction"), &subject, &result);
     }
 }
 

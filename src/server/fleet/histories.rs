@@ -5,10 +5,13 @@
 //! ```
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 
 use super::Fleet;
+use crate::disk_thread::timeout_error;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::period::ReportPeriod;
 use steerdns_io::admin::error::AdminError;
@@ -16,6 +19,11 @@ use steerdns_io::state::{self, HISTORY_DIR};
 
 /// The maximum page size. A page and its header fit in one mesh frame.
 const MAX_PAGE_BYTES: usize = 64 << 10;
+/// Allows for scanning the whole history for one page.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Limits the threads that a hung disk can block.
+static READ_PERMITS: Semaphore = Semaphore::const_new(4);
 
 #[derive(Serialize, Deserialize)]
 struct HistoryPageRequest {
@@ -29,10 +37,19 @@ pub(crate) async fn read_local_page(
     offset: u64,
 ) -> Result<HistoryPage, AdminError> {
     let directory = state_dir.join(HISTORY_DIR);
-    let read = tokio::task::spawn_blocking(move || {
-        state::read_history_page(&directory, period, offset, MAX_PAGE_BYTES)
-    });
-    read.await.map_err(|error| AdminError::internal(error.to_string()))?.map_err(AdminError::storage)
+    let read = async {
+        let permit = READ_PERMITS.acquire().await;
+        let read = move || {
+            let _permit = permit;
+            state::read_history_page(&directory, period, offset, MAX_PAGE_BYTES)
+        };
+        tokio::task::spawn_blocking(read).await
+    };
+
+    let Ok(joined) = tokio::time::timeout(READ_TIMEOUT, read).await else {
+        return Err(AdminError::storage(format!("cannot read the history: {}", timeout_error())));
+    };
+    joined.map_err(|error| AdminError::internal(error.to_string()))?.map_err(AdminError::storage)
 }
 
 impl Fleet {

@@ -10,7 +10,7 @@ use crate::error::SHUTTING_DOWN;
 use crate::overrides::OverrideEffect;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
-use steerdns_core::fleet::commands::{CommandEnvelope, FleetCommand};
+use steerdns_core::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
 use steerdns_core::fleet::local::inbound::{CommandEffect, ReceivedCommand};
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::requests::RollbackRequest;
@@ -54,6 +54,7 @@ impl Fleet {
                 Some(received) => self.handle_command(received).await,
                 None => {
                     drop(guard);
+                    tokio::task::yield_now().await;
                     self.commands_received.notified().await;
                 }
             }
@@ -61,22 +62,47 @@ impl Fleet {
     }
 
     async fn handle_command(self: &Arc<Fleet>, ReceivedCommand { signed, wins, conflict }: ReceivedCommand) {
-        let envelope = &signed.envelope;
-        let audit_log = &self.shared.audit_log;
+        let command = &signed.envelope.command;
         if let Some(message) = conflict {
             tracing::warn!(target: "steerdns::server::fleet::heard", "{message}");
             let actor = AuditActor::system("fleet");
-            let _ = audit_log.record("contradiction", actor, json!(envelope.command), Ok(message)).await;
+            self.shared.audit_log.record_in_background(
+                "contradiction",
+                &actor,
+                &json!(command),
+                &Ok(message),
+            );
         }
         if !wins {
             return;
         }
+        if !matches!(command, FleetCommand::AcmeChallenge { .. }) {
+            return self.apply_and_confirm(&signed).await;
+        }
+
+        // A record takes effect only after the journal's write, which a drain must not wait for.
+        let import = Arc::clone(&self.challenge_imports).read_owned().await;
+        let fleet = Arc::clone(self);
+        tokio::spawn(async move {
+            fleet.apply_and_confirm(&signed).await;
+            drop(import);
+        });
+    }
+
+    async fn apply_and_confirm(self: &Arc<Fleet>, signed: &SignedCommand) {
+        let envelope = &signed.envelope;
         let outcome = self.apply_command(envelope).await;
-        self.update(|member, time| member.confirm_command(&signed, time));
+        self.update(|member, time| member.confirm_command(signed, time));
+
         let actor = AuditActor::on_peer(&envelope.who, &envelope.author);
         let mut request = json!(envelope.command);
         request["why"] = envelope.why.clone().into();
-        audit_log.record(audit_action(&envelope.command), actor, request, outcome).await;
+        self.shared.audit_log.record_in_background(
+            audit_action(&envelope.command),
+            &actor,
+            &request,
+            &outcome,
+        );
     }
 
     /// Returns the outcome for the audit log.
@@ -85,7 +111,7 @@ impl Fleet {
             CommandEffect::Override(change) => {
                 let effect =
                     self.shared.requests.call(|reply| PublisherRequest::FleetOverride(change, reply)).await;
-                effect.and_then(OverrideEffect::into_message).map_err(|error| error.message)
+                effect.map(OverrideEffect::into_message).map_err(|error| error.message)
             }
             CommandEffect::Challenge(write) => {
                 self.shared.committer.commit_legacy(vec![write]).await.ok_or(SHUTTING_DOWN)?;

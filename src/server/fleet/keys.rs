@@ -2,10 +2,11 @@
 //!
 //! Keys are encrypted in transit, like all fleet traffic.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Fleet, HeartbeatCache};
+use super::Fleet;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::dnssec::key_file::KeyTiming;
 use steerdns_core::dns::dnssec::rollover::is_purgeable;
@@ -21,33 +22,51 @@ const MAX_STORE_ATTEMPTS: u32 = 1440;
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A key on disk, as it was last published.
-pub(super) struct PublishedKey {
+struct PublishedKey {
     changed_ms: u64,
     digest: u64,
     times: KeyTiming,
 }
 
 impl Fleet {
-    /// Gossips to the fleet the DNSSEC keys that have changed on disk, retracts deleted ones, and replaces
-    /// corrupt ones with a peer's copy. Then gossips this server's votes on who generates missing keys.
-    pub(super) async fn publish_dnssec_keys(&self, cache: &mut HeartbeatCache) {
+    /// Publishes the stored keys and votes. Then starts the task that updates them after each heartbeat, because that
+    /// waits for the disk.
+    pub(super) async fn start_key_sharing(self: Arc<Fleet>) {
+        let mut published_keys = HashMap::new();
+        if let Some(names) = self.publish_dnssec_keys(&mut published_keys).await {
+            self.publish_stored_sync_state(&names);
+        }
+
+        tokio::spawn(async move {
+            loop {
+                self.heartbeat_sent.notified().await;
+                if let Some(names) = self.publish_dnssec_keys(&mut published_keys).await {
+                    self.publish_sync_state(&names).await;
+                }
+            }
+        });
+    }
+
+    /// Gossips the DNSSEC keys that have changed on disk, retracts deleted ones, and replaces corrupt ones with a peer's
+    /// copy. Returns the names of the keys on disk.
+    async fn publish_dnssec_keys(
+        &self,
+        published_keys: &mut HashMap<String, PublishedKey>,
+    ) -> Option<Vec<String>> {
         let state = self.shared.state_dir.clone();
-        let Ok(stored) = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await else {
-            return;
-        };
+        let stored = tokio::task::spawn_blocking(move || state::read_key_bundles(&state)).await.ok()?;
+
         let exists = |name: &str| stored.iter().any(|key| key.name == name);
         self.update(|member, time| member.retract_stale(DNSSEC_KEY_PREFIX, exists, time));
-        for (_, deleted) in cache.published_keys.extract_if(|name, _| !exists(name)) {
+        for (_, deleted) in published_keys.extract_if(|name, _| !exists(name)) {
             if is_purgeable(&deleted.times, unix_now().as_secs()) {
                 self.member().retire_key(deleted.digest);
             }
         }
 
         for key in &stored {
-            let published = cache
-                .published_keys
-                .get(&key.name)
-                .filter(|published| published.changed_ms == key.changed_ms);
+            let published =
+                published_keys.get(&key.name).filter(|published| published.changed_ms == key.changed_ms);
             let Some((digest, times)) =
                 published.map(|published| (published.digest, published.times)).or_else(|| key.identify())
             else {
@@ -63,14 +82,12 @@ impl Fleet {
                 self.update(|member, time| {
                     member.publish_if_changed(&gossip_key, &value, GossipPriority::Normal, time)
                 });
-                cache
-                    .published_keys
+                published_keys
                     .insert(key.name.clone(), PublishedKey { changed_ms: key.changed_ms, digest, times });
             }
         }
 
-        let names: Vec<String> = stored.into_iter().map(|key| key.name).collect();
-        self.publish_sync_state(&names).await;
+        Some(stored.into_iter().map(|key| key.name).collect())
     }
 
     /// A failure is retried with the next heartbeat.
@@ -94,11 +111,8 @@ impl Fleet {
         for (owner, copy) in copies {
             let state = self.shared.state_dir.clone();
             let corrupt_name = name.to_owned();
-            let write_lock = Arc::clone(&self.key_write_lock);
-            let repair = move || {
-                let _guard = lock_ignore_poison(&write_lock);
-                state::repair_key(&state, &corrupt_name, &copy)
-            };
+            let _guard = self.key_write_lock.lock().await;
+            let repair = move || state::repair_key(&state, &corrupt_name, &copy);
             // On failure, this is retried in a second, and the `KeysUnusable` alert stays active.
             if let Ok(Ok(())) = tokio::task::spawn_blocking(repair).await {
                 let message = format!(
@@ -133,16 +147,16 @@ impl Fleet {
             // in the meantime is preserved.
             for attempt in 0..MAX_STORE_ATTEMPTS {
                 let state = state.clone();
-                let write_lock = Arc::clone(&write_lock);
                 let key = Arc::clone(&key);
                 let name = key.name.clone();
                 let owner = &owner;
-                let store = move || {
-                    // Of two versions of a key, the newer one must be written last.
-                    let _guard = lock_ignore_poison(&write_lock);
-                    state::import_key_if_newer(&state, &key)
-                };
-                let result = tokio::task::spawn_blocking(store).await;
+
+                // Of two versions of a key, the newer one must be written last.
+                let guard = write_lock.lock().await;
+                let result =
+                    tokio::task::spawn_blocking(move || state::import_key_if_newer(&state, &key)).await;
+                drop(guard);
+
                 if attempt == 0 {
                     finish_import();
                 }

@@ -44,7 +44,7 @@ impl Fleet {
         let revocation = self.member().registry().revocation(&credentials.own_identity());
         let Some(revocation) = revocation else {
             // The removal has turned out to be void.
-            if self.is_revoked.swap(false, Ordering::Relaxed) {
+            if readiness.update(|lifecycle| std::mem::take(&mut lifecycle.is_revoked)) {
                 readiness.update(|lifecycle| lifecycle.join.mark_joined());
                 tracing::info!(
                     target: "steerdns::server::fleet",
@@ -57,7 +57,7 @@ impl Fleet {
             return;
         }
 
-        self.is_revoked.store(true, Ordering::Relaxed);
+        readiness.update(|lifecycle| lifecycle.is_revoked = true);
         let cause = match revocation {
             Revocation::Removed => "this nameserver was removed from the fleet",
             Revocation::Replaced => "another machine has joined the fleet under this nameserver's name",

@@ -26,7 +26,6 @@ mod records;
 mod status;
 mod sync_state;
 
-use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -40,11 +39,12 @@ pub(crate) use self::handle::FleetHandle;
 use crate::alert_inputs::AlertInputs;
 use crate::context::{ServerContext, lock_quality};
 use crate::identity;
+use crate::state_writer::WriteHandle;
 use steerdns_config::server::fleet as files;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::CurrentTime;
-use steerdns_core::fleet::gossip_entry::GossipPriority;
+use steerdns_core::fleet::gossip_entry::{GossipEntry, GossipPriority};
 use steerdns_core::fleet::join_state::FleetFault;
 use steerdns_core::fleet::local::{
     FleetAction, LocalMember, MemberSettings, RENEWED_CERT_PREFIX, StampedValue,
@@ -80,13 +80,16 @@ pub(crate) struct Fleet {
     /// Held from an event until its actions have been performed, which keeps them in order. Signing is slow, so
     /// `member` is not locked meanwhile.
     action_lock: Mutex<()>,
-    /// Held while an operator command, local or from a peer, is applied and recorded.
+    /// Held while an operator command, local or from a peer, is applied and published, but not while it is saved.
     command_lock: tokio::sync::Mutex<()>,
+    /// Held for reading while a peer's ACME challenge is applied. Acquire it only under `command_lock`.
+    challenge_imports: Arc<tokio::sync::RwLock<()>>,
     /// Held while a peer's DNSSEC key is written to disk.
-    key_write_lock: Arc<Mutex<()>>,
+    key_write_lock: Arc<tokio::sync::Mutex<()>>,
     /// Signals that values have arrived from peers. Wakes tasks that wait for a command to propagate.
     gossip_received: watch::Sender<()>,
     commands_received: Notify,
+    heartbeat_sent: Notify,
     /// Says whether a destructive reload is awaiting confirmation.
     alert_inputs: watch::Receiver<Arc<AlertInputs>>,
     replication: records::ReplicationState,
@@ -94,8 +97,6 @@ pub(crate) struct Fleet {
     run_id: u64,
     /// Whether this server has just issued its own certificate, and no peer has accepted that yet.
     may_postdate_admission: AtomicBool,
-    /// Whether this server has reported that it is no longer a member.
-    is_revoked: AtomicBool,
 }
 
 impl std::fmt::Debug for Fleet {
@@ -108,8 +109,6 @@ impl std::fmt::Debug for Fleet {
 #[derive(Default)]
 struct HeartbeatCache {
     renewal_checked_at: Option<Instant>,
-    /// By key name.
-    published_keys: HashMap<String, keys::PublishedKey>,
     config_digest: Option<(Arc<Plan>, [u64; 2])>,
 }
 
@@ -132,7 +131,13 @@ pub(crate) async fn run_fleet(
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        run_event_loop(shared, settings, fetch_interval, alert_inputs, context, &handle).await;
+
+        let (pushed_tx, pushed_rx) = mpsc::unbounded_channel();
+        let (gossip_tx, gossip_rx) = mpsc::unbounded_channel();
+        let sinks = GossipSinks { direct: pushed_tx, gossip: gossip_tx };
+        let fleet = Arc::new(build_fleet(shared, settings, fetch_interval, alert_inputs, context, sinks));
+        join_fleet(&fleet, &handle).await;
+        run_event_loop(&fleet, pushed_rx, gossip_rx).await;
     };
     tokio::select! {
         () = fleet => {}
@@ -161,19 +166,16 @@ fn prepare_join(state_dir: &Path, settings: &files::FleetConfig) -> Result<JoinC
     Ok(JoinContext { signer, mesh, inbox, has_new_credentials })
 }
 
-/// Starts gossip and the background tasks, then handles the peers' values, and publishes this server's
-/// heartbeats and votes.
-async fn run_event_loop(
+/// Restores the member's state, and starts gossip.
+fn build_fleet(
     shared: ServerContext,
     settings: files::FleetConfig,
     fetch_interval: Duration,
     alert_inputs: watch::Receiver<Arc<AlertInputs>>,
     context: JoinContext,
-    handle: &FleetHandle,
-) {
+    sinks: GossipSinks,
+) -> Fleet {
     let JoinContext { signer, mesh, inbox, has_new_credentials } = context;
-    let ((pushed_tx, mut pushed_rx), (gossip_tx, mut gossip_rx)) =
-        (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let send_mesh = Arc::clone(&mesh);
     let broadcast_mesh = Arc::clone(&mesh);
     let disconnect_mesh = Arc::clone(&mesh);
@@ -183,6 +185,7 @@ async fn run_event_loop(
         disconnect: Box::new(move |from, reason| disconnect_mesh.disconnect_peer(from, reason)),
         inbox,
     };
+
     let saved_state = state::read_fleet_state(&shared.state_dir).unwrap_or_default();
     let stored_sync = state::read_fleet_sync(&shared.state_dir).unwrap_or_else(|message| {
         tracing::error!(target: "steerdns::server::fleet", "{message}");
@@ -190,6 +193,7 @@ async fn run_event_loop(
     });
     let replication = records::ReplicationState::default();
     lock_ignore_poison(&replication.upgraded).clone_from(&saved_state.upgraded);
+
     let member_settings = MemberSettings {
         name: Arc::clone(&signer.name),
         region: settings.region.as_deref().unwrap_or_default().into(),
@@ -200,12 +204,10 @@ async fn run_event_loop(
     };
     let member = LocalMember::new(member_settings, saved_state, stored_sync, read_clocks());
     let run_id = member.clock();
-    let sinks = GossipSinks { direct: pushed_tx, gossip: gossip_tx };
     let gossip = GossipHandle::start(Arc::clone(&signer.name), run_id, wires, sinks);
-    let may_postdate_admission = AtomicBool::new(has_new_credentials);
-    let fleet = Arc::new(Fleet {
-        may_postdate_admission,
-        is_revoked: AtomicBool::default(),
+
+    Fleet {
+        may_postdate_admission: AtomicBool::new(has_new_credentials),
         shared,
         settings,
         signer,
@@ -214,13 +216,19 @@ async fn run_event_loop(
         member: Arc::new(Mutex::new(member)),
         action_lock: Mutex::default(),
         command_lock: tokio::sync::Mutex::default(),
+        challenge_imports: Arc::default(),
         key_write_lock: Arc::default(),
         gossip_received: watch::channel(()).0,
         commands_received: Notify::new(),
+        heartbeat_sent: Notify::new(),
         alert_inputs,
         replication,
         run_id,
-    });
+    }
+}
+
+/// Publishes this server's first values, and starts the background tasks.
+async fn join_fleet(fleet: &Arc<Fleet>, handle: &FleetHandle) {
     fleet.publish_certificate();
     let has_predecessor = fleet.shared.stats.state.readiness.lifecycle().has_predecessor;
     fleet.update(|member, time| {
@@ -233,22 +241,35 @@ async fn run_event_loop(
         member.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal, time);
     });
     fleet.restore_commands().await;
-    handle.set_joined(Arc::clone(&fleet));
-    fleet.mesh.set_member(Arc::<Fleet>::downgrade(&fleet));
+
+    handle.set_joined(Arc::clone(fleet));
+    fleet.mesh.set_member(Arc::<Fleet>::downgrade(fleet));
     fleet.enforce_membership();
-    tokio::spawn(Arc::clone(&fleet).serve_calls());
-    tokio::spawn(Arc::clone(&fleet).accept_peers());
-    tokio::spawn(Arc::clone(&fleet).process_commands());
+
+    tokio::spawn(Arc::clone(fleet).serve_calls());
+    tokio::spawn(Arc::clone(fleet).accept_peers());
+    tokio::spawn(Arc::clone(fleet).process_commands());
     for peer in &fleet.settings.peers {
         fleet.mesh.start_dialer(peer, None);
     }
+
+    // A peer that receives the first heartbeat assumes that it has this server's keys too.
+    Arc::clone(fleet).start_key_sharing().await;
+}
+
+/// Handles the peers' values, and publishes this server's heartbeats and votes. Failover depends on this loop, so it
+/// must never wait for the disk.
+async fn run_event_loop(
+    fleet: &Arc<Fleet>,
+    mut pushed_rx: mpsc::UnboundedReceiver<GossipEntry>,
+    mut gossip_rx: mpsc::UnboundedReceiver<GossipEntry>,
+) {
     let mut tick = tokio::time::interval(VOTE_POLL_INTERVAL);
     let mut cache = HeartbeatCache::default();
     let mut last_heartbeat = None::<Instant>;
     let mut pushed = Vec::new();
     let mut gossiped = Vec::new();
-    // A peer that receives the first heartbeat assumes that it has this server's keys too.
-    fleet.publish_dnssec_keys(&mut cache).await;
+
     loop {
         tokio::select! {
             // Handle pushed values first, because an outage can produce thousands of gossiped ones.
@@ -423,7 +444,8 @@ impl Fleet {
         let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
         self.update(|member, time| member.send_heartbeat(self.gossip.generation(), &upgraded, time));
         self.publish_summary(cache).await;
-        self.publish_dnssec_keys(cache).await;
+        self.heartbeat_sent.notify_one();
+
         // A correction of the clock can invalidate this server's certificate at any time.
         let credentials = self.credentials();
         if let Some(renewed) = credentials.renew_certificate(&credentials.certificate) {
@@ -441,20 +463,16 @@ impl Fleet {
         self.shared.state_writer.enqueue(file, move || write(&state).map_err(|error| error.to_string()));
     }
 
-    /// Like [`Fleet::persist_file`], but waits and returns whether the write succeeded. The state writer reports a
-    /// failure.
-    async fn save_file(
+    /// Like [`Fleet::persist_file`], for a caller that needs the result.
+    fn save_file(
         &self,
         file: &'static str,
         write: impl Fn(&Path) -> io::Result<()> + Send + 'static,
-    ) -> bool {
+    ) -> WriteHandle {
         let state = self.shared.state_dir.clone();
-        let state_writer = Arc::clone(&self.shared.state_writer);
-        let write = move || write(&state).map_err(|error| error.to_string());
-        matches!(
-            tokio::task::spawn_blocking(move || state_writer.write_blocking(file, write)).await,
-            Ok(Ok(()))
-        )
+        self.shared
+            .state_writer
+            .enqueue_with_handle(file, move || write(&state).map_err(|error| error.to_string()))
     }
 
     fn install_certificate(&self, renewed: &Base64Bytes) {

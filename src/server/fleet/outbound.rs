@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Fleet, POLL_INTERVAL};
+use crate::error::unsaved_change;
+use crate::state_writer::WriteHandle;
 use steerdns_core::base::text::format_list;
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::dns::dynamic::confirmation::REPLICATION_TIMEOUT;
@@ -25,6 +27,22 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct CommandGuard<'f> {
     fleet: &'f Fleet,
     _guard: tokio::sync::MutexGuard<'f, ()>,
+}
+
+/// Commands that are on their way to the peers and to the disk.
+struct IssuedCommands<'f> {
+    fleet: &'f Fleet,
+    subjects: Vec<String>,
+    write: WriteHandle,
+}
+
+impl IssuedCommands<'_> {
+    /// Waits for the peers and the disk. The state writer reports a failed write.
+    async fn report(self) -> String {
+        let report = self.fleet.report_propagation(&self.subjects).await;
+        let _ = self.write.wait().await;
+        report
+    }
 }
 
 impl Fleet {
@@ -52,7 +70,6 @@ impl Fleet {
             result = member.remove_member(server, issuer, time);
             result.as_ref().map(|removal| removal.subjects.clone()).unwrap_or_default()
         });
-        issued.await;
         let removal = result.map_err(|names| {
             AdminError::not_found(match names.len() {
                 0 => format!("unknown nameserver `{server}`; the fleet has no other known members"),
@@ -71,7 +88,10 @@ impl Fleet {
                  backup and run `steerdns fleet add {server}` there, or rebuild the fleet within six months\n"
             );
         }
-        Ok(message + &self.report_propagation(&removal.subjects).await)
+        message += &self.report_propagation(&removal.subjects).await;
+
+        issued.write.wait().await.map_err(|error| unsaved_change(&message, "in effect", &error))?;
+        Ok(message)
     }
 
     /// Waits up to `timeout` until all reachable peers have the latest commands for `subjects`. Returns the peers
@@ -111,61 +131,62 @@ impl<'f> CommandGuard<'f> {
         who: &str,
         reason: &str,
     ) -> Option<String> {
-        let (fleet, subjects) =
-            self.issue(who, reason, |member, issuer, time| member.issue_override(change, issuer, time)).await;
-        if subjects.is_empty() { None } else { Some(fleet.report_propagation(&subjects).await) }
+        let issued =
+            self.issue(who, reason, |member, issuer, time| member.issue_override(change, issuer, time));
+        if issued.subjects.is_empty() { None } else { Some(issued.report().await) }
     }
 
     /// Gossips that an override has ended with its machine.
-    pub(crate) async fn clear_ended_override(self, ended: &RuntimeOverride) {
-        let issued = self.issue("steerdns", "the machine has left its inventory", |member, issuer, time| {
+    pub(crate) fn clear_ended_override(self, ended: &RuntimeOverride) {
+        self.issue("steerdns", "the machine has left its inventory", |member, issuer, time| {
             Vec::from_iter(member.clear_ended_override(ended, issuer, time))
         });
-        issued.await;
     }
 
     /// Gossips the ACME challenges at `owners`, for members that record replication does not reach. Returns the
     /// reachable peers that lack the change, since a CA might query one of them.
     pub(super) async fn propagate_challenges(self, owners: &BTreeSet<&Name>, who: &str) -> Vec<Arc<str>> {
+        // A peer's challenge that is not in the snapshot yet would count as removed.
+        drop(self.fleet.challenge_imports.write().await);
+
         let challenges = Arc::clone(&self.fleet.shared.snapshot_cell.load().acme_challenges);
         let issued = self.issue(who, "", |member, issuer, time| {
             let issue =
                 |owner: &&Name| member.issue_challenges(owner, challenges.tokens_for(owner), issuer, time);
             owners.iter().flat_map(issue).collect()
         });
-        let (fleet, subjects) = issued.await;
-        fleet.wait_for_propagation(&subjects, REPLICATION_TIMEOUT).await
+        let _ = issued.write.wait().await;
+        issued.fleet.wait_for_propagation(&issued.subjects, REPLICATION_TIMEOUT).await
     }
 
     /// Makes all members stay on the Git commit `pin`, or follow the branch again if it is `None`. Returns a line
     /// for the operator.
     pub(crate) async fn propagate_rollback(self, pin: Option<&CommitPin>, who: &str, reason: &str) -> String {
         let command = FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) };
-        let (fleet, subjects) = self
-            .issue(who, reason, |member, issuer, time| vec![member.issue_command(command, issuer, time)])
-            .await;
-        fleet.persist_state();
-        fleet.report_propagation(&subjects).await
+        let issued =
+            self.issue(who, reason, |member, issuer, time| vec![member.issue_command(command, issuer, time)]);
+        issued.fleet.persist_state();
+        issued.report().await
     }
 
-    /// Issues commands with `issue`, which returns their subjects, persists them, and releases the lock.
-    async fn issue(
+    /// Issues commands with `issue`, which returns their subjects, and releases the lock.
+    fn issue(
         self,
         who: &str,
         reason: &str,
         issue: impl FnOnce(&mut LocalMember, CommandIssuer<'_>, CurrentTime) -> Vec<String>,
-    ) -> (&'f Fleet, Vec<String>) {
+    ) -> IssuedCommands<'f> {
         let fleet = self.fleet;
         let credentials = self.fleet.credentials();
-        let (subjects, commands) = fleet.update(|member, time| {
+        fleet.update(|member, time| {
             let issuer = CommandIssuer { who, reason, signer: &fleet.signer, verifier: &*credentials };
-            (issue(member, issuer, time), member.commands_to_store(time))
-        });
-        // If the write fails, the peers still receive the commands.
-        fleet
-            .save_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands))
-            .await;
-        (fleet, subjects)
+            let subjects = issue(member, issuer, time);
+
+            let commands = member.commands_to_store(time);
+            let write = fleet
+                .save_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands));
+            IssuedCommands { fleet, subjects, write }
+        })
     }
 }
 

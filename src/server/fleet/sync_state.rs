@@ -17,6 +17,22 @@ impl Fleet {
             .collect()
     }
 
+    /// Publishes what the previous run saved, which needs no write.
+    pub(super) fn publish_stored_sync_state(&self, key_names: &[String]) {
+        let unreached = self.member().unreached_peers(Instant::now());
+        let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
+        let stage = self.shared.stats.state.readiness.lifecycle().first_sync.clone();
+        let is_holding_reload = self.alert_inputs.borrow().pending_removals.is_some();
+        let inputs = SyncInputs {
+            snapshot: &snapshot,
+            key_names,
+            unreached: &unreached,
+            stage: &stage,
+            is_holding_reload,
+        };
+        self.update(|member, time| member.publish_sync_state(None, &inputs, time));
+    }
+
     /// `key_names` are the DNSSEC keys on disk, which must have been published already.
     pub(super) async fn publish_sync_state(&self, key_names: &[String]) {
         let readiness = &self.shared.stats.state.readiness;
@@ -39,7 +55,11 @@ impl Fleet {
         let inputs = SyncInputs { stage: &stage, ..inputs };
         let mut saved = self.update(|member, time| member.propose_sync_state(&inputs, time));
         if let Some(sync) = saved.clone()
-            && !self.save_file(FLEET_SYNC_FILE, move |state| state::write_fleet_sync(state, &sync)).await
+            && self
+                .save_file(FLEET_SYNC_FILE, move |state| state::write_fleet_sync(state, &sync))
+                .wait()
+                .await
+                .is_err()
         {
             saved = None;
         }

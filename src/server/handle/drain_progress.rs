@@ -39,9 +39,9 @@ impl ServerHandle {
         if !fleet.member().is_superseded(ended, read_clocks()) {
             let scope = ClearScope::Fleet(ended.identity().start_unix_ms);
             let change = OverrideChange::Clear(ended.target.clone(), scope);
-            // This only acknowledges the end, and fails only during shutdown or if the disk does.
+            // This only acknowledges the end, and fails only during shutdown.
             let _ = self.context.requests.call(|reply| PublisherRequest::FleetOverride(change, reply)).await;
-            commands.clear_ended_override(ended).await;
+            commands.clear_ended_override(ended);
         }
     }
 

@@ -11,17 +11,17 @@ use tokio::sync::oneshot;
 
 use crate::context::ServerContext;
 use crate::dynamic_update::UpdateService;
-use crate::error::shutting_down;
+use crate::error::{shutting_down, unsaved_change};
 use crate::fleet::FleetHandle;
 use crate::handover_tracker::HandoverTracker;
-use crate::overrides::{sanitize_line, validate_request};
+use crate::overrides::{is_scheduled, sanitize_line, validate_request};
 use crate::removal_guard::OperatorConfirmation;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::health::overrides::OverrideChange;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
-use steerdns_io::admin::error::AdminError;
+use steerdns_io::admin::error::{AdminError, AdminErrorKind};
 use steerdns_io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};
 use steerdns_io::admin::responses::{ChangeOutcome, ResolvedParameters};
 use steerdns_io::clock::unix_now;
@@ -109,23 +109,34 @@ impl ServerHandle {
         let fleet = self.fleet.wait_for_join().await.filter(|_| !local_only);
         let operator = sanitize_line(&request.who);
         let reason = sanitize_line(&request.why);
+        self.context.state_writer.ensure_responding("roll back on this nameserver")?;
+
+        let current_pin =
+            || self.context.stats.state.repository_state().and_then(|status| status.pin.clone());
+        let pinned_since = || current_pin().map(|pin| pin.since);
+        let previous = pinned_since();
         git_sync.send(GitSyncCommand::Rollback(request, reply));
-        let message = result.await.unwrap_or_else(|_| Err(shutting_down()))?;
-        let pin = self.context.stats.state.repository_state().and_then(|git_status| git_status.pin.clone());
-        let resolved =
-            pin.map(|pin| ResolvedParameters { commit: Some(pin.id.to_string()), ..Default::default() });
-        // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
-        let Some(fleet) = fleet else {
-            return Ok(ChangeOutcome { outcome: self.append_fleet_warning(message, local_only), resolved });
+        let (message, is_saved) = match result.await.unwrap_or_else(|_| Err(shutting_down())) {
+            Ok(message) => (message, true),
+            Err(error) if error.kind == AdminErrorKind::Storage && pinned_since() != previous => {
+                (error.message, false)
+            }
+            Err(error) => return Err(error),
         };
-        let fleet_guard = fleet.lock_commands().await;
-        let git_status = self.context.stats.state.repository_state();
-        let replication = fleet_guard.propagate_rollback(
-            git_status.as_ref().and_then(|git_status| git_status.pin.as_ref()),
-            &operator,
-            &reason,
-        );
-        Ok(ChangeOutcome { outcome: format!("{message}\n{}", replication.await), resolved })
+        let resolved = current_pin()
+            .map(|pin| ResolvedParameters { commit: Some(pin.id.to_string()), ..Default::default() });
+
+        let outcome = match fleet {
+            Some(fleet) => {
+                // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
+                let commands = fleet.lock_commands().await;
+                let replication =
+                    commands.propagate_rollback(current_pin().as_ref(), &operator, &reason).await;
+                format!("{message}\n{replication}")
+            }
+            None => self.append_fleet_warning(message, local_only),
+        };
+        if is_saved { Ok(ChangeOutcome { outcome, resolved }) } else { Err(AdminError::storage(outcome)) }
     }
 
     pub(crate) async fn remove_server(
@@ -137,13 +148,16 @@ impl ServerHandle {
             let server = sanitize_line(&request.server);
             let operator = sanitize_line(&request.who);
             let reason = sanitize_line(&request.why);
-            let not_in_fleet = || match self.fleet.join_error() {
-                Some(reason) => {
-                    AdminError::conflict(format!("this nameserver is not connected to its fleet: {reason}"))
-                }
-                None => AdminError::conflict("this nameserver is not part of a fleet"),
-            };
-            let fleet = self.fleet.wait_for_join().await.ok_or_else(not_in_fleet)?;
+
+            let fleet = self.fleet.wait_for_join().await;
+            if let Some(cause) = self.fleet.join_error() {
+                return Err(AdminError::conflict(format!(
+                    "this nameserver is not connected to its fleet: {cause}"
+                )));
+            }
+            let fleet =
+                fleet.ok_or_else(|| AdminError::conflict("this nameserver is not part of a fleet"))?;
+
             match (&*server, &*reason) {
                 ("", _) => Err(AdminError::invalid("missing nameserver name")),
                 (_, "") => Err(AdminError::invalid(
@@ -181,12 +195,14 @@ impl ServerHandle {
         }
         let confirmation =
             if request.yes { OperatorConfirmation::Accepted } else { OperatorConfirmation::Unconfirmed };
-        let effect = self
+        let mut effect = self
             .context
             .requests
             .call(|reply| PublisherRequest::Override(change, confirmation, reply))
             .await?;
+
         let change = effect.change.clone();
+        let write = effect.write.take();
         let message = tokio::task::spawn_blocking(move || effect.into_message());
         let replication = match fleet_guard {
             Some(fleet_guard) => {
@@ -196,12 +212,13 @@ impl ServerHandle {
             }
             None => None,
         };
-        let message = message.await;
-        let mut message = message.unwrap_or_else(|error| {
-            Err(AdminError::internal(format!(
+
+        let mut message = message.await.map_err(|error| {
+            AdminError::internal(format!(
                 "the change was applied, but its impact could not be determined: {error}"
-            )))
+            ))
         })?;
+        let state = if is_scheduled(&change) { "scheduled" } else { "in effect" };
         let resolved = Some(resolved_parameters(&change));
         if let OverrideChange::Set(runtime) = change {
             let handle = self.clone();
@@ -214,6 +231,10 @@ impl ServerHandle {
             Some(replication) => format!("{message}\n{replication}"),
             None => self.append_fleet_warning(message, request.here),
         };
+
+        if let Some(write) = write {
+            write.wait().await.map_err(|error| unsaved_change(&outcome, state, &error))?;
+        }
         Ok(ChangeOutcome { outcome, resolved })
     }
 

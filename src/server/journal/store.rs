@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::disk_thread::{DiskThread, WRITE_TIMEOUT};
 use crate::stats::ServerStats;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
@@ -21,6 +22,8 @@ use steerdns_io::state::{self, JOURNAL_FILE, LegacyChallenge, StoredJournal};
 /// The file is compacted once it has this many entries more than twice the journal's last size, so that each
 /// entry pays for at most two copies.
 const COMPACTION_SLACK: usize = 20_000;
+/// A large write gets another second for this many entries.
+const ENTRIES_PER_EXTRA_SECOND: usize = 5000;
 /// How often garbage is collected while there are few changes.
 const GC_INTERVAL: Duration = Duration::from_secs(3600);
 /// How far the stored limit is ahead of the journal's head, so that the limit is rarely written.
@@ -51,6 +54,7 @@ pub(crate) struct JournalStore {
     pub(crate) journal: Arc<Mutex<RecordJournal>>,
     pub(super) policy: Arc<Mutex<ReplicationPolicy>>,
     directory: PathBuf,
+    disk: DiskThread,
     /// This server's name in its fleet, or empty outside a fleet.
     server_name: String,
     stats: Arc<ServerStats>,
@@ -125,6 +129,7 @@ impl JournalStore {
                 ..Default::default()
             })),
             directory: directory.to_owned(),
+            disk: DiskThread::start(),
             server_name: server.to_owned(),
             stats: Arc::clone(stats),
             replica: None,
@@ -224,7 +229,9 @@ impl JournalStore {
         if self.rewrite_at.is_some() {
             return;
         }
-        if self.head_limit.is_some() && !self.directory.join(JOURNAL_FILE).exists() {
+
+        let is_missing = |directory: &Path| Ok(!directory.join(JOURNAL_FILE).exists());
+        if self.head_limit.is_some() && self.access_disk(0, is_missing).unwrap_or(false) {
             tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` was deleted while the server was running; recreating it");
             self.rewrite_at = Some(Instant::now());
             self.persist(&[]);
@@ -236,23 +243,45 @@ impl JournalStore {
         }
     }
 
+    /// Calls `operation` with the state directory, and fails if it takes too long for `entry_count` entries.
+    fn access_disk<T: Send + 'static>(
+        &mut self,
+        entry_count: usize,
+        operation: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let directory = self.directory.clone();
+        let timeout = WRITE_TIMEOUT + Duration::from_secs((entry_count / ENTRIES_PER_EXTRA_SECOND) as u64);
+        self.disk.run(timeout, move || operation(&directory))
+    }
+
     /// Also writes this server's replica ID, if the file does not have it yet.
     fn append_deltas(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
         let new = self
             .replica
             .filter(|replica| self.stored_replica.is_none_or(|stored| !stored.has_same_identity(replica)));
-        state::append_to_journal(&self.directory, new, deltas)?;
+        let deltas: Vec<JournalDelta> = deltas.iter().copied().cloned().collect();
+        self.access_disk(count_entries(&deltas), move |directory| {
+            state::append_to_journal(directory, new, &Vec::from_iter(&deltas))
+        })?;
         self.stored_replica = new.or(self.stored_replica);
         Ok(())
     }
 
     /// Replaces the file with a compacted one: the journal's current content, followed by `deltas`.
     fn rewrite_file(&mut self, deltas: &[&JournalDelta]) -> io::Result<()> {
-        let (snapshot, replica) =
-            (lock_ignore_poison(&self.journal).snapshot(), self.replica.or(self.stored_replica));
-        state::rewrite_journal(&self.directory, &self.server_name, replica, &snapshot, deltas)?;
-        (self.entries_until_compaction, self.stored_replica) =
-            (snapshot.storage_weight() + COMPACTION_SLACK, replica);
+        self.disk.ensure_idle()?;
+
+        let snapshot = lock_ignore_poison(&self.journal).snapshot();
+        let entry_count = snapshot.storage_weight();
+        let replica = self.replica.or(self.stored_replica);
+        let server_name = self.server_name.clone();
+        let deltas: Vec<JournalDelta> = deltas.iter().copied().cloned().collect();
+        self.access_disk(entry_count + count_entries(&deltas), move |directory| {
+            state::rewrite_journal(directory, &server_name, replica, &snapshot, &Vec::from_iter(&deltas))
+        })?;
+
+        self.entries_until_compaction = entry_count + COMPACTION_SLACK;
+        self.stored_replica = replica;
         Ok(())
     }
 
@@ -260,7 +289,7 @@ impl JournalStore {
         self.abandon_replica();
         // The peers' changes are served anyway. The caller reports the failure.
         let head = lock_ignore_poison(&self.journal).head();
-        let _ = state::record_unsaved_head(&self.directory, head);
+        let _ = self.access_disk(0, move |directory| state::record_unsaved_head(directory, head));
     }
 
     /// Switches to a new replica ID if a failed write left the current one with sequence numbers that the
@@ -282,11 +311,15 @@ impl JournalStore {
         let limit = head.saturating_add(HEAD_RESERVE);
         // The limit matters only if the journal is lost, so on failure just retry with the next change.
         if self.head_limit.is_none_or(|limit| limit <= head)
-            && state::write_head_limit(&self.directory, limit).is_ok()
+            && self.access_disk(0, move |directory| state::write_head_limit(directory, limit)).is_ok()
         {
             self.head_limit = Some(limit);
         }
     }
+}
+
+fn count_entries(deltas: &[JournalDelta]) -> usize {
+    deltas.iter().map(JournalDelta::storage_weight).sum()
 }
 
 /// Raises the alert that the journal file was lost. `condition` is `corrupt` or `missing`.

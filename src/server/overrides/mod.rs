@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::error::ReplySender;
-use crate::state_writer::StateWriter;
+use crate::state_writer::{StateWriter, WriteHandle};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
@@ -49,8 +49,8 @@ pub(crate) struct OverrideEffect {
     warnings: String,
     /// Whether a service loses its last node.
     pub(crate) removes_last_node: bool,
-    /// Why the override could not be persisted.
-    write_error: Option<String>,
+    /// Set once the change has been applied.
+    pub(crate) write: Option<WriteHandle>,
     /// The change, with its target resolved against the inventory.
     pub(crate) change: OverrideChange,
 }
@@ -64,7 +64,7 @@ impl OverrideEffect {
             snapshots: None,
             warnings: String::new(),
             removes_last_node: false,
-            write_error: None,
+            write: None,
             change,
         }
     }
@@ -75,11 +75,9 @@ impl OverrideEffect {
     }
 
     /// Returns the reply: what changed, where clients move, and any warnings. This compares the snapshots,
-    /// and can be slow. If the override is active but was not persisted, the error is the same text followed
-    /// by the write error.
-    pub(crate) fn into_message(self) -> Result<String, AdminError> {
-        let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, write_error, change } =
-            self;
+    /// and can be slow.
+    pub(crate) fn into_message(self) -> String {
+        let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, change, .. } = self;
         let mut movers = "clients";
         if let Some([before, after]) = snapshots.as_deref().filter(|_| !removes_last_node) {
             let unserved = describe_unserved_clients(before, after);
@@ -93,21 +91,19 @@ impl OverrideEffect {
         let traffic_shift = snapshots
             .map(|snapshots| describe_traffic_shift(movers, &snapshots[0], &snapshots[1]))
             .unwrap_or_default();
-        let is_scheduled = matches!(&change, OverrideChange::Set(entry) if entry.scheduled_start.is_some());
-        let (state, caveat) = match is_scheduled {
-            true if traffic_shift.is_empty() && warnings.is_empty() => ("scheduled", ""),
-            true => ("scheduled", "\nexpected effect, based on current node health:"),
-            false => ("in effect", ""),
+
+        let has_effect = !traffic_shift.is_empty() || !warnings.is_empty();
+        let caveat = if is_scheduled(&change) && has_effect {
+            "\nexpected effect, based on current node health:"
+        } else {
+            ""
         };
-        let message = format!("{summary}{caveat}{traffic_shift}{warnings}");
-        match write_error {
-            None => Ok(message),
-            Some(error) => Err(AdminError::storage(format!(
-                "{message}\nthe change is {state} but could not be saved: {error}; the change will be lost \
-                 if the server restarts before a retry succeeds"
-            ))),
-        }
+        format!("{summary}{caveat}{traffic_shift}{warnings}")
     }
+}
+
+pub(crate) fn is_scheduled(change: &OverrideChange) -> bool {
+    matches!(change, OverrideChange::Set(entry) if entry.scheduled_start.is_some())
 }
 
 /// Returns the scheduled start as Unix time, or else `requested_at`.
@@ -247,7 +243,7 @@ pub(crate) fn prepare_change(
             let change = OverrideChange::Set(entry);
             Ok((
                 change.clone(),
-                OverrideEffect { summary, snapshots, warnings, removes_last_node, write_error: None, change },
+                OverrideEffect { summary, snapshots, warnings, removes_last_node, write: None, change },
             ))
         }
         OverrideChange::Clear(raw_target, scope) => {
@@ -445,8 +441,7 @@ fn describe_shortfalls(
     (warnings, removes_last_node)
 }
 
-/// Queues a write of all overrides. Sends `pending_reply`, if set, after the first write attempt, including
-/// any write error.
+/// Queues a write of all overrides. Sends `pending_reply`, if set, with a handle to that write.
 pub(crate) fn persist_overrides(
     state_writer: &StateWriter,
     state_dir: &Path,
@@ -461,8 +456,7 @@ pub(crate) fn persist_overrides(
         state::write_overrides(&state_dir, &overrides, wall_time, instant).map_err(|error| error.to_string())
     };
     let Some((reply, effect)) = pending_reply else { return state_writer.enqueue(OVERRIDES_FILE, write) };
-    state_writer.enqueue_with_callback(OVERRIDES_FILE, write, move |result| {
-        // The operator may have disconnected.
-        let _ = reply.send(Ok(OverrideEffect { write_error: result.as_ref().err().cloned(), ..effect }));
-    });
+    let write = Some(state_writer.enqueue_with_handle(OVERRIDES_FILE, write));
+    // The operator may have disconnected.
+    let _ = reply.send(Ok(OverrideEffect { write, ..effect }));
 }

@@ -74,7 +74,6 @@ pub(crate) struct PublishingTask {
 #[derive(Default)]
 struct PostPublishWork {
     observations: Vec<TargetResult>,
-    /// The reply to an override request, sent after the override is persisted.
     override_reply: Option<(ReplySender<OverrideEffect>, OverrideEffect)>,
     /// The reply to a record update.
     update_reply: Option<ReplySender<()>>,

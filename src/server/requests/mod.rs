@@ -37,7 +37,7 @@ pub(crate) enum PublisherRequest {
     /// A reload has finished loading the configuration and checking it for removals. The diagnostics
     /// warn about zones that changed without a serial increase.
     LoadFinished(Box<TrackedLoad>, Box<RemovalCheck>, Vec<Diagnostic>, ReloadJob),
-    /// Set or clear an override. The reply is sent once it is active and persisted. The confirmation applies
+    /// Set or clear an override. The reply is sent once it is active, before it is saved. The confirmation applies
     /// to an override that removes the last node of a service.
     Override(OverrideChange, OperatorConfirmation, ReplySender<OverrideEffect>),
     /// Set or clear an override replicated from another nameserver in the fleet. Replies like

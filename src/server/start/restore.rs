@@ -153,7 +153,8 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
         }
     }
     let state_writer = StateWriter::start(stats, |body| Some(spawn_named("state", body)));
-    let last_good_writer = StateWriter::start(stats, |body| {
+    // At idle priority, a long write is no sign of a failing disk.
+    let last_good_writer = StateWriter::start_with_timeout(stats, std::time::Duration::MAX, |body| {
         if let Err(error) = spawn_idle("last good", body) {
             tracing::error!(
                 target: "steerdns::server::start",

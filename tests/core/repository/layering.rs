@@ -58,6 +58,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["error", "identity", "write_permit"],
             &["backup", "stats"],
             &["process"],
+            &["disk_thread"],
             &["alert_inputs", "state_writer"],
             &["history", "overrides", "removal_guard"],
             &["requests"],
