@@ -318,12 +318,45 @@ fn drain_waits_for_a_nameserver_that_lacks_the_override() {
     let drain = |timeout| ["drain", "sin-1", "--why", "disk", "--wait", "--timeout", timeout];
     let output = fleet.servers[0].run_cli(&drain("0s"));
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(1) && message.contains("the override to reach ns2"), "{message}");
+    assert!(
+        output.status.code() == Some(1) && message.contains("the override to take effect on ns2"),
+        "{message}"
+    );
     let restarted_at = unix_now();
     fleet.servers.push(start_member(&fleet.config_path(2)));
     fleet.servers[0].cli_stdout(&drain("2m"));
     assert!(unix_now() >= restarted_at + Duration::from_secs(5), "the TTL counts from the last nameserver");
     assert_eq!(fleet.singapore_answers(), [["192.0.2.12"]; 2]);
+}
+
+#[test]
+fn returning_nameserver_applies_drains_to_the_machines_that_they_cover_by_then() {
+    let mut fleet = TestFleet::start(2, "");
+    fleet.servers.pop().unwrap().stop();
+    fleet.servers[0].cli_stdout(&["drain", "sin-1", "--why", "disk"]);
+
+    let edit = |from: &str, to: &str| {
+        let text = std::fs::read_to_string(fleet.fixture.path("zones/clusters.toml")).unwrap();
+        fleet.fixture.write_file("zones/clusters.toml", &text.replace(from, to));
+        fleet.servers[0].cli_stdout(&["reload"])
+    };
+    let reply = edit("sin-1", "edge-1");
+    assert!(reply.contains("the override on `sin/sin-1` now applies to sin/edge-1"), "{reply}");
+    // The drained node gets another address, and its neighbor reuses the old one.
+    edit("192.0.2.11", "192.0.2.13");
+    edit("192.0.2.12", "192.0.2.11");
+    fleet.servers.pop().unwrap().stop();
+
+    fleet.servers = (1..=2).map(|number| ServerProcess::start(&fleet.config_path(number))).collect();
+    fleet.wait_until_converged();
+    fleet.wait_for_answers(&["192.0.2.11"]);
+    assert!(fleet.servers[1].cli_stdout(&["overrides"]).contains("now sin/edge-1"));
+
+    let pending = || fetch_status(&fleet.servers[0])["overrides"][0]["progress"]["pending_servers"].clone();
+    fleet.servers[1].cli_stdout(&["up", "edge-1", "--why", "test", "--here"]);
+    wait_until("the drain waits for the member that returns the node", || pending() == json!(["ns2"]));
+    fleet.servers[1].cli_stdout(&["clear", "sin/edge-1", "--here"]);
+    wait_until("the drain continues", || pending() == json!([]));
 }
 
 #[test]

@@ -61,8 +61,8 @@ impl AwaitedOverride {
         })?;
         match &entry.progress {
             None if entry.nodes.is_empty() => Err(format!(
-                "not safe to stop {target}: its `{verdict}` override no longer matches any node; a node that \
-                 was renamed is back in rotation"
+                "not safe to stop {target}: its `{verdict}` override no longer matches any node; the machine \
+                 may be in rotation under another name"
             )),
             None => {
                 Err("the running server does not support `--wait`; upgrade and restart the server".to_owned())
@@ -70,6 +70,12 @@ impl AwaitedOverride {
             Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
             Some(progress) if !progress.unpaired.is_empty() => {
                 Err(format!("not safe to stop {target}: {}", progress.describe_rotation()))
+            }
+            Some(progress) if !progress.in_rotation.iter().any(|node| entry.nodes.contains(node)) => {
+                Err(format!(
+                    "not safe to stop {target}: {} with the same address; drain every node of the machine",
+                    progress.describe_rotation()
+                ))
             }
             Some(progress) => Err(format!(
                 "not safe to stop {target}: {}; either some clients have no other healthy node, or a newer \

@@ -227,7 +227,8 @@ fn export_as_toml(overrides: &[OverrideStatus]) -> String {
                  configuration\n"
             );
         }
-        let is_cluster_wide = !target.contains(['/', ':', '*']);
+        let is_cluster_wide =
+            !target.contains(['/', ':', '*']) && entry.current_targets.iter().all(|name| name == cluster);
         if is_cluster_wide {
             out += &format!("# in [cluster.{cluster}]:\n{line}");
         }

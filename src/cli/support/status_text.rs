@@ -215,6 +215,10 @@ pub(crate) fn format_override(entry: &OverrideStatus) -> String {
         1 => "1 node".into(),
         count => format!("{count} nodes"),
     };
+    let renamed = match entry.current_targets.is_empty() {
+        true => String::new(),
+        false => format!(" (now {})", entry.current_targets.join(", ")),
+    };
     let OverrideStatus { target, verdict, who, why, .. } = entry;
     let unsaved_note =
         if entry.is_persisted { "" } else { " (not yet saved to disk; a restart would discard it)" };
@@ -224,7 +228,7 @@ pub(crate) fn format_override(entry: &OverrideStatus) -> String {
         .as_ref()
         .map_or_else(String::new, |progress| format!(" ({})", progress.describe(format_age)));
     format!(
-        "{target}  {verdict}  {start}{end}, {nodes}{scope}, set by {who}: {why}{progress}{unsaved_note}\n"
+        "{target}  {verdict}  {start}{end}, {nodes}{renamed}{scope}, set by {who}: {why}{progress}{unsaved_note}\n"
     )
 }
 

@@ -8,7 +8,7 @@
 //! issued simultaneously or during a partition. Every server stores all commands, so any of them can bring a
 //! new server up to date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,6 +199,10 @@ pub struct CommandEnvelope {
     pub why: String,
     #[serde(rename = "said")]
     pub command: FleetCommand,
+    /// An override's [addresses](crate::health::overrides::Coverage::addresses) on its author, for the members whose
+    /// nodes have other names. 65bb24a and earlier releases ignore this.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub covered_addresses: BTreeSet<IpAddr>,
 }
 
 /// If two clocks differ by more than this many milliseconds, one of them was set wrong, possibly only
@@ -265,13 +269,21 @@ pub struct SignedCommand {
 }
 
 impl SignedCommand {
-    /// If the JSON is too long, truncates the operator's reason and then the operator's name.
+    /// If the JSON is too long, omits the covered addresses, and then truncates the operator's reason and name.
     pub fn sign(
         mut envelope: CommandEnvelope,
         verifier: &dyn MemberVerifier,
         signer: &dyn MemberSigner,
     ) -> SignedCommand {
         let mut text = serde_json::to_string(&envelope).unwrap_or_default();
+        // The IPv4 addresses of one cluster fit, and identify its dual-stack nodes too.
+        for keeps_ipv4 in [true, false] {
+            if text.len() > MAX_COMMAND_LEN {
+                envelope.covered_addresses.retain(|ip| keeps_ipv4 && ip.is_ipv4());
+                text = serde_json::to_string(&envelope).unwrap_or_default();
+            }
+        }
+
         while text.len() > MAX_COMMAND_LEN && !(envelope.why.is_empty() && envelope.who.is_empty()) {
             let field = if envelope.why.is_empty() { &mut envelope.who } else { &mut envelope.why };
             // JSON escapes one byte into at most six (`\u001f`), so cutting a sixth of the excess never cuts
@@ -349,6 +361,7 @@ pub(super) mod tests {
             at_ms: clock,
             who: "ana".into(),
             why: "disk".into(),
+            covered_addresses: BTreeSet::new(),
             command,
         }
     }

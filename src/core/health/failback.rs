@@ -215,6 +215,10 @@ impl FailbackTracker {
         changed
     }
 
+    pub(crate) fn failed_pools(&self) -> impl Iterator<Item = &PoolName> {
+        self.pools.iter().filter(|(_, state)| state.failed_at.is_some()).map(|(pool, _)| pool)
+    }
+
     /// Gives each pool of a reloaded configuration the state of one of its `predecessors`, preferably one that has failed.
     /// Returns whether anything changed.
     pub(crate) fn rename_pools(&mut self, predecessors: &BTreeMap<PoolName, BTreeSet<PoolName>>) -> bool {

@@ -222,6 +222,9 @@ pub struct OverrideStatus {
     pub ends_in_s: Option<u64>,
     /// Whether the override applies to all nameservers of the fleet.
     pub fleet: bool,
+    /// What applies instead of the target since a rename.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub current_targets: Vec<String>,
     /// The nodes that the target matches, as `cluster/node`.
     pub nodes: Vec<String>,
     /// Which of `nodes` have their own override in the configuration.

@@ -352,6 +352,10 @@ impl Inventory {
         &self.clusters[usize::from(id.0)]
     }
 
+    pub fn nodes(&self) -> impl Iterator<Item = (&Cluster, &Node)> {
+        self.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)))
+    }
+
     pub fn ids(&self) -> impl Iterator<Item = ClusterId> + use<> {
         (0..self.clusters.len())
             .map(|index| ClusterId(u16::try_from(index).expect("there are at most CLUSTERS_MAX clusters")))

@@ -1,21 +1,108 @@
-//! Determines which cluster and node of a new configuration continues which of the old one.
+//! Defines a rename, for clusters and nodes alike.
 //!
-//! A machine is identified by its addresses, so it may change its name and its cluster. A cluster continues the one
-//! that had most of its machines, or else the one that had its name.
+//! An edit *renames* one if its addresses pass to a single other name, and none passes from or to anything else. It may
+//! also gain unused addresses and lose some. The definition is symmetric, so the revert of a rename is a rename too.
+//! After any other edit, state stays with the name.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::hash::Hash;
 use std::net::IpAddr;
 
-use super::cluster::{Cluster, ClusterId, Inventory, NodeOrigin};
+use super::cluster::{Cluster, ClusterId, Inventory, Node, NodeOrigin};
 use crate::dns::wire::name::Name;
 
-/// What identifies a part of a cluster, whatever the cluster is called.
-#[derive(Debug, PartialEq, Eq, Hash)]
-enum Endpoint<'c> {
+/// The keys of a cluster and one of its nodes.
+pub(crate) type NodeName<'i> = (&'i str, &'i str);
+
+/// An address, or what takes its place.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Endpoint<'i> {
     Address(IpAddr),
-    Hostname(&'c Name),
+    Hostname(&'i Name),
     Inventory(String),
+}
+
+/// The renames between two configurations.
+#[derive(Debug)]
+pub(crate) struct Renames<N> {
+    new_names: HashMap<N, N>,
+    old_names: HashMap<N, N>,
+}
+
+impl<'i> Renames<&'i str> {
+    pub(crate) fn of_clusters(old: &'i Inventory, new: &'i Inventory) -> Self {
+        Renames::find([old, new].map(|inventory| {
+            inventory.clusters.iter().map(|cluster| (&*cluster.key, cluster_endpoints(cluster))).collect()
+        }))
+    }
+}
+
+impl<'i> Renames<NodeName<'i>> {
+    pub(crate) fn of_nodes(old: &'i Inventory, new: &'i Inventory) -> Self {
+        Renames::find([old, new].map(|inventory| {
+            let nodes = inventory.nodes();
+            nodes
+                .map(|(cluster, node)| ((&*cluster.key, &*node.key), node_endpoints(cluster, node)))
+                .collect()
+        }))
+    }
+}
+
+impl<N: Copy + Eq + Hash> Renames<N> {
+    fn find([old, new]: [HashMap<N, HashSet<Endpoint<'_>>>; 2]) -> Renames<N> {
+        let forward = find_sole_recipients(&old, &new);
+        let backward = find_sole_recipients(&new, &old);
+        let pairs = || forward.iter().filter(|(old, new)| backward.get(new) == Some(old));
+        Renames {
+            new_names: pairs().map(|(old, new)| (*old, *new)).collect(),
+            old_names: pairs().map(|(old, new)| (*new, *old)).collect(),
+        }
+    }
+
+    pub(crate) fn new_name(&self, old: N) -> Option<N> {
+        self.new_names.get(&old).copied()
+    }
+
+    /// Returns the name that the state of `old` passes to, or `None` if a rename has given its name to another.
+    pub(crate) fn successor(&self, old: N) -> Option<N> {
+        self.new_name(old).or((!self.old_names.contains_key(&old)).then_some(old))
+    }
+}
+
+/// Maps each name that has lost all of its endpoints to the only name that has gained any of them.
+fn find_sole_recipients<'i, N: Copy + Eq + Hash>(
+    before: &HashMap<N, HashSet<Endpoint<'i>>>,
+    after: &HashMap<N, HashSet<Endpoint<'i>>>,
+) -> HashMap<N, N> {
+    // `None` if several names have gained the endpoint.
+    let mut gained_by: HashMap<&Endpoint<'i>, Option<N>> = HashMap::new();
+    for (name, endpoints) in after {
+        let previous = before.get(name);
+        for endpoint in endpoints.iter().filter(|endpoint| previous.is_none_or(|own| !own.contains(endpoint)))
+        {
+            gained_by.entry(endpoint).and_modify(|recipient| *recipient = None).or_insert(Some(*name));
+        }
+    }
+
+    let mut sole_recipients = HashMap::new();
+    for (name, endpoints) in before {
+        let mut recipients = endpoints.iter().filter_map(|endpoint| gained_by.get(endpoint).copied());
+        if after.get(name).is_none_or(|kept| kept.is_disjoint(endpoints))
+            && let Some(Some(first)) = recipients.next()
+            && recipients.all(|other| other == Some(first))
+        {
+            sole_recipients.insert(*name, first);
+        }
+    }
+    sole_recipients
+}
+
+/// Applies the definition if only some `addresses` of the old configuration are known. Any other address in their
+/// families may have belonged to another node.
+pub(crate) fn is_same_machine(node: &Node, addresses: &BTreeSet<IpAddr>) -> bool {
+    let is_new_family = |ip: IpAddr| addresses.iter().all(|known| known.is_ipv4() != ip.is_ipv4());
+    let ips = || node.addresses.iter().map(|address| address.ip);
+    ips().any(|ip| addresses.contains(&ip)) && ips().all(|ip| addresses.contains(&ip) || is_new_family(ip))
 }
 
 /// The clusters that a reload keeps.
@@ -27,19 +114,11 @@ pub struct ClusterSuccession {
 
 impl ClusterSuccession {
     pub fn new(old: &Inventory, new: &Inventory) -> ClusterSuccession {
-        let mut predecessors = vec![None; new.clusters.len()];
-        let mut is_continued = vec![false; old.clusters.len()];
-
-        let by_name: HashMap<&str, ClusterId> = old.ids().map(|id| (&*old.cluster(id).key, id)).collect();
-        let namesakes = new.ids().filter_map(|id| Some((*by_name.get(&*new.cluster(id).key)?, id)));
-        for (old_id, new_id) in pair_by_endpoints(old, new).into_iter().chain(namesakes) {
-            let predecessor = &mut predecessors[usize::from(new_id.0)];
-            if predecessor.is_none() && !is_continued[usize::from(old_id.0)] {
-                *predecessor = Some(old_id);
-                is_continued[usize::from(old_id.0)] = true;
-            }
-        }
-        ClusterSuccession { predecessors }
+        let renames = Renames::of_clusters(old, new);
+        let by_successor: HashMap<&str, ClusterId> =
+            old.ids().filter_map(|id| Some((renames.successor(&old.cluster(id).key)?, id))).collect();
+        let predecessors = new.clusters.iter().map(|cluster| by_successor.get(&*cluster.key).copied());
+        ClusterSuccession { predecessors: predecessors.collect() }
     }
 
     pub fn predecessor(&self, new: ClusterId) -> Option<ClusterId> {
@@ -47,51 +126,27 @@ impl ClusterSuccession {
     }
 }
 
-/// Returns the old and new clusters that have the same name and any common endpoint, and then those that have more
-/// than half of the old cluster's endpoints in common, best first.
-fn pair_by_endpoints(old: &Inventory, new: &Inventory) -> Vec<(ClusterId, ClusterId)> {
-    let mut owners: HashMap<Endpoint<'_>, Vec<ClusterId>> = HashMap::new();
-    let mut sizes = Vec::new();
-    for id in old.ids() {
-        let endpoints = list_endpoints(old.cluster(id));
-        sizes.push(endpoints.len());
-        for endpoint in endpoints {
-            owners.entry(endpoint).or_default().push(id);
-        }
-    }
-
-    let mut pairs = Vec::new();
-    for new_id in new.ids() {
-        let mut common: BTreeMap<ClusterId, usize> = BTreeMap::new();
-        for endpoint in list_endpoints(new.cluster(new_id)) {
-            for old_id in owners.get(&endpoint).into_iter().flatten() {
-                *common.entry(*old_id).or_default() += 1;
-            }
-        }
-        for (old_id, count) in common {
-            let has_same_name = old.cluster(old_id).key == new.cluster(new_id).key;
-            if has_same_name || 2 * count > sizes[usize::from(old_id.0)] {
-                pairs.push((Reverse((has_same_name, count)), old_id, new_id));
-            }
-        }
-    }
-    pairs.sort_unstable();
-    pairs.into_iter().map(|(_, old_id, new_id)| (old_id, new_id)).collect()
-}
-
-/// Omits discovered nodes, which a renamed cluster may not have yet.
-fn list_endpoints(cluster: &Cluster) -> Vec<Endpoint<'_>> {
+fn cluster_endpoints(cluster: &Cluster) -> HashSet<Endpoint<'_>> {
     if let Some(target) = &cluster.target {
-        return vec![Endpoint::Hostname(target)];
+        return HashSet::from([Endpoint::Hostname(target)]);
     }
-    let nodes = cluster.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured);
-    let addresses = nodes.flat_map(|node| &node.addresses).map(|address| match &address.target {
-        Some(name) => Endpoint::Hostname(name),
-        None => Endpoint::Address(address.ip),
-    });
+
     let inventory = cluster
         .discovery
         .iter()
         .map(|discovery| Endpoint::Inventory(format!("{} {:?}", discovery.source, discovery.networks)));
-    addresses.chain(inventory).collect()
+    cluster.nodes.iter().flat_map(|node| node_endpoints(cluster, node)).chain(inventory).collect()
+}
+
+/// Empty for the nodes of inventories and dynamic zones, which reuse addresses.
+fn node_endpoints<'i>(cluster: &Cluster, node: &'i Node) -> HashSet<Endpoint<'i>> {
+    if node.origin != NodeOrigin::Configured || cluster.writer.is_some() {
+        return HashSet::new();
+    }
+
+    let endpoints = node.addresses.iter().map(|address| match &address.target {
+        Some(name) => Endpoint::Hostname(name),
+        None => Endpoint::Address(address.ip),
+    });
+    endpoints.collect()
 }

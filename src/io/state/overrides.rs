@@ -29,6 +29,9 @@ struct OverrideRow {
     addresses: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     covered_addresses: BTreeSet<IpAddr>,
+    /// See [`Coverage::names`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    current_targets: Option<Vec<String>>,
     verdict: StoredOverrideKind,
     why: String,
     who: String,
@@ -79,6 +82,11 @@ pub fn write_overrides(
             target: entry.target.to_string(),
             addresses: entry.addresses.clone(),
             covered_addresses: entry.coverage.addresses.clone(),
+            current_targets: entry
+                .coverage
+                .names
+                .as_ref()
+                .map(|names| names.iter().map(ToString::to_string).collect()),
             verdict: match entry.kind {
                 OverrideKind::Drain => StoredOverrideKind::Drain,
                 OverrideKind::Down => StoredOverrideKind::Down,
@@ -138,10 +146,15 @@ fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<Overr
         None => Duration::from_millis(row.since_unix_ms).saturating_sub(clock.unix_time_at(instant)),
         Some(_) => Duration::ZERO,
     };
+
+    // If a name is invalid, the addresses still identify the nodes.
+    let names = row
+        .current_targets
+        .and_then(|names| names.iter().map(|name| NodeSelector::parse(name).ok()).collect());
     let entry = RuntimeOverride {
         target: NodeSelector::parse(&row.target)?,
         addresses: row.addresses,
-        coverage: Coverage::from_addresses(row.covered_addresses),
+        coverage: Coverage { addresses: row.covered_addresses, names },
         kind: match row.verdict {
             StoredOverrideKind::Drain => OverrideKind::Drain,
             StoredOverrideKind::Down => OverrideKind::Down,

@@ -336,32 +336,14 @@ impl ConfigReloader {
             loaded.cache_update.take().filter(|_| confirmation != OperatorConfirmation::LastGood);
         loaded.unusable_files =
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
-        let old = &publisher.plan().inventory;
-        let new = &loaded.plan.inventory;
-        // The configuration never contains the addresses that clusters added dynamically, or that an
-        // inventory listed.
-        let succession = ClusterSuccession::new(old, new);
-        let is_dynamic = |entry: &RuntimeOverride| {
-            let with_inventory = new.ids().filter(|id| new.cluster(*id).discovery.is_some());
-            let with_inventory =
-                with_inventory.filter_map(|id| Some(old.cluster(succession.predecessor(id)?)));
-            let with_writer = old.clusters.iter().filter(|cluster| cluster.writer.is_some());
-            with_inventory.chain(with_writer).any(|cluster| entry.matches_cluster(cluster))
-        };
-        let overrides = publisher.overrides().active_overrides();
-        let overrides: Vec<Arc<str>> = overrides
-            .filter(|entry| {
-                entry.count_matching_nodes(old) > 0
-                    && entry.follow_renames(new).count_matching_nodes(new) == 0
-                    && !is_dynamic(entry)
-            })
-            .map(|entry| entry.target.to_string().into())
-            .collect();
+        let (overrides, mut remarks) = describe_overrides(publisher, &loaded.plan);
+        remarks.extend(publisher.describe_lost_pool_state(&loaded.plan));
         let records = publisher.dynamic_zones().describe_lost_records(publisher.plan(), &loaded.plan);
         let removals = ReloadRemovals {
             services: &removed_services,
             records: &records,
             overrides: &overrides,
+            remarks: &remarks,
             destructive: removed.as_ref(),
         };
         let message =
@@ -411,6 +393,33 @@ impl ConfigReloader {
     }
 }
 
+/// Returns the targets of the active overrides that match no node of `plan`, and remarks about what all cover there.
+fn describe_overrides(publisher: &Publisher, plan: &Plan) -> (Vec<Arc<str>>, Vec<String>) {
+    let old = &publisher.plan().inventory;
+    let new = &plan.inventory;
+    let before = publisher.overrides();
+    let mut after = before.clone();
+    after.follow_edit(old, new);
+
+    // The configuration never contains the addresses that clusters added dynamically, or that an
+    // inventory listed.
+    let succession = ClusterSuccession::new(old, new);
+    let is_dynamic = |entry: &RuntimeOverride| {
+        let with_inventory = new.ids().filter(|id| new.cluster(*id).discovery.is_some());
+        let with_inventory = with_inventory.filter_map(|id| Some(old.cluster(succession.predecessor(id)?)));
+        let with_writer = old.clusters.iter().filter(|cluster| cluster.writer.is_some());
+        with_inventory.chain(with_writer).any(|cluster| entry.matches_cluster(cluster))
+    };
+
+    let active = || before.active_overrides().zip(after.active_overrides());
+    let unmatched = active().filter(|(entry, followed)| {
+        entry.count_matching_nodes(old) > 0 && followed.count_matching_nodes(new) == 0 && !is_dynamic(entry)
+    });
+    let all = active().chain(before.scheduled_overrides().zip(after.scheduled_overrides()));
+    let remarks = all.flat_map(|(entry, followed)| entry.describe_edit(followed, new));
+    (unmatched.map(|(entry, _)| entry.target.to_string().into()).collect(), remarks.collect())
+}
+
 /// Loads the last good configuration from its copy in the state directory.
 fn load_last_good(config: &ServerConfig) -> TrackedLoad {
     let found = last_good::find_last_good(Path::new(&*config.zones.span.source.path));
@@ -439,8 +448,10 @@ struct ReloadRemovals<'l> {
     services: &'l [Arc<str>],
     /// Messages about dynamic records that are no longer served.
     records: &'l [String],
-    /// Override targets that no longer match any node. A drained node that was renamed is back in rotation.
+    /// Override targets that no longer match any node.
     overrides: &'l [Arc<str>],
+    /// What happens to the state of renamed or rearranged nodes and clusters.
+    remarks: &'l [String],
     destructive: Option<&'l LargeRemoval>,
 }
 
@@ -481,6 +492,7 @@ fn report_reload(
             format_names_with_verb(removals.overrides)
         );
     }
+    removals.remarks.iter().for_each(|text| message += &format!("; {text}"));
     let changed = startup_config.changes_requiring_restart(&loaded.server);
     if !changed.is_empty() {
         message += &format!("; restart required to apply changes to {}", changed.join(", "));

@@ -340,6 +340,7 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
         begins_in_s: None,
         ends_in_s: live_override.until.map(|until| seconds_until(until, now)),
         fleet: live_override.stamp.is_some(),
+        current_targets: live_override.coverage.names.iter().flatten().map(ToString::to_string).collect(),
         nodes: nodes(|_| true),
         // A cluster-wide override does not count.
         in_files: nodes(|node| node.static_override.is_some()),

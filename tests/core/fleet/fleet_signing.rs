@@ -29,6 +29,7 @@ fn override_envelope(author: &str, clock: u64, verdict: &str) -> CommandEnvelope
         at_ms: clock,
         who: "ana".into(),
         why: "disk".into(),
+        covered_addresses: Default::default(),
         command,
     }
 }

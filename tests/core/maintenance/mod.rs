@@ -2,6 +2,7 @@
 
 mod drain_progress;
 mod drained_removal;
+mod edits;
 mod eviction;
 mod inventory;
 mod renames;

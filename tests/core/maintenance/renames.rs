@@ -58,7 +58,7 @@ const INCIDENTS: [(&str, &[Step]); 7] = [
     ("auto", &[Override("hold-up", "fra/two"), Fail, Wait(5), Recover, Wait(60)]),
 ];
 
-fn files(failback: &str, edit: impl Fn(&str) -> String) -> MemoryFiles {
+pub(super) fn files(failback: &str, edit: impl Fn(&str) -> String) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",

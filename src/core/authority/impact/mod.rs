@@ -43,4 +43,5 @@ mod percentiles;
 pub mod removals;
 pub mod report;
 mod rtt_sample;
+pub(crate) mod shared_addresses;
 pub(crate) mod text;

@@ -72,8 +72,8 @@ impl Publisher {
         if !has_same_lists(&self.plan, &plan) {
             self.reranking = Arc::new(remap_reranking(&self.reranking, &self.plan, &plan));
         }
+        self.changes.overrides_bound |= self.overrides.follow_edit(&self.plan.inventory, &plan.inventory);
         self.plan = plan;
-        self.changes.overrides_bound |= self.overrides.follow_renames(&self.plan.inventory);
         self.prune_failbacks();
         self.prune_admissions();
         self.needs_publish = true;

@@ -3,7 +3,7 @@
 //! | State | Follows |
 //! | --- | --- |
 //! | Health status, hold-down, slow start | the address and its probe, in the health table |
-//! | Overrides | their addresses, in the override store |
+//! | Overrides | the node or cluster, in the override store |
 //! | Manual failback, client limits | the pool, here |
 //! | Inventory nodes | the cluster, here |
 
@@ -39,6 +39,40 @@ impl Publisher {
         self.held_back = held_back.map(|id| Arc::clone(&plan.inventory.cluster(id).key)).collect();
     }
 
+    /// Returns remarks for the reply to a reload, about the manual failbacks and client limits that end with `plan`.
+    pub fn describe_lost_pool_state(&self, plan: &Plan) -> Vec<String> {
+        let waiting = self.failbacks.failed_pools();
+        let mut states: Vec<_> = waiting.map(|pool| (pool.clone(), "wait for manual failback")).collect();
+        for (cluster, pools) in &self.admissions {
+            for (key, _) in pools.iter().filter(|(_, admission)| admission.bounds().is_limited) {
+                let pool = PoolName {
+                    cluster: Arc::clone(cluster),
+                    check: Arc::clone(&key.check),
+                    family: key.family,
+                };
+                states.push((pool, "client limit"));
+            }
+        }
+
+        // `plan` does not have the clusters of dynamic zones yet.
+        let old = &self.plan.inventory;
+        states.retain(|(pool, _)| {
+            old.find_id(&pool.cluster).is_some_and(|id| old.cluster(id).writer.is_none())
+        });
+        if states.is_empty() {
+            return Vec::new();
+        }
+
+        let clusters = ClusterSuccession::new(old, &plan.inventory);
+        let continued: BTreeSet<PoolName> =
+            find_pool_predecessors(&self.plan, plan, &clusters).into_values().flatten().collect();
+        let lost = states.iter().filter(|(pool, _)| !continued.contains(pool));
+        let remarks = lost.map(|(pool, state)| {
+            format!("ended the {state} of cluster {} under check {}", pool.cluster, pool.check)
+        });
+        BTreeSet::from_iter(remarks).into_iter().collect()
+    }
+
     /// The old entries stay until `plan` is active.
     pub(super) fn copy_memberships_of_renamed_clusters(&mut self, plan: &Plan) {
         let clusters = ClusterSuccession::new(&self.plan.inventory, &plan.inventory);
@@ -55,36 +89,50 @@ impl Publisher {
     }
 }
 
-/// A pool continues the pools that its services used in the same cluster. If all of its services are new, it continues
-/// the pool with the same check, or else those that no longer exist.
+/// A pool that keeps its check and one of its services keeps its own state, and inherits none. Otherwise it continues
+/// the pools that its services used in the same cluster or, if all of them are new, the pool with its check.
 fn find_pool_predecessors(old: &Plan, new: &Plan, clusters: &ClusterSuccession) -> PoolPredecessors {
     let old_kinds = find_old_kinds(old, new);
+    let renamed_checks = find_renamed_checks(old, new);
+
     let mut predecessors = PoolPredecessors::new();
     for id in new.inventory.ids() {
         let Some(old_id) = clusters.predecessor(id) else { continue };
-        let old_pools: BTreeSet<PoolName> =
-            old.pool_kinds.iter().filter_map(|kind| pool_name(old, old_id, kind)).collect();
-        let new_pools: Vec<Option<PoolName>> =
-            new.pool_kinds.iter().map(|kind| pool_name(new, id, kind)).collect();
-        let is_namesake = |a: &PoolName, b: &PoolName| a.check == b.check && a.family == b.family;
+        let mut pools = PoolPredecessors::new();
+        for (kind, old_kinds) in new.pool_kinds.iter().zip(&old_kinds) {
+            let Some(pool) = pool_name(new, id, kind) else { continue };
+            let used = old_kinds.iter().filter_map(|kind| pool_name(old, old_id, &old.pool_kinds[*kind]));
+            pools.entry(pool).or_default().extend(used);
+        }
 
-        for (pool, old_kinds) in new_pools.iter().zip(&old_kinds) {
-            let Some(pool) = pool else { continue };
-            let mut found: BTreeSet<PoolName> =
-                old_kinds.iter().filter_map(|kind| pool_name(old, old_id, &old.pool_kinds[*kind])).collect();
-            if found.is_empty() {
-                found.extend(old_pools.iter().filter(|old| is_namesake(old, pool)).cloned());
-            }
-            if found.is_empty() {
-                let is_gone = |old: &&PoolName| !new_pools.iter().flatten().any(|new| is_namesake(old, new));
-                found.extend(
-                    old_pools.iter().filter(|old| old.family == pool.family).filter(is_gone).cloned(),
-                );
-            }
-            predecessors.entry(pool.clone()).or_default().append(&mut found);
+        for (pool, used) in pools {
+            let own = PoolName {
+                cluster: Arc::clone(&old.inventory.cluster(old_id).key),
+                check: Arc::clone(renamed_checks.get(&pool.check).unwrap_or(&pool.check)),
+                family: pool.family,
+            };
+            let continues = used.is_empty() || used.contains(&own);
+            predecessors.insert(pool, if continues { BTreeSet::from([own]) } else { used });
         }
     }
     predecessors
+}
+
+/// Maps each added check to the removed one that probed in the same way, if there is exactly one.
+fn find_renamed_checks(old: &Plan, new: &Plan) -> HashMap<Arc<str>, Arc<str>> {
+    let [removed, added] = [(old, new), (new, old)].map(|(plan, other)| {
+        let keys: BTreeSet<&str> = other.checks.iter().map(|check| &*check.key).collect();
+        Vec::from_iter(plan.checks.iter().filter(|check| !keys.contains(&*check.key)))
+    });
+
+    let mut renamed = HashMap::new();
+    for check in added {
+        let mut equal = removed.iter().filter(|old| old.port == check.port && old.kind == check.kind);
+        if let (Some(old), None) = (equal.next(), equal.next()) {
+            renamed.insert(Arc::clone(&check.key), Arc::clone(&old.key));
+        }
+    }
+    renamed
 }
 
 /// Returns, for each pool kind of `new`, the indexes of the kinds that its services had in `old`.

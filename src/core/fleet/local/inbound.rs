@@ -15,7 +15,7 @@ use crate::fleet::command_store::MergeOutcome;
 use crate::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
 use crate::fleet::signing::{MemberSigner, MemberVerifier};
 use crate::health::overrides::{
-    ClearScope, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
+    ClearScope, Coverage, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
 use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
 use crate::topology::cluster::OverrideKind;
@@ -79,6 +79,7 @@ impl LocalMember {
             self.reissue_if_lost(runtime, issuer, time);
         }
         self.prune_stored_commands(time);
+        self.publish_coverage(snapshot, time);
 
         let commands: Vec<SignedCommand> =
             self.commands.commands().filter(|signed| !self.is_void(signed)).cloned().collect();
@@ -191,7 +192,7 @@ impl LocalMember {
                 Some(kind) => OverrideChange::Set(RuntimeOverride {
                     target,
                     addresses: envelope.command.machine_addresses().to_vec(),
-                    coverage: Default::default(),
+                    coverage: Coverage::from_addresses(self.latest_addresses(envelope)),
                     kind,
                     reason: (&*envelope.why).into(),
                     operator: (&*envelope.who).into(),
@@ -291,7 +292,7 @@ impl LocalMember {
         }
     }
 
-    fn is_void(&self, signed: &SignedCommand) -> bool {
+    pub(super) fn is_void(&self, signed: &SignedCommand) -> bool {
         self.registry.is_void(&signed.author, signed.envelope.clock)
     }
 
@@ -339,7 +340,13 @@ impl LocalMember {
         let stored = self.commands.command_for(&command.subject());
         if stored.is_none_or(|stored| stored.envelope.rank() < (stamp.clock, &*stamp.author)) {
             // The original outranks this copy, in case a member still has it.
-            let signed = self.sign_command(command, stamp.clock.saturating_sub(1), issuer, time);
+            let signed = self.sign_command(
+                command,
+                &runtime.coverage.addresses,
+                stamp.clock.saturating_sub(1),
+                issuer,
+                time,
+            );
             self.commands.merge_command(signed);
             self.commands.max_clock = self.commands.max_clock.max(stamp.clock);
         }

@@ -1,6 +1,7 @@
 //! Issues the operator commands that this server has applied, and reports which peers have them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -81,7 +82,13 @@ impl LocalMember {
         match change {
             OverrideChange::Set(runtime) => {
                 let issue = |stamp: &FleetStamp| {
-                    self.issue_at(override_command(runtime, time), stamp.clock, issuer, time)
+                    self.issue_at(
+                        override_command(runtime, time),
+                        &runtime.coverage.addresses,
+                        stamp.clock,
+                        issuer,
+                        time,
+                    )
                 };
                 runtime.stamp.iter().map(issue).collect()
             }
@@ -145,7 +152,7 @@ impl LocalMember {
         time: CurrentTime,
     ) -> String {
         let clock = self.next_command_clock(time);
-        self.issue_at(command, clock, issuer, time)
+        self.issue_at(command, &BTreeSet::new(), clock, issuer, time)
     }
 
     /// Prunes the commands that ended long ago, and returns the others in wire form.
@@ -165,15 +172,16 @@ impl LocalMember {
         lagging.map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// Returns the peers that have not confirmed `runtime`, or none if it is local. Unreachable peers count,
+    /// Returns the peers on which `runtime` is not known to work, or none if it is local. Unreachable peers count,
     /// because they may still answer queries.
     pub fn peers_without_override(&self, runtime: &RuntimeOverride, time: CurrentTime) -> Vec<Arc<str>> {
         let Some(stamp) = &runtime.stamp else { return Vec::new() };
         // An override takes effect here before its command replaces the previous one for the subject.
         let signed = self.commands.command_for(&override_command(runtime, time).subject());
         let signed = signed.filter(|signed| signed.envelope.rank() == (stamp.clock, &*stamp.author));
-        let pending =
-            self.peers.iter().filter(|(_, peer)| signed.is_none_or(|signed| !has_command(peer, signed)));
+        let pending = self.peers.iter().filter(|(_, peer)| {
+            signed.is_none_or(|signed| !has_command(peer, signed)) || self.is_ineffective_on(peer, runtime)
+        });
         pending.map(|(name, _)| Arc::clone(name)).chain(self.never_seen_addresses()).collect()
     }
 
@@ -195,7 +203,7 @@ impl LocalMember {
     ) -> Option<String> {
         let command = FleetCommand::clear_override(ended.target.to_string(), ended.identity().start_unix_ms);
         // The lowest clock that outranks the override, so that a new override of the same name wins.
-        Some(self.issue_at(command, ended.stamp.as_ref()?.clock + 1, issuer, time))
+        Some(self.issue_at(command, &BTreeSet::new(), ended.stamp.as_ref()?.clock + 1, issuer, time))
     }
 
     /// Returns a line for the operator that says which members have the latest commands for `subjects`.
@@ -243,6 +251,7 @@ impl LocalMember {
     pub(super) fn sign_command(
         &self,
         command: FleetCommand,
+        covered_addresses: &BTreeSet<IpAddr>,
         clock: u64,
         issuer: CommandIssuer<'_>,
         time: CurrentTime,
@@ -260,6 +269,7 @@ impl LocalMember {
             who: issuer.who.into(),
             why: issuer.reason.into(),
             command,
+            covered_addresses: covered_addresses.clone(),
         };
         SignedCommand::sign(envelope, issuer.verifier, issuer.signer)
     }
@@ -267,11 +277,12 @@ impl LocalMember {
     fn issue_at(
         &mut self,
         command: FleetCommand,
+        covered_addresses: &BTreeSet<IpAddr>,
         clock: u64,
         issuer: CommandIssuer<'_>,
         time: CurrentTime,
     ) -> String {
-        let signed = self.sign_command(command, clock, issuer, time);
+        let signed = self.sign_command(command, covered_addresses, clock, issuer, time);
         self.commands.merge_command(signed.clone());
         self.publish_command(&signed, time);
         if let FleetCommand::Commit { .. } = signed.envelope.command {

@@ -77,7 +77,9 @@ impl OverrideStore {
     /// An override replaces the one with the same target. If the machine that had the name before is still a
     /// node and has an override, the new target is therefore derived from the address.
     pub fn bind_new_override(&self, mut runtime: RuntimeOverride, inventory: &Inventory) -> RuntimeOverride {
+        runtime.coverage.addresses = runtime.find_own_addresses(inventory);
         let Some(addresses) = runtime.find_machine(inventory) else { return runtime };
+
         let is_for_predecessor = |other: &RuntimeOverride| {
             other.target == runtime.target
                 && !other.addresses.iter().any(|ip| addresses.contains(ip))

@@ -1,122 +1,215 @@
-//! Keeps an override on its nodes when the configuration renames them, their cluster or their region.
+//! Keeps an override on its nodes when the configuration [renames](crate::topology::succession) them, their cluster or
+//! their region.
 //!
-//! The override keeps its target, which identifies it in the fleet and in `steerdns clear`. Each nameserver stores the
-//! addresses that it covers, and looks for them in the next configuration.
+//! The override keeps its target, which identifies it in the fleet and in `steerdns clear`. A reload compares the two
+//! configurations. After a restart, or for a peer's command, only the override's addresses are known.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{NodeSelector, OverrideChange, OverrideStore, RuntimeOverride};
+use crate::base::text::join_truncated;
 use crate::topology::cluster::{Cluster, Inventory, Node, NodeOrigin};
+use crate::topology::succession::{NodeName, Renames, is_same_machine};
+
+const MAX_LISTED_NAMES: usize = 5;
 
 /// What an override covers under the current configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Coverage {
     /// The addresses that only the override's nodes have.
     pub addresses: BTreeSet<IpAddr>,
-    /// The new names of renamed nodes or clusters.
-    renamed: Vec<NodeSelector>,
-    /// Whether the target's own name, if anything has it, now belongs to other machines.
-    has_lost_name: bool,
+    /// What applies instead of the target since a rename. Empty while another machine has been renamed to the name of
+    /// a removed one.
+    pub names: Option<Vec<NodeSelector>>,
 }
 
 impl Coverage {
     pub fn from_addresses(addresses: BTreeSet<IpAddr>) -> Coverage {
-        Coverage { addresses, ..Coverage::default() }
+        Coverage { addresses, names: None }
+    }
+}
+
+struct InventoryEdit<'i> {
+    old: &'i Inventory,
+    new: &'i Inventory,
+    clusters: Renames<&'i str>,
+    nodes: Renames<NodeName<'i>>,
+    old_addresses: HashSet<IpAddr>,
+}
+
+impl<'i> InventoryEdit<'i> {
+    fn new(old: &'i Inventory, new: &'i Inventory) -> InventoryEdit<'i> {
+        InventoryEdit {
+            old,
+            new,
+            clusters: Renames::of_clusters(old, new),
+            nodes: Renames::of_nodes(old, new),
+            old_addresses: old
+                .nodes()
+                .flat_map(|(_, node)| &node.addresses)
+                .map(|address| address.ip)
+                .collect(),
+        }
+    }
+
+    /// Returns what `selector` becomes, or `None` if its name has passed to other machines. A pattern never changes.
+    fn follow_name(&self, selector: &NodeSelector) -> Option<NodeSelector> {
+        let NodeSelector::Nodes { cluster, node } = selector else { return Some(selector.clone()) };
+        let Some(cluster) = self.old.clusters.iter().find(|other| other.key.eq_ignore_ascii_case(cluster))
+        else {
+            return Some(selector.clone());
+        };
+        let old_node = cluster.nodes.iter().find(|other| other.key.eq_ignore_ascii_case(node));
+        let old_name = (&*cluster.key, old_node.map_or(&**node, |node| &*node.key));
+
+        let new_name = match self.nodes.new_name(old_name) {
+            Some(new_name) => new_name,
+            None => self.nodes.successor((self.clusters.successor(old_name.0)?, old_name.1))?,
+        };
+        Some(if new_name == old_name {
+            selector.clone()
+        } else {
+            NodeSelector::for_node(new_name.0, new_name.1)
+        })
     }
 }
 
 impl RuntimeOverride {
     /// Returns the selectors for the override's nodes under their current names.
     pub(super) fn current_targets(&self) -> impl Iterator<Item = &NodeSelector> {
-        let original = (!self.coverage.has_lost_name).then_some(&self.target);
-        original.into_iter().chain(&self.coverage.renamed)
+        self.coverage.names.as_deref().unwrap_or(std::slice::from_ref(&self.target)).iter()
+    }
+
+    fn new_names(&self) -> impl Iterator<Item = &NodeSelector> {
+        self.current_targets().filter(|name| **name != self.target)
     }
 
     pub(super) fn was_renamed_to(&self, selector: &NodeSelector) -> bool {
-        self.coverage.renamed.iter().any(|name| name.to_string().eq_ignore_ascii_case(&selector.to_string()))
+        self.new_names().any(|name| name.to_string().eq_ignore_ascii_case(&selector.to_string()))
     }
 
     pub fn count_matching_nodes(&self, inventory: &Inventory) -> usize {
-        all_nodes(inventory).filter(|(cluster, node)| self.matches_node(cluster, node)).count()
+        inventory.nodes().filter(|(cluster, node)| self.matches_node(cluster, node)).count()
     }
 
-    /// Returns the override as it applies to `inventory`.
-    pub fn follow_renames(&self, inventory: &Inventory) -> RuntimeOverride {
-        let renamed = match self.target.selects_entire_clusters() {
-            true => self.find_renamed_clusters(inventory),
-            false => self.find_renamed_nodes(inventory),
-        };
-        let has_lost_name = !renamed.is_empty() && self.target.is_exact_name() && !self.keeps_name(inventory);
+    fn follow_edit(&self, edit: &InventoryEdit<'_>) -> RuntimeOverride {
+        if self.current_targets().next().is_none() {
+            return self.follow_addresses(edit.new);
+        }
 
-        let coverage = Coverage { addresses: BTreeSet::new(), renamed, has_lost_name };
-        let mut followed = RuntimeOverride { coverage, ..self.clone() };
-        followed.coverage.addresses = followed.find_own_addresses(inventory);
+        let mut names: Vec<NodeSelector> =
+            self.current_targets().filter_map(|name| edit.follow_name(name)).collect();
+        for cluster in edit.old.clusters.iter().filter(|cluster| self.matches_cluster(cluster)) {
+            names.extend(self.follow_parts(cluster, edit));
+        }
+        let mut followed = self.with_names(names, edit.new);
+
+        // A pattern selects a machine that gets a matching name, but must let it go again with the revert.
+        if !self.target.is_exact_name() {
+            let is_own =
+                |ip: &IpAddr| self.coverage.addresses.contains(ip) || !edit.old_addresses.contains(ip);
+            followed.coverage.addresses.retain(is_own);
+        }
         followed
     }
 
-    fn find_renamed_clusters(&self, inventory: &Inventory) -> Vec<NodeSelector> {
-        // If the region still exists, a cluster has left it on purpose.
-        if matches!(self.target, NodeSelector::Region(_)) && self.target.count_matching_nodes(inventory) > 0 {
-            return Vec::new();
-        }
+    /// Returns the new names of what the override selected in `cluster` as part of a pattern, a region or the cluster.
+    fn follow_parts<'i>(&self, cluster: &'i Cluster, edit: &InventoryEdit<'i>) -> Vec<NodeSelector> {
+        let covered = || cluster.nodes.iter().filter(|node| self.covers(node));
+        let successor = edit.clusters.successor(&cluster.key).filter(|key| edit.new.find_id(key).is_some());
+        let is_whole = self
+            .current_targets()
+            .any(|name| name.selects_entire_clusters() && name.matches_cluster(cluster));
 
-        // Likewise for a node, if its cluster still exists.
-        let is_one_cluster = self.target.is_exact_name();
-        if is_one_cluster && self.keeps_name(inventory) {
-            return Vec::new();
+        match successor {
+            // Whatever leaves a region or a cluster that still exists does so on purpose.
+            _ if self.has_region(edit.new) => Vec::new(),
+            Some(key) if is_whole => {
+                Vec::from_iter(covered().next().map(|_| NodeSelector::for_node(key, "*")))
+            }
+            _ => {
+                let renamed = covered().filter_map(|node| edit.nodes.new_name((&cluster.key, &node.key)));
+                renamed.map(|(cluster, node)| NodeSelector::for_node(cluster, node)).collect()
+            }
         }
-
-        let is_renamed = |cluster: &&Cluster| {
-            let covered: Vec<&Node> = cluster.nodes.iter().filter(|node| self.covers(node)).collect();
-            let address_count: usize = covered.iter().map(|node| node.addresses.len()).sum();
-            let has_most_addresses = !is_one_cluster || 2 * address_count > self.coverage.addresses.len();
-            let is_same_cluster = has_most_addresses && 2 * covered.len() > cluster.nodes.len()
-                || self.was_renamed_to(&NodeSelector::for_node(cluster, "*"));
-            !covered.is_empty() && is_same_cluster && !self.target.matches_cluster(cluster)
-        };
-        inventory
-            .clusters
-            .iter()
-            .filter(is_renamed)
-            .map(|cluster| NodeSelector::for_node(cluster, "*"))
-            .collect()
     }
 
-    fn find_renamed_nodes(&self, inventory: &Inventory) -> Vec<NodeSelector> {
-        // Inventories reuse addresses, so their machines change clusters only if the cluster was renamed.
+    fn follow_addresses(&self, inventory: &Inventory) -> RuntimeOverride {
+        let mut names: Vec<NodeSelector> = self.current_targets().cloned().collect();
+        let is_current = |name: &NodeSelector| self.keeps_machines(name, inventory);
+        let is_unchanged =
+            !names.is_empty() && names.iter().all(|name| name.is_exact_name() && is_current(name));
+        if is_unchanged || self.has_region(inventory) {
+            return self.with_names(names, inventory);
+        }
+
+        let found: Vec<NodeSelector> =
+            inventory.clusters.iter().flat_map(|cluster| self.find_machines(cluster)).collect();
+        if !found.is_empty() {
+            names.retain(|name| !name.is_exact_name() || is_current(name));
+            names.extend(found);
+        }
+        self.with_names(names, inventory)
+    }
+
+    fn find_machines(&self, cluster: &Cluster) -> Vec<NodeSelector> {
+        let nodes = || cluster.nodes.iter().filter(|node| is_traceable(cluster, node));
+        let found: Vec<&Node> =
+            nodes().filter(|node| is_same_machine(node, &self.coverage.addresses)).collect();
+        if self.target.selects_entire_clusters() && !found.is_empty() && found.len() == nodes().count() {
+            return vec![NodeSelector::for_node(&cluster.key, "*")];
+        }
+
         let is_listed_machine = !self.addresses.is_empty();
-        if is_listed_machine
-            && inventory.clusters.iter().any(|cluster| self.target.single_node_in(cluster).is_some())
-        {
-            return Vec::new();
-        }
-
-        let renamed = all_nodes(inventory).filter(|(cluster, node)| {
-            (is_listed_machine || node.origin == NodeOrigin::Configured)
-                && self.covers(node)
-                && !self.target.matches_node(cluster, node)
-        });
-        renamed.map(|(cluster, node)| NodeSelector::for_node(cluster, &node.key)).collect()
+        let found =
+            found.into_iter().filter(|node| is_listed_machine || node.origin == NodeOrigin::Configured);
+        found.map(|node| NodeSelector::for_node(&cluster.key, &node.key)).collect()
     }
 
-    fn keeps_name(&self, inventory: &Inventory) -> bool {
-        all_nodes(inventory)
-            .any(|(cluster, node)| self.target.matches_node(cluster, node) && self.covers(node))
+    fn keeps_machines(&self, name: &NodeSelector, inventory: &Inventory) -> bool {
+        // Inventories reuse addresses, so their machines change clusters only if the cluster was renamed.
+        let follows_list = !self.addresses.is_empty() || name.selects_entire_clusters();
+        let has_list =
+            |cluster: &Cluster| cluster.discovery.is_some() && name.matches_names(&cluster.key, None, None);
+        follows_list && inventory.clusters.iter().any(has_list)
+            || inventory.nodes().any(|(cluster, node)| name.matches_node(cluster, node) && self.covers(node))
+    }
+
+    fn has_region(&self, inventory: &Inventory) -> bool {
+        matches!(self.target, NodeSelector::Region(_)) && self.target.count_matching_nodes(inventory) > 0
     }
 
     fn covers(&self, node: &Node) -> bool {
         node.addresses.iter().any(|address| self.coverage.addresses.contains(&address.ip))
     }
 
+    /// Drops the `names` that the first one includes, and duplicates.
+    fn with_names(&self, names: Vec<NodeSelector>, inventory: &Inventory) -> RuntimeOverride {
+        let mut seen = HashSet::new();
+        let mut distinct: Vec<NodeSelector> = Vec::new();
+        for name in names {
+            if seen.insert(name.to_string())
+                && !distinct.first().is_some_and(|first| includes(first, &name, inventory))
+            {
+                distinct.push(name);
+            }
+        }
+
+        let mut followed = self.clone();
+        let has_name = !distinct.is_empty();
+        followed.coverage.names = (distinct != std::slice::from_ref(&self.target)).then_some(distinct);
+        if has_name {
+            followed.coverage.addresses = followed.find_own_addresses(inventory);
+        }
+        followed
+    }
+
     /// Leaves out the addresses that other nodes share, to which the override would otherwise move.
-    fn find_own_addresses(&self, inventory: &Inventory) -> BTreeSet<IpAddr> {
-        let is_traceable = |cluster: &Cluster, node: &Node| {
-            cluster.writer.is_none() && node.origin != NodeOrigin::Placeholder
-        };
+    pub(super) fn find_own_addresses(&self, inventory: &Inventory) -> BTreeSet<IpAddr> {
         let (own, others): (Vec<_>, Vec<_>) =
-            all_nodes(inventory).partition(|(cluster, node)| self.matches_node(cluster, node));
+            inventory.nodes().partition(|(cluster, node)| self.matches_node(cluster, node));
 
         let own = own.into_iter().filter(|(cluster, node)| is_traceable(cluster, node));
         let mut addresses: BTreeSet<IpAddr> =
@@ -125,6 +218,26 @@ impl RuntimeOverride {
             addresses.remove(&address.ip);
         }
         addresses
+    }
+
+    /// Returns remarks for the reply to a reload, which turns this override into `followed`.
+    pub fn describe_edit(&self, followed: &RuntimeOverride, new: &Inventory) -> Vec<String> {
+        let target = &self.target;
+        let mut remarks = Vec::new();
+        if followed.coverage.names != self.coverage.names && followed.current_targets().next().is_some() {
+            let names = join_truncated(followed.current_targets(), MAX_LISTED_NAMES);
+            remarks.push(format!("the override on `{target}` now applies to {names}"));
+        }
+
+        let uncovered =
+            new.nodes().filter(|(cluster, node)| self.covers(node) && !followed.matches_node(cluster, node));
+        let uncovered: Vec<String> =
+            uncovered.map(|(cluster, node)| format!("{}/{}", cluster.key, node.key)).collect();
+        if !uncovered.is_empty() {
+            let names = join_truncated(uncovered, MAX_LISTED_NAMES);
+            remarks.push(format!("the override on `{target}` did not follow its addresses to {names}"));
+        }
+        remarks
     }
 }
 
@@ -136,22 +249,35 @@ impl OverrideStore {
     ) -> impl Iterator<Item = &'a NodeSelector> {
         let overrides =
             self.current.iter().map(|entry| &entry.runtime).filter(move |runtime| runtime.target == *target);
-        overrides.flat_map(|runtime| &runtime.coverage.renamed)
+        overrides.flat_map(|runtime| runtime.new_names())
     }
 
     /// Returns the current name of the machines that would lose their override if `new` replaced it, because other
     /// machines have taken over its target's name.
     pub fn find_displaced(&self, new: &RuntimeOverride, inventory: &Inventory) -> Option<&NodeSelector> {
         let old = &self.current.iter().find(|entry| entry.runtime.identity() == new.identity())?.runtime;
-        let is_name_reused = old.coverage.has_lost_name && new.target.count_matching_nodes(inventory) > 0;
-        if is_name_reused { old.coverage.renamed.first() } else { None }
+        let is_name_reused = new.target.is_exact_name() && new.target.count_matching_nodes(inventory) > 0;
+        if is_name_reused && old.count_matching_nodes(inventory) > 0 { old.new_names().next() } else { None }
     }
 
     /// Returns whether any override's coverage changed.
-    pub(crate) fn follow_renames(&mut self, inventory: &Inventory) -> bool {
+    pub fn follow_edit(&mut self, old: &Inventory, new: &Inventory) -> bool {
+        if self.current.is_empty() {
+            return false;
+        }
+        let edit = InventoryEdit::new(old, new);
+        self.update_coverage(|runtime| runtime.follow_edit(&edit))
+    }
+
+    /// Like [`OverrideStore::follow_edit`], but without the old configuration.
+    pub(crate) fn follow_addresses(&mut self, inventory: &Inventory) -> bool {
+        self.update_coverage(|runtime| runtime.follow_addresses(inventory))
+    }
+
+    fn update_coverage(&mut self, follow: impl Fn(&RuntimeOverride) -> RuntimeOverride) -> bool {
         let mut has_changed = false;
         for entry in &mut self.current {
-            let followed = entry.runtime.follow_renames(inventory);
+            let followed = follow(&entry.runtime);
             if followed.coverage != entry.runtime.coverage {
                 entry.runtime = Arc::new(followed);
                 has_changed = true;
@@ -167,14 +293,21 @@ impl OverrideStore {
             self.current.iter().map(|entry| &entry.runtime).find(|old| old.identity() == runtime.identity());
         if let Some(replaced) = replaced
             && (runtime.stamp.is_some() && runtime.stamp == replaced.stamp
-                || runtime.count_matching_nodes(inventory) == 0)
+                || runtime.follow_addresses(inventory).count_matching_nodes(inventory) == 0)
         {
             runtime.coverage = replaced.coverage.clone();
         }
-        OverrideChange::Set(runtime.follow_renames(inventory))
+        OverrideChange::Set(runtime.follow_addresses(inventory))
     }
 }
 
-fn all_nodes(inventory: &Inventory) -> impl Iterator<Item = (&Cluster, &Node)> {
-    inventory.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)))
+/// Returns whether `outer` selects the cluster or node that `name` names.
+fn includes(outer: &NodeSelector, name: &NodeSelector, inventory: &Inventory) -> bool {
+    let NodeSelector::Nodes { cluster, node } = name else { return false };
+    let region = inventory.find_id(cluster).and_then(|id| inventory.cluster(id).region.as_deref());
+    outer.matches_names(cluster, region, Some(node))
+}
+
+fn is_traceable(cluster: &Cluster, node: &Node) -> bool {
+    cluster.writer.is_none() && node.origin != NodeOrigin::Placeholder
 }

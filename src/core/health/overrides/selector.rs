@@ -54,8 +54,8 @@ impl NodeSelector {
     }
 
     /// `node` is a key or a pattern.
-    pub(super) fn for_node(cluster: &Cluster, node: &str) -> NodeSelector {
-        NodeSelector::Nodes { cluster: (*cluster.key).into(), node: node.into() }
+    pub(super) fn for_node(cluster: &str, node: &str) -> NodeSelector {
+        NodeSelector::Nodes { cluster: cluster.into(), node: node.into() }
     }
 
     /// Returns whether the selector names one cluster or one node.

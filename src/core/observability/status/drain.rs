@@ -25,7 +25,8 @@ pub struct DrainProgress {
     /// The seconds until `caches_expire`, rounded up; 0 once it has passed.
     pub caches_expire_in_s: u64,
     /// The nodes that are still in rotation, as `cluster/node`: as a last resort, because of a newer `up`,
-    /// or because they may be the other address of a node in `unpaired`.
+    /// because they share an address with a selected node, or because they may be the other address
+    /// of a node in `unpaired`.
     pub in_rotation: Vec<String>,
     /// The nodes that may be one address of a dual-stack machine, whose other address is another node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -56,7 +57,7 @@ impl DrainProgress {
             self.describe_rotation()
         } else if !self.pending_servers.is_empty() {
             format!(
-                "waiting for the override to reach {}",
+                "waiting for the override to take effect on {}",
                 join_truncated(&self.pending_servers, MAX_LISTED_NAMES)
             )
         } else if self.caches_expire_in_s > 0 {
@@ -133,7 +134,7 @@ mod tests {
         );
         assert_eq!(
             describe(DrainProgress { pending_servers: vec!["ns3".into()], ..cached() }),
-            "waiting for the override to reach ns3"
+            "waiting for the override to take effect on ns3"
         );
         let in_rotation = (1..=5).map(|number| format!("sin/sin-{number}")).collect();
         assert_eq!(

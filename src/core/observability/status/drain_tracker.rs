@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::DrainProgress;
 use crate::authority::impact::last_resort::find_last_resort_clusters;
+use crate::authority::impact::shared_addresses::NodesByAddress;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::base::edition::Edition;
 use crate::health::overrides::RuntimeOverride;
@@ -109,6 +110,7 @@ impl DrainTracker {
         let DrainInputs { snapshot, now, .. } = inputs;
         let mut previous = std::mem::take(&mut self.histories);
         let last_resorts = OnceCell::new();
+        let by_address = OnceCell::new();
         let active = snapshot.overrides.iter().map(|runtime| (runtime, true));
         let scheduled = snapshot.scheduled.iter().map(|runtime| (runtime, false));
         let mut all_progress = Vec::new();
@@ -144,8 +146,8 @@ impl DrainTracker {
                 continue;
             }
             let mut survey = NodeSurvey::default();
-            for id in ids {
-                survey.add_cluster(inputs, runtime, id, &last_resorts);
+            for (id, nodes) in by_address.get_or_init(|| NodesByAddress::new(inventory)).find_nodes(runtime) {
+                survey.add_cluster(inputs, runtime, id, &nodes, &last_resorts);
             }
             if is_active {
                 history.max_ttl = history.max_ttl.max(survey.max_ttl);
@@ -207,13 +209,14 @@ fn build_progress(
 }
 
 impl NodeSurvey {
-    /// Adds the nodes of cluster `id` that `runtime` selects. `last_resorts` caches the result of
+    /// Adds the nodes of cluster `id` with these indexes. `last_resorts` caches the result of
     /// [`find_last_resort_clusters`].
     fn add_cluster(
         &mut self,
         DrainInputs { snapshot, steering, now, .. }: DrainInputs<'_>,
         runtime: &RuntimeOverride,
         id: ClusterId,
+        nodes: &BTreeSet<usize>,
         last_resorts: &OnceCell<BTreeSet<ClusterId>>,
     ) {
         let plan = &*snapshot.plan;
@@ -226,13 +229,9 @@ impl NodeSurvey {
         }
         self.max_ttl = self.max_ttl.max(max_ttl);
         self.browser_cache_time = self.browser_cache_time.max(plan.browser_cache_time_for_cluster(id));
-        let mut selected_count = 0;
-        for (index, node) in cluster.nodes.iter().enumerate() {
-            if !runtime.matches_node(cluster, node) {
-                continue;
-            }
-            selected_count += 1;
-            let name = format!("{}/{}", cluster.key, node.key);
+
+        for &index in nodes {
+            let name = format!("{}/{}", cluster.key, cluster.nodes[index].key);
             let effective = pools.overrides.get(index).and_then(Option::as_ref);
             let is_in_rotation = match effective.map(|effective| effective.kind) {
                 Some(OverrideKind::Down) => false,
@@ -247,7 +246,8 @@ impl NodeSurvey {
             }
         }
         self.add_unpaired_nodes(runtime, cluster, pools);
-        let is_cluster_drained = selected_count == cluster.nodes.len()
+
+        let is_cluster_drained = nodes.len() == cluster.nodes.len()
             || pools.pools.iter().any(|pool| pool.pool.status == PoolStatus::Drained);
         // Players leave nodes that are forced down with their next manifest, which is within the DNS TTL.
         if let Some(timing) = steering
