@@ -20,6 +20,8 @@ enum Endpoint<'i> {
     Address(IpAddr),
     Hostname(&'i Name),
     Inventory(String),
+    /// A cluster's key, and all addresses of one of its nodes.
+    Machine(&'i str, BTreeSet<IpAddr>),
 }
 
 /// The renames between two configurations.
@@ -39,12 +41,19 @@ impl<'i> Renames<&'i str> {
 
 impl<'i> Renames<NodeName<'i>> {
     pub(crate) fn of_nodes(old: &'i Inventory, new: &'i Inventory) -> Self {
-        Renames::find([old, new].map(|inventory| {
-            let nodes = inventory.nodes();
-            nodes
-                .map(|(cluster, node)| ((&*cluster.key, &*node.key), node_endpoints(cluster, node)))
-                .collect()
-        }))
+        let find_by = |endpoints: fn(&'i Cluster, &'i Node) -> HashSet<Endpoint<'i>>| {
+            Renames::find([old, new].map(|inventory| {
+                let nodes = inventory.nodes();
+                nodes.map(|(cluster, node)| ((&*cluster.key, &*node.key), endpoints(cluster, node))).collect()
+            }))
+        };
+        let mut renames = find_by(node_endpoints);
+
+        // A machine that is a node of several clusters can be renamed in all of them at once.
+        let within_clusters = find_by(machine_endpoint);
+        renames.new_names.extend(within_clusters.new_names);
+        renames.old_names.extend(within_clusters.old_names);
+        renames
     }
 }
 
@@ -136,6 +145,16 @@ fn cluster_endpoints(cluster: &Cluster) -> HashSet<Endpoint<'_>> {
         .iter()
         .map(|discovery| Endpoint::Inventory(format!("{} {:?}", discovery.source, discovery.networks)));
     cluster.nodes.iter().flat_map(|node| node_endpoints(cluster, node)).chain(inventory).collect()
+}
+
+fn machine_endpoint<'i>(cluster: &'i Cluster, node: &Node) -> HashSet<Endpoint<'i>> {
+    if node_endpoints(cluster, node).is_empty() {
+        return HashSet::new();
+    }
+    HashSet::from([Endpoint::Machine(
+        &cluster.key,
+        node.addresses.iter().map(|address| address.ip).collect(),
+    )])
 }
 
 /// Empty for the nodes of inventories and dynamic zones, which reuse addresses.

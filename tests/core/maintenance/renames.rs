@@ -262,3 +262,27 @@ fn clearing_the_override_of_a_renamed_cluster_ends_its_wait_for_failback() {
     assert_eq!(servers[0].snapshot.pools[0].failback_pending_since(), None);
     assert_eq!(overridden_addresses(&servers[0]), [] as [IpAddr; 0]);
 }
+
+#[test]
+fn machine_in_two_clusters_stays_drained_when_both_of_its_nodes_are_renamed() {
+    let with_twin = |text: &str| text.replace("{ three", "{ one = [\"192.0.2.11\"], three");
+    let mut servers = start(&files("auto", with_twin), 1);
+    ["fra/one", "sin/one"].into_iter().for_each(|target| apply(&mut servers, Override("drain", target)));
+
+    servers[0].reload(&files("auto", |text| with_twin(text).replace("one", "uno"))).unwrap();
+    apply(&mut servers, Wait(2));
+    assert_eq!(overridden_addresses(&servers[0]), [IpAddr::from([192, 0, 2, 11]); 2]);
+}
+
+#[test]
+fn late_drain_finds_a_node_with_an_added_address_in_a_renamed_cluster() {
+    let mut issuer = start(&files("auto", str::to_owned), 1);
+    apply(&mut issuer, Override("drain", "fra/one"));
+
+    let edit =
+        |text: &str| text.replace("cluster.fra", "cluster.de").replace(".11\"", ".11\", \"192.0.2.15\"");
+    let mut joined = start(&files("auto", edit), 1);
+    let drain = OverrideChange::Set((*issuer[0].snapshot.overrides[0]).clone());
+    joined[0].handle_event(PublisherEvent::Override(drain));
+    assert_eq!(overridden_addresses(&joined[0]), [IpAddr::from([192, 0, 2, 11])]);
+}

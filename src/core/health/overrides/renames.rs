@@ -146,7 +146,7 @@ impl RuntimeOverride {
         }
 
         let found: Vec<NodeSelector> =
-            inventory.clusters.iter().flat_map(|cluster| self.find_machines(cluster)).collect();
+            inventory.clusters.iter().flat_map(|cluster| self.find_machines(cluster, inventory)).collect();
         if !found.is_empty() {
             names.retain(|name| !name.is_exact_name() || is_current(name));
             names.extend(found);
@@ -154,10 +154,20 @@ impl RuntimeOverride {
         self.with_names(names, inventory)
     }
 
-    fn find_machines(&self, cluster: &Cluster) -> Vec<NodeSelector> {
+    fn find_machines(&self, cluster: &Cluster, inventory: &Inventory) -> Vec<NodeSelector> {
+        let has_outlived_cluster = |node: &Node| {
+            self.current_targets().any(|name| {
+                matches!(name, NodeSelector::Nodes { node: key, .. } if key.eq_ignore_ascii_case(&node.key))
+                    && !has_cluster(name, inventory)
+            })
+        };
+        let is_own = |node: &&Node| {
+            self.covers(node)
+                && (is_same_machine(node, &self.coverage.addresses) || has_outlived_cluster(node))
+        };
+
         let nodes = || cluster.nodes.iter().filter(|node| is_traceable(cluster, node));
-        let found: Vec<&Node> =
-            nodes().filter(|node| is_same_machine(node, &self.coverage.addresses)).collect();
+        let found: Vec<&Node> = nodes().filter(is_own).collect();
         if self.target.selects_entire_clusters() && !found.is_empty() && found.len() == nodes().count() {
             return vec![NodeSelector::for_node(&cluster.key, "*")];
         }
@@ -224,8 +234,10 @@ impl RuntimeOverride {
     pub fn describe_edit(&self, followed: &RuntimeOverride, new: &Inventory) -> Vec<String> {
         let target = &self.target;
         let mut remarks = Vec::new();
-        if followed.coverage.names != self.coverage.names && followed.current_targets().next().is_some() {
-            let names = join_truncated(followed.current_targets(), MAX_LISTED_NAMES);
+        let names: Vec<&NodeSelector> =
+            followed.current_targets().filter(|name| has_cluster(name, new)).collect();
+        if followed.coverage.names != self.coverage.names && !names.is_empty() {
+            let names = join_truncated(names, MAX_LISTED_NAMES);
             remarks.push(format!("the override on `{target}` now applies to {names}"));
         }
 
@@ -306,6 +318,10 @@ fn includes(outer: &NodeSelector, name: &NodeSelector, inventory: &Inventory) ->
     let NodeSelector::Nodes { cluster, node } = name else { return false };
     let region = inventory.find_id(cluster).and_then(|id| inventory.cluster(id).region.as_deref());
     outer.matches_names(cluster, region, Some(node))
+}
+
+fn has_cluster(name: &NodeSelector, inventory: &Inventory) -> bool {
+    inventory.clusters.iter().any(|cluster| name.matches_names(&cluster.key, cluster.region.as_deref(), None))
 }
 
 fn is_traceable(cluster: &Cluster, node: &Node) -> bool {
