@@ -77,7 +77,9 @@ fn parse_document(
     let mut parser = YamlParser { spans, anchors: Vec::new(), budget, loader, include_depth: depth };
     // Windows editors start files with a byte order mark. Replacing it with a newline preserves the offsets.
     let without_bom = source.text.strip_prefix('\u{feff}').map(|text| format!("\n{text}"));
-    let mut events = Parser::new_from_str(without_bom.as_deref().unwrap_or(&source.text));
+    let text = without_bom.as_deref().unwrap_or(&source.text);
+    let without_surrogates = replace_json_surrogates(text);
+    let mut events = Parser::new_from_str(without_surrogates.as_deref().unwrap_or(text));
     let first = parser.parse_next_document(&mut events)?;
     if let Some(loader) = loader.filter(|_| first.is_some()) {
         while let Some(document) = parser.parse_next_document(&mut events)? {
@@ -85,6 +87,45 @@ fn parse_document(
         }
     }
     Ok(first.unwrap_or_else(|| SourceValue::new(parser.spans.start_span(), SourceContent::Null)))
+}
+
+/// Rewrites JSON's surrogate pairs (RFC 8259 §7), which the YAML parser rejects, as `\U` escapes, and an unpaired
+/// surrogate as U+FFFD. Spaces after the string preserve the offsets. Returns `None` unless `text` is JSON with
+/// such escapes.
+fn replace_json_surrogates(text: &str) -> Option<String> {
+    const ESCAPE_LEN: usize = r"\uD800".len();
+    if !text.contains(r"\ud") && !text.contains(r"\uD") {
+        return None;
+    }
+    serde_json::from_str::<serde::de::IgnoredAny>(text).ok()?;
+
+    let parse_escape =
+        |text: &str| u16::from_str_radix(text.get(..ESCAPE_LEN)?.strip_prefix(r"\u")?, 16).ok();
+    let mut replaced = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(index) = rest.find(['\\', '"']) {
+        replaced += &rest[..index];
+        rest = &rest[index..];
+        if let Some(after) = rest.strip_prefix('"') {
+            rest = after;
+            replaced.push('"');
+            let padding = text.len() - rest.len() - replaced.len();
+            replaced += &" ".repeat(padding);
+            continue;
+        }
+
+        let units = [0, ESCAPE_LEN].into_iter().map_while(|offset| parse_escape(rest.get(offset..)?));
+        let (escape, len) = match char::decode_utf16(units).next() {
+            Some(Ok(pair)) if pair.len_utf16() == 2 => {
+                (format!(r"\U{:08X}", u32::from(pair)), 2 * ESCAPE_LEN)
+            }
+            Some(Err(_)) => (r"\uFFFD".to_owned(), ESCAPE_LEN),
+            _ => (rest.get(..2)?.to_owned(), 2),
+        };
+        replaced += &escape;
+        rest = &rest[len..];
+    }
+    Some(replaced + rest)
 }
 
 type YamlEvents<'t> = Parser<'t, saphyr_parser::StrInput<'t>>;
@@ -343,6 +384,17 @@ mod tests {
         assert_eq!(value.get_str("Name"), Some("\\052.example.com."));
         assert_eq!(value.get_number::<u32>("TTL"), Some(60));
         assert!(value.get("A").unwrap().elements().is_empty());
+    }
+
+    #[test]
+    fn json_surrogates_are_decoded_without_moving_later_values() {
+        let text = r#"{"\ud83d\ude00":"é\"\uD83D\uDE00\u00e9 \\ud83d \ud83d\u0041\ude00","b":1}"#;
+        let value = parse_single_document(&yaml_source(text)).unwrap();
+        assert_eq!(value.get_str("\u{1f600}"), Some("é\"\u{1f600}é \\ud83d \u{fffd}A\u{fffd}"));
+        assert_eq!(&text[value.get("b").unwrap().span.range.clone()], "1");
+
+        let yaml = parse_first_document(&yaml_source(r"a: '\ud83d\ude00'")).unwrap();
+        assert_eq!(yaml.get_str("a"), Some(r"\ud83d\ude00"));
     }
 
     #[test]
