@@ -58,6 +58,19 @@ fn example_meets_its_expectations() {
     );
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn ten_thousand_expectations_by_country_fit_in_a_gigabyte() {
+    let dir = copy_example();
+    let expectation = "[[expect]]\nname = 'www'\nclient = { country = ['US'] }\ngets = ['*']\n";
+    fs::write(dir.path().join(EXPECTATIONS_FILE), expectation.repeat(10_000)).unwrap();
+
+    let mut check = Command::new("sh");
+    check.args(["-c", "ulimit -d 1000000 && exec \"$0\" check", env!("CARGO_BIN_EXE_steerdns")]);
+    let output = combined_output(&check.current_dir(dir.path()).output().unwrap());
+    assert!(output.contains("\n10000 expectations hold\n"), "{output:.2000}");
+}
+
 #[test]
 fn failed_expectation_is_reported_with_the_reason() {
     let dir = copy_example();

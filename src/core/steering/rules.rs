@@ -99,7 +99,7 @@ impl Policy {
 /// The conditions that select a rule's clients, all of which must be met. The default matches every client.
 ///
 /// The configuration rejects empty lists, so an empty `Vec` means that there is no such condition.
-#[derive(Clone, Debug, Default, PartialEq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ClientMatch {
     pub continents: Vec<Continent>,
     pub countries: Vec<Country>,

@@ -23,6 +23,9 @@ pub(super) fn ecs_prefix_len(family: IpFamily) -> u8 {
     ECS_PREFIX_LEN_MAX[family as usize]
 }
 
+/// How many sets are built in one pass over all locations. The set of a large country takes megabytes.
+const MAX_SETS_PER_PASS: usize = 32;
+
 /// An inclusive range of keys. A key is the leading 64 bits of an address.
 type ClientKeyRange = (u64, u64);
 
@@ -42,12 +45,23 @@ pub(super) struct ClientPartition {
 }
 
 impl ClientSet {
-    /// Builds the set of client addresses that each matcher selects, in a single pass over all locations.
+    /// Yields the set of client addresses that each matcher selects, with only a few sets in memory at a time.
     /// Criteria other than prefixes, such as a country, match only public addresses.
-    pub(super) fn from_matchers(matchers: &[&ClientMatch], locations: &LocationTable) -> Vec<ClientSet> {
+    pub(super) fn from_matchers(
+        matchers: &[&ClientMatch],
+        locations: &LocationTable,
+    ) -> impl Iterator<Item = ClientSet> {
+        matchers
+            .chunks(MAX_SETS_PER_PASS)
+            .flat_map(move |matchers| ClientSet::build_in_one_pass(matchers, locations))
+    }
+
+    fn build_in_one_pass(matchers: &[&ClientMatch], locations: &LocationTable) -> Vec<ClientSet> {
         let mut sets = vec![ClientSet::default(); matchers.len()];
         let geo_matchers: Vec<usize> =
             (0..matchers.len()).filter(|index| has_geo_criteria(matchers[*index])).collect();
+        let no_locations = LocationTable::new_empty();
+        let locations = if geo_matchers.is_empty() { &no_locations } else { locations };
         let matching_sets = |location| {
             geo_matchers.iter().copied().filter(|index| matchers[*index].matches_location(location)).collect()
         };
@@ -252,7 +266,7 @@ mod tests {
             client_match(&[], &[], &["10.0.0.0/8", "11.0.0.0/8", "2001:db8::/32"]),
             client_match(&["FR"], &[], &[]),
         ];
-        let sets = ClientSet::from_matchers(&matchers.each_ref(), &sample_locations());
+        let sets: Vec<_> = ClientSet::from_matchers(&matchers.each_ref(), &sample_locations()).collect();
         assert_eq!(sets[0].0, [vec![slash8_range(20, 21)], vec![]], "private ranges have no country");
         assert_eq!(sets[1].0[0], [slash8_range(20, 20), slash8_range(30, 30)]);
         let half = 128 << (16 + V4_SHIFT);

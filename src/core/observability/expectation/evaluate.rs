@@ -55,18 +55,31 @@ pub fn evaluate_expectations(
     publisher.publish(now);
     let no_locations = LocationTable::new_empty();
     let evaluator = ExpectationEvaluator { plan, publisher, locations, now };
-    let matchers: Vec<ClientMatch> =
-        expectations.iter().map(|expectation| to_client_match(&expectation.clients)).collect();
-    let client_sets =
-        ClientSet::from_matchers(&matchers.iter().collect::<Vec<_>>(), locations.unwrap_or(&no_locations));
+
+    let mut indexes_by_clients: HashMap<ClientMatch, Vec<usize>> = HashMap::new();
+    for (index, expectation) in expectations.iter().enumerate() {
+        indexes_by_clients.entry(to_client_match(&expectation.clients)).or_default().push(index);
+    }
+    let matchers: Vec<&ClientMatch> = indexes_by_clients.keys().collect();
+    let client_sets = ClientSet::from_matchers(&matchers, locations.unwrap_or(&no_locations));
+
+    let mut results = vec![ExpectationResult::Passed; expectations.len()];
     let mut snapshots: HashMap<String, Snapshot> = HashMap::new();
-    let mut evaluate = |(expectation, client_set): (&&Expectation, &ClientSet)| {
-        let down = format_selectors(&expectation.down);
-        let snapshot = snapshots.entry(down).or_insert_with(|| evaluator.simulate_outage(&expectation.down));
-        evaluator.evaluate(expectation, client_set, snapshot)
-    };
-    expectations.iter().zip(&client_sets).map(&mut evaluate).collect()
+    for (matcher, client_set) in matchers.iter().zip(client_sets) {
+        let mut partitions = PartitionsByMap::new();
+        for &index in &indexes_by_clients[*matcher] {
+            let expectation = expectations[index];
+            let down = format_selectors(&expectation.down);
+            let snapshot =
+                snapshots.entry(down).or_insert_with(|| evaluator.simulate_outage(&expectation.down));
+            results[index] = evaluator.evaluate(expectation, &client_set, &mut partitions, snapshot);
+        }
+    }
+    results
 }
+
+/// The partitions of one client set, by the index of the map.
+type PartitionsByMap = HashMap<usize, Vec<ClientPartition>>;
 
 fn to_client_match(clients: &ExpectationClients) -> ClientMatch {
     match clients {
@@ -107,6 +120,7 @@ impl ExpectationEvaluator<'_> {
         &self,
         expectation: &Expectation,
         client_set: &ClientSet,
+        partitions: &mut PartitionsByMap,
         snapshot: &Snapshot,
     ) -> ExpectationResult {
         let route = match self.plan.find_route(&expectation.name, expectation.family) {
@@ -120,7 +134,7 @@ impl ExpectationEvaluator<'_> {
         }
         let outcomes = match single_client_subnet(&expectation.clients) {
             Some(client) => vec![self.outcome_for_client(expectation, route, snapshot, client)],
-            None => self.outcomes_for_client_set(route, snapshot, client_set),
+            None => self.outcomes_for_client_set(route, snapshot, client_set, partitions),
         };
         let mismatch = match &expectation.expected {
             ExpectedAnswer::Clusters(clusters) => {
@@ -170,6 +184,7 @@ impl ExpectationEvaluator<'_> {
         route: &ServiceRoute,
         snapshot: &Snapshot,
         client_set: &ClientSet,
+        partitions: &mut PartitionsByMap,
     ) -> Vec<ClientOutcome> {
         let map = &self.plan.maps[usize::from(route.map)].policy_map;
         let to_outcome = |ClientPartition { list: number, share, example }| {
@@ -189,7 +204,9 @@ impl ExpectationEvaluator<'_> {
                 node_slot: None,
             }
         };
-        client_set.partition_by_list(map).into_iter().map(to_outcome).collect()
+        let partitions =
+            partitions.entry(usize::from(route.map)).or_insert_with(|| client_set.partition_by_list(map));
+        partitions.iter().copied().map(to_outcome).collect()
     }
 
     /// If too few clients get healthy nodes in the `expected` clusters, returns a sentence that says what the
