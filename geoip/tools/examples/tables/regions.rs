@@ -69,6 +69,7 @@ pub fn generate_table(options: &RegionsOptions) -> anyhow::Result<()> {
     }
     let regions = group_into_regions(locations, &shares);
     raise_resolver_weights(RESOLVER_NETWORKS, &ranges, &mut weights)?;
+    let confirmed = source.confirm_countries(&ranges);
     let attribution = [
         ("licence", &*options.license),
         ("copyright", &options.copyright),
@@ -79,8 +80,16 @@ pub fn generate_table(options: &RegionsOptions) -> anyhow::Result<()> {
     for run_cost in
         std::iter::successors(Some(FIRST_RUN_COST), |cost| Some(cost * RUN_COST_STEP)).take(ATTEMPTS_MAX)
     {
-        let runs = [0, 1]
-            .map(|family| smooth_ranges(&ranges[family], &weights[family], locations, &regions, run_cost));
+        let runs = [0, 1].map(|family| {
+            smooth_ranges(
+                &ranges[family],
+                &weights[family],
+                &confirmed[family],
+                locations,
+                &regions,
+                run_cost,
+            )
+        });
         if runs[0].len() + runs[1].len() > options.max_ranges {
             continue;
         }

@@ -35,10 +35,12 @@ struct ViterbiPath {
 }
 
 /// Returns the runs that minimize the weighted loss, in km, plus `run_cost` per run. Addresses without a
-/// location never gain one, and located addresses never lose theirs.
+/// location never gain one, and located addresses never lose theirs. A range that is marked in `confirmed`
+/// keeps its country.
 pub fn smooth_ranges(
     ranges: &[LocatedRange],
     weights: &[f64],
+    confirmed: &[bool],
     locations: &[GeoLocation],
     regions: &RegionSet,
     run_cost: f64,
@@ -53,12 +55,16 @@ pub fn smooth_ranges(
     let cheapest = |paths: &[ViterbiPath]| {
         paths.iter().min_by(|a, b| a.cost.total_cmp(&b.cost)).map(|path| (path.cost, path.last_run)).unzip()
     };
-    for (range, weight) in ranges.iter().zip(weights) {
+    let country_of = |region: Option<u16>| region.map(|region| regions.all[usize::from(region)].area.0);
+    for ((range, weight), is_confirmed) in ranges.iter().zip(weights).zip(confirmed) {
         let (true_region, position) =
             (regions.by_location[range.location as usize], positions[range.location as usize]);
         let (min_cost, previous_run) = cheapest(&paths);
         let cost = min_cost.unwrap_or(0.0) + run_cost;
         paths.retain(|path| path.cost < cost);
+        if *is_confirmed {
+            paths.retain(|path| country_of(path.region) == country_of(true_region));
+        }
         if paths.iter().all(|path| path.region != true_region) {
             paths.push(ViterbiPath { region: true_region, cost, last_run: candidates.len() });
             candidates.push((RegionRun { start: range.start, region: true_region }, previous_run));
@@ -108,6 +114,24 @@ mod tests {
     use crate::clustering::group_into_regions;
 
     #[test]
+    fn a_tiny_range_keeps_its_country_only_if_a_registry_confirms_it() {
+        let city = |code, lat, lon| GeoLocation {
+            country: Country::parse(code),
+            point: GeoPoint::new(lat, lon),
+            ..GeoLocation::default()
+        };
+        let locations = [GeoLocation::default(), city("DE", 50.1, 8.7), city("NL", 52.4, 4.9)];
+        let regions = group_into_regions(&locations, &[0.3; 3]);
+        let ranges =
+            [(0, 1), (1, 2), (2, 1)].map(|(start, location)| LocatedRange { start, len: 1, location });
+        for (is_confirmed, run_count) in [(false, 1), (true, 3)] {
+            let confirmed = [false, is_confirmed, false];
+            let runs = smooth_ranges(&ranges, &[9.0, 0.1, 9.0], &confirmed, &locations, &regions, 200.0);
+            assert_eq!(runs.len(), run_count);
+        }
+    }
+
+    #[test]
     fn a_small_range_joins_its_neighbors_unless_it_is_far_away_or_unknown() {
         let city = |lat, lon| GeoLocation {
             country: Country::parse("US"),
@@ -122,7 +146,8 @@ mod tests {
             location,
         });
         let weights = [9.0, 1.0, 9.0, 1.0, 9.0, 1.0, 9.0];
-        let runs = smooth_ranges(&ranges.collect::<Vec<_>>(), &weights, &locations, &regions, 200.0);
+        let runs =
+            smooth_ranges(&ranges.collect::<Vec<_>>(), &weights, &[true; 7], &locations, &regions, 200.0);
         let expected = [(0, 1), (3, 3), (4, 1), (5, 0), (6, 1)];
         assert_eq!(
             runs,

@@ -99,6 +99,23 @@ impl SourceData {
         let v6 = clear_unallocated(quantize_ranges(&self.locations.v6, 64, UNIT_BITS_V6), &registered);
         [quantize_ranges(&self.locations.v4, 32, UNIT_BITS_V4), v6]
     }
+
+    /// Returns, for each of `ranges`, whether the registries' country table has the same country at its start.
+    pub fn confirm_countries(&self, ranges: &[Vec<LocatedRange>; 2]) -> [Vec<bool>; 2] {
+        let registry = BuiltinTable::Countries.load_locations();
+        let registered = [
+            quantize_ranges(&registry.v4, 32, UNIT_BITS_V4),
+            quantize_ranges(&registry.v6, 64, UNIT_BITS_V6),
+        ];
+        [0_usize, 1].map(|family| {
+            let is_confirmed = |range: &LocatedRange| {
+                let index = registered[family].partition_point(|other| other.end() <= range.start);
+                let country = registry.locations[registered[family][index].location as usize].country;
+                country == self.locations.locations[range.location as usize].country
+            };
+            ranges[family].iter().map(is_confirmed).collect()
+        })
+    }
 }
 
 /// Removes placeholder locations from IPv6 ranges that no registry has allocated. `registered` holds the
