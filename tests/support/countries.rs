@@ -63,7 +63,7 @@ fn build_from_records(networks: impl IntoIterator<Item = ([u8; 4], u8, serde_jso
         database.insert_node(IpAddrWithMask::new(address.into(), 96 + prefix_len), record);
     }
 
-    // Without an IPv6 network, `check` would print a note.
+    // Without an IPv6 network, the built-in country table would locate that family.
     let record = database.insert_value(json!({ "continent": { "code": "AN" } })).unwrap();
     database.insert_node("2001:db8:ffff:ffff::/64".parse::<IpAddrWithMask>().unwrap(), record);
     database.write_to(Vec::new()).unwrap()

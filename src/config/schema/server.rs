@@ -420,7 +420,7 @@ static GEOIP: TableSchema = TableSchema::new(&[
         "countries",
         "Built-in geolocation table to use. The `regions` table distinguishes regions within \
          a country and supplies any data that your GeoIP databases lack. The `countries` table has one \
-         location per country, and is used only if no GeoIP database has locations.",
+         location per country, and is used only for an address family that no GeoIP database locates.",
     )
     .in_edition_2("regions"),
     optional_key(

@@ -40,7 +40,7 @@ pub type OpenDatabaseFn<'a> = &'a dyn Fn(&Path) -> io::Result<File>;
 pub struct GeoData {
     /// The configured GeoIP databases. After a load with a map cache, they have only their metadata.
     pub databases: Vec<GeoDatabase>,
-    /// The configured table, which is the last source if it is in use.
+    /// The last source, for the address families of [`BuiltinUse`].
     pub(super) builtin: BuiltinTable,
     pub geofeeds: Vec<Arc<LoadedGeofeed>>,
     /// The database files, including those that this load did not need to read.
@@ -66,16 +66,36 @@ pub struct LoadedGeofeed {
 pub struct ActiveGeoSources {
     geofeeds: Vec<Arc<LoadedGeofeed>>,
     databases: Vec<ActiveDatabase>,
-    builtin: Option<BuiltinTable>,
+    builtin: Option<BuiltinUse>,
     /// The built-in table, from the first explanation on.
     decompressed_builtin: OnceLock<DecompressedTable>,
     request_tables: Option<Arc<RequestTables>>,
 }
 
-/// The region table always applies, and the country table unless a database has locations.
-fn select_builtin(table: BuiltinTable, databases: &[CachedDatabaseInfo]) -> Option<BuiltinTable> {
-    let has_locations = databases.iter().any(|database| database.located_families.contains(&true));
-    (table == BuiltinTable::Regions || !has_locations).then_some(table)
+/// A built-in table that is in use.
+#[derive(Clone, Copy, Debug)]
+struct BuiltinUse {
+    table: BuiltinTable,
+    /// Whether the table applies to IPv4, and to IPv6.
+    families: [bool; 2],
+}
+
+impl BuiltinUse {
+    /// The region table always applies, and the country table to the families that no database locates.
+    fn new(table: BuiltinTable, databases: &[CachedDatabaseInfo]) -> Option<BuiltinUse> {
+        let is_located = |family: usize| databases.iter().any(|database| database.located_families[family]);
+        let families = [0, 1].map(|family| table == BuiltinTable::Regions || !is_located(family));
+        families.contains(&true).then_some(BuiltinUse { table, families })
+    }
+
+    fn load_database(self) -> GeoDatabase {
+        self.table.load_database().retain_families(self.families)
+    }
+
+    /// Returns whether the country table locates the IPv4 clients, which are the majority.
+    fn is_by_country(self) -> bool {
+        self.table == BuiltinTable::Countries && self.families[0]
+    }
 }
 
 /// A database file of the active configuration.
@@ -106,7 +126,7 @@ impl GeoData {
     pub fn lookup_vicinity(&self, address: IpAddr, locations: &LocationTable) -> SubnetLocations {
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
-        let builtin = self.builtin().map(BuiltinTable::load_database);
+        let builtin = self.builtin_use().map(BuiltinUse::load_database);
         SubnetLocations::new(address, locations, |address| {
             lookup_in_each_source(self.databases.iter().chain(&builtin), &geofeeds, address)
         })
@@ -114,17 +134,21 @@ impl GeoData {
 
     /// Returns `None` if the databases replace the built-in table.
     pub fn builtin(&self) -> Option<BuiltinTable> {
-        select_builtin(self.builtin, &self.database_files)
+        Some(self.builtin_use()?.table)
     }
 
     /// See [`ActiveGeoSources::uses_country_table`].
     pub(super) fn uses_country_table(&self) -> bool {
-        self.builtin() == Some(BuiltinTable::Countries)
+        self.builtin_use().is_some_and(BuiltinUse::is_by_country)
+    }
+
+    fn builtin_use(&self) -> Option<BuiltinUse> {
+        BuiltinUse::new(self.builtin, &self.database_files)
     }
 
     pub fn build_location_table(&self) -> LocationTable {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
-        let builtin = self.builtin().map(BuiltinTable::load_database);
+        let builtin = self.builtin_use().map(BuiltinUse::load_database);
         LocationTable::from_sources(self.databases.iter().chain(&builtin), &geofeeds)
     }
 
@@ -132,7 +156,7 @@ impl GeoData {
     /// of the databases.
     pub(super) fn take_location_table(&mut self) -> LocationTable {
         let geofeeds: Vec<Geofeed> = self.geofeeds.iter().map(|feed| feed.packed.to_geofeed()).collect();
-        let builtin = self.builtin().into_iter().map(BuiltinTable::load_locations);
+        let builtin = self.builtin_use().into_iter().map(|builtin| builtin.load_database().take_locations());
         let databases = self.databases.iter_mut().map(GeoDatabase::take_locations);
         LocationTable::from_tables(databases.chain(builtin), &geofeeds)
     }
@@ -262,7 +286,7 @@ impl ActiveGeoSources {
             last_check: Mutex::new(info.signature.clone().map(|signature| (signature, true))),
             info,
         };
-        let builtin = select_builtin(builtin, &database_files);
+        let builtin = BuiltinUse::new(builtin, &database_files);
         let databases = database_files.into_iter().map(activate).collect();
         ActiveGeoSources {
             geofeeds,
@@ -282,8 +306,10 @@ impl ActiveGeoSources {
     pub fn lookup_vicinity(&self, address: IpAddr) -> Result<SubnetLocations, String> {
         let databases = (0..self.databases.len()).map(|index| self.read_subnet(index, address));
         let mut databases = databases.collect::<Result<Vec<_>, _>>()?;
-        let builtin = self.builtin.map(|table| self.decompressed_builtin.get_or_init(|| table.decompress()));
-        databases.extend(builtin.map(|table| table.read_subnet(address)));
+        if let Some(BuiltinUse { table, families }) = self.builtin {
+            let decompressed = self.decompressed_builtin.get_or_init(|| table.decompress());
+            databases.push(decompressed.read_subnet(address).retain_families(families));
+        }
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
         // An address's location depends only on the entries around it.
@@ -306,11 +332,11 @@ impl ActiveGeoSources {
 
     /// Returns whether most clients are located only by the built-in country table.
     pub fn uses_country_table(&self) -> bool {
-        self.builtin == Some(BuiltinTable::Countries)
+        self.builtin.is_some_and(BuiltinUse::is_by_country)
     }
 
     pub fn builtin(&self) -> Option<BuiltinTable> {
-        self.builtin
+        Some(self.builtin?.table)
     }
 
     /// Returns the checksums of the geofeed and GeoIP database files, followed by a hash of the built-in

@@ -7,19 +7,22 @@ use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_config::validate::DefinitionSpans;
 use steerdns_core::authority::plan::{ClientMapping, Plan, PoolKind};
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::base::text::format_count;
+use steerdns_core::base::text::{format_count, join_truncated};
 use steerdns_core::steering::client_classes::RankedList;
 use steerdns_core::steering::node_assignment::NodeAssignment;
 use steerdns_core::steering::rules::{ClientMatch, Policy};
 use steerdns_core::steering::slots::NODE_SLOTS;
 use steerdns_core::steering::unused_rules::UnusedRuleReason;
 use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
-use steerdns_core::topology::geo::countries::subdivision_point;
+use steerdns_core::topology::geo::countries::{is_invalid_subdivision, subdivision_point};
+use steerdns_core::topology::geo::location::{Continent, Country};
+use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::member_set::MemberSet;
 
 /// For how many clusters the minimum effective weight is computed. Warnings for further clusters only suggest
 /// more `answers`.
 const MAX_WEIGHT_SUGGESTIONS: usize = 20;
+const MAX_LISTED_CODES: usize = 6;
 
 /// Warns about rules that match no client, node weights that are not followed, and services whose nodes are
 /// all forced down.
@@ -31,6 +34,59 @@ pub(super) fn lint_ineffective_settings(
     warn_unmatched_rules(plan, spans, diagnostics);
     lint_node_weights(plan, spans, diagnostics);
     warn_services_forced_down(plan, spans, diagnostics);
+}
+
+/// Notes the subdivisions of a rule that no GeoIP source has, and the countries that are outside its continents.
+/// If that applies to the whole list, the rule has a warning instead.
+pub(super) fn note_unmatched_codes(
+    plan: &Plan,
+    spans: &DefinitionSpans,
+    table: &LocationTable,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let subdivisions: HashSet<_> =
+        table.locations.iter().filter_map(|location| location.subdivision).collect();
+    let countries: HashSet<_> =
+        table.locations.iter().filter_map(|location| location.country.zip(location.continent)).collect();
+    let is_in = |country: Country, continents: &[Continent]| {
+        continents.iter().any(|continent| countries.contains(&(country, *continent)))
+    };
+
+    let rules =
+        plan.policies.iter().zip(&spans.rules).flat_map(|(policy, spans)| policy.rules.iter().zip(spans));
+    for (rule, span) in rules {
+        let clients = &rule.clients;
+        let mut note = |codes: Vec<String>, listed_count: usize, hint: &str| {
+            if (1..listed_count).contains(&codes.len()) {
+                let message =
+                    format!("this rule matches no clients in {}", join_truncated(codes, MAX_LISTED_CODES));
+                diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
+            }
+        };
+
+        // An invalid code has its own warning.
+        let missing = clients
+            .subdivisions
+            .iter()
+            .filter(|code| !subdivisions.contains(*code) && !is_invalid_subdivision(**code));
+        note(
+            missing.map(|code| format!("`{code}`")).collect(),
+            clients.subdivisions.len(),
+            "no GeoIP source has networks there; add a geofeed or a City database with ISO subdivision codes",
+        );
+
+        if !clients.continents.is_empty() {
+            let outside = clients
+                .countries
+                .iter()
+                .filter(|code| is_in(**code, &Continent::ALL) && !is_in(**code, &clients.continents));
+            note(
+                outside.map(|code| format!("`{code}`")).collect(),
+                clients.countries.len(),
+                "a client must match both `continent` and `country`; remove `continent`, or use two rules",
+            );
+        }
+    }
 }
 
 fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {

@@ -39,7 +39,7 @@ use self::expectations::{ExpectationResults, check_expectations};
 use self::file_stamps::FileStamps;
 use self::geo_data::{GeoData, OpenDatabaseFn};
 use self::lint_location::GeolocationBasis;
-use self::lint_no_effect::lint_ineffective_settings;
+use self::lint_no_effect::{lint_ineffective_settings, note_unmatched_codes};
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_table_paths};
 use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
@@ -313,6 +313,7 @@ impl<'a> ConfigLoader<'a> {
             let is_by_country = geo_data.uses_country_table();
             let geoip_source =
                 if is_by_country { GeolocationBasis::Registries } else { GeolocationBasis::Databases };
+            note_unmatched_codes(&plan, &spans, locations, &mut diagnostics);
             cluster_countries::lint_countries(&plan, &spans, &geo_data, locations, &mut diagnostics);
             lint_location::lint_cluster_locations(
                 &plan.inventory,

@@ -92,6 +92,49 @@ fn rules_can_name_subdivisions_of_the_region_table() {
     write_config("", &rule("US-NY")).assert_diagnostic(Severity::Warning, REGIONS);
 }
 
+/// Loads a rule that sends the clients `from` to `sjc`. A geofeed has the given region for Berkeley's network.
+fn load_with_rule(from: &str, region: &str) -> LoadedConfig {
+    let rule = format!("[[policy.near.rule]]\nfrom = {{ {from} }}\nprefer = [\"sjc\"]\n");
+    let rules = format!("{rule}[[policy.near.rule]]\nprefer = [\"iad\"]\n");
+    let dir = write_config("databases = [\"countries.mmdb\"]\ngeofeeds = [\"own.csv\"]", &rules);
+    dir.write_file("own.csv", format!("128.32.0.0/24,IN,{region},,\n128.59.0.0/24,IN,IN-KA,,\n"));
+    dir.load().unwrap()
+}
+
+#[test]
+fn former_and_present_subdivision_codes_match_each_other() {
+    for (in_rule, in_source) in [("IN-TG", "IN-TS"), ("IN-TS", "IN-TG"), ("IN-OR", "IN-OR")] {
+        let loaded = load_with_rule(&format!("subdivision = ['{in_rule}']"), in_source);
+        assert_eq!(chosen_clusters(loaded, [BERKELEY, NEW_YORK]), ["sjc", "iad"], "{in_rule}");
+    }
+}
+
+#[test]
+fn codes_that_match_no_client_get_one_note_for_their_rule() {
+    for (from, codes) in [
+        ("subdivision = ['IN-KA', 'MX-NLE', 'US-PR']", Some("`MX-NLE`, `US-PR`")),
+        ("continent = ['EU'], country = ['JP', 'DE', 'VA']", Some("`JP`")),
+        ("subdivision = ['IN-KA', 'IN-TG', 'IN-TS']", None),
+        ("country = ['JP', 'DE', 'VA']", None),
+    ] {
+        let found = load_with_rule(from, "IN-TS").diagnostics;
+        let found: Vec<_> = found.into_iter().map(|note| (note.severity, note.message)).collect();
+        let expected =
+            codes.map(|codes| (Severity::Note, format!("this rule matches no clients in {codes}")));
+        assert_eq!(found, Vec::from_iter(expected), "{from}");
+    }
+}
+
+#[test]
+fn small_european_ipv6_networks_keep_their_country() {
+    let table = BuiltinTable::Regions.load_locations();
+    for (address, country) in
+        [("2001:67c:2e8::", "NL"), ("2001:67c:164::", "FI"), ("2001:678:424::", "GB"), ("2001:4ca0::", "DE")]
+    {
+        assert_eq!(table.lookup(address.parse().unwrap()).country.unwrap().code(), country, "{address}");
+    }
+}
+
 #[test]
 fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest() {
     let databases = format!(
@@ -117,7 +160,7 @@ fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest
 }
 
 #[test]
-fn no_client_loses_its_location_silently() {
+fn the_country_table_locates_the_families_that_no_database_locates() {
     let mut ipv4_only = maxminddb_writer::Database::default();
     ipv4_only.metadata.binary_format_major_version = 2;
     let record = ipv4_only.insert_value(serde_json::json!({ "country_code": "SG" })).unwrap();
@@ -125,17 +168,13 @@ fn no_client_loses_its_location_silently() {
 
     for (database, expected) in [
         (test_database_path("GeoLite2-ASN"), [true, true]),
-        ("'ipv4.mmdb'".into(), [false, false]),
+        ("'ipv4.mmdb'".into(), [false, true]),
         (test_database_path("GeoIP2-City"), [false, false]),
     ] {
         let dir = write_config(&format!("databases = [{database}]"), "");
         dir.write_file("ipv4.mmdb", ipv4_only.write_to(Vec::new()).unwrap());
         let loaded = dir.load().unwrap();
         assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
-        let notes = lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, Duration::ZERO);
-        let has_note = notes.iter().any(|note| note.message == "no GeoIP database locates IPv6 clients");
-        assert_eq!(has_note, database == "'ipv4.mmdb'", "{notes:?}");
-
         let locations = loaded.locations.unwrap();
         let sources = ActiveGeoSources::new(loaded.geo_data);
 
@@ -149,7 +188,7 @@ fn no_client_loses_its_location_silently() {
 }
 
 #[test]
-fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
+fn imprecise_sources_and_a_table_older_than_a_year_get_notes() {
     let notes = |geoip: &str, table: BuiltinTable, age_days: [u64; 2]| {
         let LoadedConfig { server, geo_data: geography, .. } = write_config(geoip, "").load().unwrap();
         age_days.map(|days| {
@@ -166,7 +205,18 @@ fn a_missing_key_and_a_table_older_than_a_year_get_notes() {
     let with_asn = format!("databases = [{}]", test_database_path("GeoLite2-ASN"));
     assert_eq!(notes(&with_asn, BuiltinTable::Countries, [0, 999]), [1, 2]);
     let with_city = format!("{REGIONS}\ndatabases = [{}]", test_database_path("GeoIP2-City"));
-    assert_eq!(notes(&with_city, BuiltinTable::Regions, [0, 999]), [0, 0]);
+    assert_eq!(notes(&with_city, BuiltinTable::Regions, [0, 999]), [0, 1]);
+
+    let [city, country, asn] = ["GeoIP2-City", "GeoIP2-Country", "GeoLite2-ASN"].map(test_database_path);
+    assert_eq!(notes(&format!("databases = [{city}]"), BuiltinTable::Countries, [0, 999]), [1, 1]);
+
+    // Changing the table after the load saves compiling the region table for each list.
+    for (list, count) in [(format!("{city}, {country}"), 1), (format!("{country}, {city}, {asn}"), 0)] {
+        let mut loaded = write_config(&format!("databases = [{list}]"), "").load().unwrap();
+        loaded.server.geoip.builtin = Some(BuiltinTable::Regions);
+        let notes = lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, Duration::ZERO);
+        assert_eq!(notes.len(), count, "{notes:?}");
+    }
 }
 
 #[test]

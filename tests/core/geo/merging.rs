@@ -71,10 +71,12 @@ enum Layout {
     IplocateAsn,
     FlatCity,
     OnlyCoordinates,
+    CoordinatesWithRadius,
 }
 use Layout::*;
 
-const PRECISE: [Layout; 5] = [GeoLiteCity, DbIpCity, IpinfoExtended, FlatCity, OnlyCoordinates];
+const PRECISE: [Layout; 6] =
+    [GeoLiteCity, DbIpCity, IpinfoExtended, FlatCity, OnlyCoordinates, CoordinatesWithRadius];
 const VAGUE: [Layout; 5] = [GeoLiteMobile, GeoLiteVague, GeoLiteHolder, GeoLiteCountry, IpinfoLite];
 const UNLOCATED: [Layout; 3] = [GeoLiteAsn, IpinfoAsn, IplocateAsn];
 
@@ -120,6 +122,9 @@ fn record(layout: Layout, city: City) -> Value {
         FlatCity => {
             json!({"country_code": country, "state1": state_name, "city": name, "latitude": lat, "longitude": lon})
         }
+        CoordinatesWithRadius => json!({
+            "country": {"iso_code": country}, "location": {"latitude": lat, "longitude": lon, "accuracy_radius": 5},
+        }),
         OnlyCoordinates => json!({"country_code": country, "latitude": lat, "longitude": lon}),
     }
 }
@@ -204,8 +209,23 @@ fn only_the_holders_country_yields_to_another_country() {
 fn precise_record_takes_precedence() {
     for layout in PRECISE {
         let location = locate(&[(layout, DALLAS), (GeoLiteCity, SEATTLE)], &[]);
-        let area = if layout == OnlyCoordinates { "US" } else { "US-TX" };
+        let area = if matches!(layout, OnlyCoordinates | CoordinatesWithRadius) { "US" } else { "US-TX" };
         assert_eq!(describe(location), format!("{area} 32.78;-96.80"), "{layout:?}");
+    }
+}
+
+#[test]
+fn coordinates_yield_if_they_have_a_wide_radius_or_a_vendors_fields() {
+    for (key, value) in [
+        ("location", json!({"latitude": 37.75, "longitude": -97.82, "accuracy_radius": 500})),
+        ("registered_country", json!({"iso_code": "US"})),
+        ("city", json!("")),
+    ] {
+        let mut center = record(CoordinatesWithRadius, DALLAS);
+        center[key] = value;
+        let center = GeoDatabase::parse("test", database_bytes(center)).unwrap();
+        let locations = LocationTable::from_sources(&[center, database((FlatCity, SEATTLE))], &[]);
+        assert_eq!(locations.lookup(CLIENT).point, point(SEATTLE.point), "{key}");
     }
 }
 

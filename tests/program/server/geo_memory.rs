@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use steerdns_io::load::ConfigLoader;
 
-use crate::support::countries::DATABASE_FILE;
+use crate::support::countries::{DATABASE_FILE, build_nowhere_database};
 use crate::support::fixture::{SERVICES_TOML, ServerFixture};
 use crate::support::server_process::{ServerProcess, wait_until};
 
@@ -46,6 +46,12 @@ fn build_database(depth: u32, run_len: u32) -> Vec<u8> {
 fn fixture_with_database(depth: u32, run_len: u32) -> ServerFixture {
     let fixture = ServerFixture::new();
     fs::write(fixture.path(DATABASE_FILE), build_database(depth, run_len)).unwrap();
+
+    // Without a database for IPv6, the built-in table would be in use.
+    fs::write(fixture.path("nowhere.mmdb"), build_nowhere_database()).unwrap();
+    let config = fs::read_to_string(fixture.path("steerdns.toml")).unwrap();
+    let config = config.replace(DATABASE_FILE, &format!("{DATABASE_FILE}\", \"nowhere.mmdb"));
+    fs::write(fixture.path("steerdns.toml"), config).unwrap();
     fixture
 }
 

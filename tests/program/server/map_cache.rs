@@ -27,6 +27,7 @@ pub(crate) fn build_database(first_country: &str, second_country: &str) -> Vec<u
     database.metadata.binary_format_major_version = 2;
     database.metadata.database_type = "Test".into();
     database.metadata.build_epoch = 1_750_000_000;
+    database.metadata.ip_version = maxminddb_writer::metadata::IpVersion::V6;
     let mut country = |code: &str, name: &str| {
         database.insert_value(json!({ "country": { "iso_code": code }, "name": name })).unwrap()
     };
@@ -34,8 +35,10 @@ pub(crate) fn build_database(first_country: &str, second_country: &str) -> Vec<u
     let others: Vec<_> =
         (0..400).map(|number| country("FR", &format!("no. {number:3} of what fills the file"))).collect();
     let value_for = |code: &str| if code == "SG" { sg } else { de };
-    let mut insert_prefix = |address: Ipv4Addr, mask, value| {
-        database.insert_node(IpAddrWithMask::new(IpAddr::V4(address), mask), value);
+    // Without an IPv6 network, each load would also compile the built-in table.
+    database.insert_node("2001:db8::/64".parse::<IpAddrWithMask>().unwrap(), de);
+    let mut insert_prefix = |address: Ipv4Addr, mask: u8, value| {
+        database.insert_node(IpAddrWithMask::new(IpAddr::V6(address.to_ipv6_compatible()), 96 + mask), value);
     };
     insert_prefix(Ipv4Addr::new(11, 0, 0, 0), 12, value_for(first_country));
     insert_prefix(Ipv4Addr::new(11, 16, 0, 0), 12, value_for(second_country));

@@ -149,6 +149,18 @@ impl GeoDatabase {
         ]
     }
 
+    /// Discards the locations of IPv4 and IPv6, unless they are to be kept.
+    pub fn retain_families(mut self, [keeps_v4, keeps_v6]: [bool; 2]) -> GeoDatabase {
+        let empty = LocationTable::new_empty();
+        if !keeps_v4 {
+            self.locations.v4 = empty.v4;
+        }
+        if !keeps_v6 {
+            self.locations.v6 = empty.v6;
+        }
+        self
+    }
+
     /// Moves out the table that [`GeoDatabase::read_subnet`] needs.
     pub fn take_record_table(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.record_table)

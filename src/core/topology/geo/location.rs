@@ -91,13 +91,21 @@ impl Subdivision {
     }
 
     /// Creates the subdivision `part` of `country`. Returns `None` unless `part` is one to three letters or
-    /// digits.
+    /// digits. A former code of an Indian state becomes the present one, because sources and rules use both.
     pub fn new(country: Country, part: &str) -> Option<Subdivision> {
         let is_valid = (1..=3).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
         is_valid.then(|| {
             let mut bytes = [0; 3];
             bytes[..part.len()].copy_from_slice(part.to_ascii_uppercase().as_bytes());
-            Subdivision { country, part: bytes }
+            let part = match (&country.0, &bytes) {
+                (b"IN", b"CT\0") => *b"CG\0",
+                (b"IN", b"DD\0" | b"DN\0") => *b"DH\0",
+                (b"IN", b"OR\0") => *b"OD\0",
+                (b"IN", b"TG\0") => *b"TS\0",
+                (b"IN", b"UT\0") => *b"UK\0",
+                _ => bytes,
+            };
+            Subdivision { country, part }
         })
     }
 

@@ -5,7 +5,7 @@ use super::location::{GeoLocation, GeoPoint, Precision, Subdivision};
 
 /// Identifies how this build reads and merges sources. It is part of the key of cached maps, so that an
 /// upgrade rebuilds them if the same files now give other locations. A test computes it from sample results.
-pub const MERGE_FINGERPRINT: u64 = 0xc149_f036_5c78_f05c;
+pub const MERGE_FINGERPRINT: u64 = 0x2ccb_4c44_20b7_bcb0;
 
 /// Coordinates this close together are assumed to be in the same subdivision.
 const SAME_CITY_KM: f64 = 100.0;
@@ -88,11 +88,9 @@ fn is_outside_subdivision(upper: &GeoLocation, lower: &GeoLocation) -> bool {
     // Most countries have subdivisions on several levels, so an unknown code proves no conflict, and the
     // coordinates of `lower` are better than the country's center.
     let Some(point) = countries::subdivision_point(subdivision) else { return false };
-    match lower.subdivision {
-        // A subdivision can have several codes.
-        Some(other) => countries::subdivision_point(other) != Some(point),
-        None => lower.precision < Precision::Local || is_farther_than(Some(point), lower.point, NEARBY_KM),
-    }
+    lower.subdivision.is_some()
+        || lower.precision < Precision::Local
+        || is_farther_than(Some(point), lower.point, NEARBY_KM)
 }
 
 fn is_same_continent(a: &GeoLocation, b: &GeoLocation) -> bool {

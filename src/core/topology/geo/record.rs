@@ -14,6 +14,8 @@ use super::subdivisions::SubdivisionNames;
 
 /// The accuracy radius from which a record's city says little. Mobile carriers typically have this one.
 const WIDE_AREA_KM: f64 = 1000.0;
+/// The largest accuracy radius with which coordinates without a city are more than the center of a country.
+const LOCAL_AREA_KM: f64 = 100.0;
 
 /// The union of the fields of all schemas: nested (GeoIP2, GeoLite2, DB-IP, IP2Location) and flat (IPinfo,
 /// ip-location-db).
@@ -136,7 +138,8 @@ impl GeoRecord<'_> {
 
         // An operator's own database may have nothing but coordinates, which are then meant literally.
         let has_city_field = self.city.name.string_value().or(self.city.value.string_value()).is_some();
-        if has_point && !has_city_field && radius_km.is_none() && registered_country.is_none() {
+        let is_narrow = radius_km.is_none_or(|km| km <= LOCAL_AREA_KM);
+        if has_point && !has_city_field && is_narrow && registered_country.is_none() {
             return Precision::Local;
         }
 

@@ -13,8 +13,8 @@ use super::location::{Country, GeoPoint, Subdivision};
 
 struct SubdivisionRow {
     code: &'static str,
-    /// Semicolon-separated names, for databases that have no codes. Empty for obsolete ISO codes and for US
-    /// territories, which databases list as countries.
+    /// Semicolon-separated names, for databases that have no codes. Empty for US territories, which databases
+    /// list as countries.
     names: &'static str,
     lat: f64,
     lon: f64,
@@ -232,12 +232,6 @@ const TABLE: &[SubdivisionRow] = &[
     row("IN-UK", "Uttarakhand", 30.32, 78.03, 116.0),
     row("IN-UP", "Uttar Pradesh", 26.85, 80.95, 2357.0),
     row("IN-WB", "West Bengal", 22.57, 88.36, 990.0),
-    row("IN-CT", "", 21.25, 81.63, 0.0),
-    row("IN-DD", "", 20.4, 72.83, 0.0),
-    row("IN-DN", "", 20.27, 73.02, 0.0),
-    row("IN-OR", "", 20.3, 85.82, 0.0),
-    row("IN-TG", "", 17.39, 78.49, 0.0),
-    row("IN-UT", "", 30.32, 78.03, 0.0),
     row("RU-AD", "Adygeya;Adygea;Adygeya Republic", 44.61, 40.1, 5.0),
     row("RU-AL", "Altai;Altai Republic", 51.96, 85.96, 2.1),
     row("RU-ALT", "Altai Krai;Altay Kray", 53.35, 83.78, 21.0),
