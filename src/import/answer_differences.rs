@@ -171,35 +171,60 @@ pub(super) fn choose_ipv6_setting(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<&'static str> {
     let address_sites = || service.sites.iter().filter(|site| site.target().is_none());
-    let count_without = |family| address_sites().filter(|site| !site.has_family(family)).count();
-    let count = address_sites().count();
-    if count_without(IpFamily::V6) == 0 || count_without(IpFamily::V6) == count {
+    let ipv6_count = address_sites().filter(|site| site.has_family(IpFamily::V6)).count();
+    if ipv6_count == 0 || ipv6_count == address_sites().count() {
         return None;
     }
-    let has_ipv6 = |rule: &ImportedRule| {
-        let mut sites = rule.site_indexes().map(|index| &service.sites[index]);
-        sites.any(|site| site.target().is_some() || site.has_family(IpFamily::V6))
+
+    let nearest = [ImportedRule::from_nearest(ClientMatch::default(), 0..service.sites.len())];
+    let rules = if service.rules.is_empty() { &nearest[..] } else { &service.rules[..] };
+    let has_ipv6 = |index: usize| {
+        service.sites[index].target().is_some() || service.sites[index].has_family(IpFamily::V6)
     };
-    // Whether the source explicitly gives every client a site with IPv6.
-    let is_explicit = service.rules.iter().any(|rule| rule.clients == ClientMatch::default())
-        && service.rules.iter().all(has_ipv6);
-    if is_explicit {
+    let always_gets_ipv6 = |rule: &ImportedRule| {
+        rule.site_indexes().all(has_ipv6)
+            || rule.site_indexes().any(|index| has_ipv6(index) && service.sites[index].is_routed_by_family)
+    };
+    if rules.iter().all(always_gets_ipv6) {
         return Some("far");
     }
+
+    // Without failures, clients get the first tier that is in rotation.
+    let normally_gets_ipv6 = |rule: &ImportedRule| {
+        let first =
+            rule.tiers.iter().find(|tier| tier.iter().any(|index| is_in_rotation(&service.sites[*index])));
+        always_gets_ipv6(rule) || first.is_some_and(|tier| tier.iter().copied().all(has_ipv6))
+    };
+    let keeps_ipv6 = rules.iter().all(normally_gets_ipv6)
+        || (0..service.sites.len()).any(|index| is_ipv6_only(service, index));
+
     let message = format!("`{}` has IPv6 addresses at only some sites", service.owner);
-    let (setting, hint) = match count_without(IpFamily::V4) {
-        0 => (
-            "off",
-            "imported as `ipv6 = \"off\"` so that IPv6 clients are not sent to a distant cluster; to serve \
-             AAAA records, add IPv6 addresses to all clusters or set `ipv6 = \"far\"`",
-        ),
-        // Some sites have only IPv6.
-        _ => (
-            "far",
-            "imported as `ipv6 = \"far\"`, so all clients get AAAA records; set `ipv6 = \"off\"` to \
-             disable AAAA records",
-        ),
+    let hint = if keeps_ipv6 {
+        "imported as `ipv6 = \"far\"`, so the clients of a site without IPv6 get another site's AAAA records; \
+         set `ipv6 = \"off\"` to disable AAAA records"
+    } else {
+        "imported as `ipv6 = \"off\"` so that IPv6 clients are not sent to a distant cluster; to serve \
+         AAAA records, add IPv6 addresses to all clusters or set `ipv6 = \"far\"`"
     };
     diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
-    Some(setting)
+    Some(if keeps_ipv6 { "far" } else { "off" })
+}
+
+fn is_in_rotation(site: &ImportedSite) -> bool {
+    site.nodes.iter().any(|node| !matches!(node.override_state, Some(("down" | "drain", _))))
+}
+
+/// Returns whether the source gives the clients of this site only AAAA records.
+fn is_ipv6_only(service: &ImportedService, site_index: usize) -> bool {
+    let site = &service.sites[site_index];
+    let has_ipv4 = |index: usize| service.sites[index].has_family(IpFamily::V4);
+    // The rule for all clients proves nothing, because the import may have added it.
+    let pairs_with_ipv4 = |rule: &ImportedRule| {
+        rule.clients != ClientMatch::default()
+            && rule.site_indexes().any(|index| index == site_index)
+            && rule.site_indexes().any(has_ipv4)
+    };
+    let gets_ipv4 =
+        has_ipv4(site_index) || site.is_routed_by_family && service.rules.iter().any(pairs_with_ipv4);
+    site.has_family(IpFamily::V6) && !gets_ipv4
 }

@@ -7,24 +7,13 @@ use super::lower::{sanitize_key, unique_key};
 use super::model::{ImportedProbe, ImportedService, ImportedSite};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::text::duration::format_duration;
-use steerdns_core::health::check::{CheckKind, HealthCheck, HoldDown};
+use steerdns_config::validate::derived_timing::with_default_timing;
+use steerdns_core::health::check::{CheckKind, HealthCheck};
 use steerdns_core::health::detection_bound::DetectionBound;
+use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
 
 /// Interval, timeout and `fall` (the number of failures that mark a node down).
 pub(super) type ProbeTiming = (Duration, Duration, u32);
-
-/// Timings for checks that cannot detect an unresponsive node within the TTL. The first that is fast enough
-/// is used, otherwise the last.
-const FALLBACK_TIMINGS: [ProbeTiming; 4] = [
-    timing_from_millis(1000, 2500, 5),
-    timing_from_millis(1000, 1000, 4),
-    timing_from_millis(500, 500, 2),
-    timing_from_millis(200, 250, 2),
-];
-
-const fn timing_from_millis(interval_ms: u64, timeout_ms: u64, fall: u32) -> ProbeTiming {
-    (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms), fall)
-}
 
 /// A check as it appears in the generated file.
 pub(super) struct OutputCheck {
@@ -36,9 +25,17 @@ pub(super) struct OutputCheck {
 
 /// What a check does: probe nodes, or combine other checks.
 pub(super) enum OutputCheckBody {
-    Probe(Box<HealthCheck>),
+    Probe(Box<HealthCheck>, TimingKeys),
     /// A check of kind `all`, which combines the checks with these keys.
     All(Vec<String>),
+}
+
+/// The timing keys that are written for a check. steerdns derives the others from the TTL.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum TimingKeys {
+    All,
+    Timeout,
+    None,
 }
 
 /// The checks of all imported services.
@@ -57,8 +54,7 @@ impl OutputChecks {
         default_port: u16,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> OutputChecks {
-        let default_check =
-            build_check(&format!("tcp-{default_port}"), CheckKind::Tcp, default_port, FALLBACK_TIMINGS[0]);
+        let default_check = HealthCheck::new(&format!("tcp-{default_port}"), CheckKind::Tcp, default_port);
         let mut checks = OutputChecks { probes: Vec::new(), combined: Vec::new(), default_check };
         let is_unchecked =
             |service: &&ImportedService| service.sites.iter().any(|site| site.probes.is_empty());
@@ -122,8 +118,7 @@ impl OutputChecks {
         self.probes.iter().map(|(_, check)| check).chain(&self.combined).any(|check| check.key == key)
     }
 
-    /// Keeps the interval, timeout and thresholds if both the source and steerdns detect an unresponsive node
-    /// within `ttl` with them. Otherwise uses faster timing.
+    /// Warns if the timing differs from the source's.
     fn convert_probe(
         &self,
         probe: &ImportedProbe,
@@ -131,38 +126,71 @@ impl OutputChecks {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> OutputCheck {
         let key = unique_key(&sanitize_key(&probe.check.key, "check"), |key| self.is_key_taken(key));
-        let mut check = HealthCheck { key: key.as_str().into(), ..probe.check.clone() };
-        check.interval = check.interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
-        check.timeout = check.timeout.clamp(Duration::from_millis(50), Duration::from_secs(60));
-        check.fall = check.fall.clamp(1, 100);
-        check.rise = check.rise.clamp(1, 100);
-        let meets_ttl = |check: &HealthCheck| DetectionBound::worst_case(check).total() <= ttl;
-        if probe.detection_time > ttl || !meets_ttl(&check) {
-            let faster = FALLBACK_TIMINGS.into_iter().map(|timing| cap_timing(&check, timing));
-            check = faster.clone().find(meets_ttl).or_else(|| faster.clone().next_back()).unwrap_or(check);
+        let (check, timing_keys) = choose_timing(probe, ttl);
+        let source_timeout = probe.check.timeout;
+        let is_changed = timing_keys != TimingKeys::All || check.timeout < source_timeout;
+        if is_changed && !probe.detection_time.is_zero() {
+            let slow_time =
+                if probe.detection_time > ttl { probe.detection_time } else { detection_time(&probe.check) };
+            let message = if slow_time > ttl {
+                format!(
+                    "health check `{key}` can take up to {} to detect a failure, which is longer than the TTL \
+                     of {}",
+                    format_duration(slow_time),
+                    format_duration(ttl)
+                )
+            } else {
+                format!("the timing of health check `{key}` is out of range")
+            };
+            let hint = if check.timeout < source_timeout {
+                format!(
+                    "the timeout is shortened from {} to {}, so slower nodes are removed from rotation; to keep \
+                     them, set the check's `timeout` and the service's `detect_within`",
+                    format_duration(source_timeout),
+                    format_duration(check.timeout)
+                )
+            } else {
+                "the health check keeps its timeout, and its other timing is derived from the TTL".into()
+            };
+            diagnostics.push(Diagnostic::warning(probe.span.clone(), message).with_hint(hint));
         }
-        let new_detection_time = format_duration(DetectionBound::worst_case(&check).total());
-        let comment = match probe.detection_time {
-            Duration::ZERO => format!("Detects an unresponsive node within {new_detection_time}."),
-            detection_time => format!(
-                "Detects an unresponsive node within {new_detection_time} (previously {}).",
-                format_duration(detection_time)
+
+        let comment = match timing_keys {
+            TimingKeys::All => format!(
+                "Detects an unresponsive node within {} (previously {}).",
+                format_duration(detection_time(&check)),
+                format_duration(probe.detection_time)
             ),
+            TimingKeys::Timeout | TimingKeys::None => "Omitted timing keys are derived from the TTL.".into(),
         };
-        if probe.detection_time > ttl {
-            let message = format!(
-                "health check `{key}` can take up to {} to detect a failure, which is longer than the TTL \
-                 of {}",
-                format_duration(probe.detection_time),
-                format_duration(ttl)
-            );
-            diagnostics.push(Diagnostic::warning(probe.span.clone(), message).with_hint(format!(
-                "the health check is imported with a probe interval of {}, so it detects failures \
-             within {new_detection_time}",
-                format_duration(check.interval)
-            )));
+        OutputCheck { key, comment, body: OutputCheckBody::Probe(check.into(), timing_keys) }
+    }
+
+    /// Returns the service's `detect_within`, with a warning, if its TTL is too short for one of its checks.
+    pub(super) fn choose_detect_within(
+        &self,
+        service: &ImportedService,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<Duration> {
+        let keys: Vec<String> = service.sites.iter().flat_map(|site| self.member_keys(site)).collect();
+        let times = self.probes.iter().filter_map(|(_, output)| match &output.body {
+            OutputCheckBody::Probe(check, _) if keys.contains(&output.key) => Some(detection_time(check)),
+            _ => None,
+        });
+        let slowest = times.max()?;
+        if slowest <= Duration::from_secs(service.ttl_secs.into()) {
+            return None;
         }
-        OutputCheck { key, comment, body: OutputCheckBody::Probe(check.into()) }
+
+        // Allowing for votes keeps the configuration valid when the server joins a fleet.
+        let limit = Duration::from_secs_f64((slowest + MAX_VOTE_PROPAGATION).as_secs_f64().ceil());
+        let message = format!(
+            "`{}` has a TTL of {}s, which is too short to detect a failure reliably",
+            service.owner, service.ttl_secs
+        );
+        let hint = format!("the service is imported with `detect_within = \"{}\"`", format_duration(limit));
+        diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
+        Some(limit)
     }
 
     /// Returns the keys of the site's individual checks, as opposed to the check that combines them.
@@ -191,14 +219,33 @@ impl OutputChecks {
     }
 }
 
-/// Returns a copy of `check` whose timing is at most the given values.
-fn cap_timing(check: &HealthCheck, (interval, timeout, fall): ProbeTiming) -> HealthCheck {
-    HealthCheck {
-        interval: interval.min(check.interval),
-        timeout: timeout.min(check.timeout),
-        fall: fall.min(check.fall),
-        ..check.clone()
+/// Keeps the source's timing if both the source and steerdns detect an unresponsive node within `ttl` with it.
+/// Otherwise keeps at least the timeout if it fits, because the timeout decides which nodes are healthy.
+fn choose_timing(probe: &ImportedProbe, ttl: Duration) -> (HealthCheck, TimingKeys) {
+    let derived = with_default_timing(&probe.check, ttl);
+    if probe.detection_time.is_zero() {
+        return (derived, TimingKeys::None);
     }
+
+    let mut source = probe.check.clone();
+    source.interval = source.interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
+    source.timeout = source.timeout.clamp(Duration::from_millis(50), Duration::from_secs(60));
+    source.fall = source.fall.clamp(1, 100);
+    source.rise = source.rise.clamp(1, 100);
+    if probe.detection_time.max(detection_time(&source)) <= ttl {
+        return (source, TimingKeys::All);
+    }
+
+    let with_timeout = HealthCheck { timeout: source.timeout, ..derived.clone() };
+    if source.timeout <= derived.timeout || detection_time(&with_timeout) <= ttl {
+        (with_timeout, TimingKeys::Timeout)
+    } else {
+        (derived, TimingKeys::None)
+    }
+}
+
+fn detection_time(check: &HealthCheck) -> Duration {
+    DetectionBound::worst_case(check).total()
 }
 
 /// `fall` is also used as `rise`.
@@ -208,17 +255,5 @@ pub(super) fn build_check(
     port: u16,
     (interval, timeout, fall): ProbeTiming,
 ) -> HealthCheck {
-    HealthCheck {
-        key: key.into(),
-        kind,
-        port,
-        interval,
-        timeout,
-        fall,
-        rise: fall,
-        hold_down: HoldDown::default(),
-        proxy_protocol: None,
-        secrets: Default::default(),
-        request_digest: 0,
-    }
+    HealthCheck { interval, timeout, fall, rise: fall, ..HealthCheck::new(key, kind, port) }
 }

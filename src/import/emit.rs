@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::checks::{OutputCheck, OutputCheckBody};
+use super::checks::{OutputCheck, OutputCheckBody, TimingKeys};
 use super::lower::{OutputCluster, OutputConfig, OutputPolicy, OutputRule, OutputService};
 use super::model::ImportedNode;
 use steerdns_config::text::duration::format_duration;
@@ -63,6 +63,9 @@ pub(super) fn render_zone_toml(
             "ttl",
             &render_string(&format_duration(Duration::from_secs(service.ttl_secs.into()))),
         );
+        if let Some(limit) = service.detect_within {
+            write_key_value(&mut out, "detect_within", &render_string(&format_duration(limit)));
+        }
         if service.answers > 0 {
             write_key_value(&mut out, "answers", &service.answers.to_string());
         }
@@ -107,7 +110,7 @@ pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) ->
 
 fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
     let mut out = format!("# {comment}\n[check.{key}]\n");
-    let check = match body {
+    let (check, timing_keys) = match body {
         OutputCheckBody::All(members) => {
             write_key_value(&mut out, "kind", "\"all\"");
             write_key_value(
@@ -117,7 +120,7 @@ fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
             );
             return out + "\n";
         }
-        OutputCheckBody::Probe(check) => check,
+        OutputCheckBody::Probe(check, timing_keys) => (check, *timing_keys),
     };
     write_key_value(&mut out, "kind", &render_string(check.kind.as_str()));
     if check.port != 0 {
@@ -132,16 +135,20 @@ fn render_check(OutputCheck { key, comment, body }: &OutputCheck) -> String {
         }
         _ => {}
     }
-    out + &render_timing(check) + "\n"
+    out + &render_timing(check, timing_keys) + "\n"
 }
 
-fn render_timing(check: &HealthCheck) -> String {
+fn render_timing(check: &HealthCheck, keys: TimingKeys) -> String {
     let interval = format_duration(check.interval);
     let timeout = format_duration(check.timeout);
-    format!(
-        "interval = \"{interval}\"\ntimeout = \"{timeout}\"\nfall = {}\nrise = {}\n",
-        check.fall, check.rise
-    )
+    match keys {
+        TimingKeys::All => format!(
+            "interval = \"{interval}\"\ntimeout = \"{timeout}\"\nfall = {}\nrise = {}\n",
+            check.fall, check.rise
+        ),
+        TimingKeys::Timeout => format!("timeout = \"{timeout}\"\n"),
+        TimingKeys::None => String::new(),
+    }
 }
 
 fn render_http_settings(http: &HttpCheck) -> String {

@@ -13,7 +13,7 @@ use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_config::foreign::value::{SourceContent, SourceValue};
 
 /// The maximum number of warnings about the keys of one table. More keys share a single warning.
-const MAX_WARNINGS_PER_TABLE: usize = 10;
+const MAX_WARNINGS_PER_TABLE: usize = 30;
 /// The maximum number of warnings about one key. If more tables have the key, as when each record has its own
 /// table, they share a single warning.
 const MAX_WARNINGS_PER_KEY: usize = 3;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::answer_differences::{choose_answer_count, choose_ipv6_setting, ensure_all_clients_answered};
 use super::checks::{OutputCheck, OutputChecks};
@@ -99,6 +100,7 @@ pub(super) struct OutputService {
     pub(super) clusters: Option<Vec<usize>>,
     pub(super) check: Option<String>,
     pub(super) ttl_secs: u32,
+    pub(super) detect_within: Option<Duration>,
     /// The number of addresses in an answer. 0 if all clusters of the service are external targets.
     pub(super) answers: usize,
     /// The `ipv6` setting, which applies if only some clusters have IPv6. `None` if all or none have it.
@@ -213,6 +215,7 @@ impl OutputConfig {
             clusters: None,
             check,
             ttl_secs: service.ttl_secs,
+            detect_within: checks.choose_detect_within(service, diagnostics),
             answers: match service.sites.iter().all(|site| site.target().is_some()) {
                 true => 0,
                 false => choose_answer_count(service, diagnostics).clamp(1, MAX_ANSWERS),

@@ -96,6 +96,9 @@ pub(super) struct ImportedSite {
     /// Whether some rules of the site's service were dropped because there were too many. The flag is on a
     /// site because sites are kept whenever rules are merged or rebuilt.
     pub(super) has_dropped_rules: bool,
+    /// Whether the source routes A and AAAA queries separately, so that this site answers for a family that a
+    /// rule's earlier sites lack. Otherwise, it picks one site, which answers for both families.
+    pub(super) is_routed_by_family: bool,
 }
 
 /// One machine, or several addresses that share one weight.
@@ -138,7 +141,7 @@ pub(super) struct ImportedRule {
 pub(super) struct ImportedProbe {
     pub(super) check: HealthCheck,
     pub(super) span: SourceSpan,
-    /// The source's worst-case time to detect an unresponsive node.
+    /// The source's worst-case time to detect an unresponsive node; zero for a check that the import adds.
     pub(super) detection_time: Duration,
 }
 
@@ -333,10 +336,13 @@ impl ImportedService {
         self.part_spans.extend_from_slice(&other.part_spans);
         let has_same_clients = self.rules.len() == other.rules.len()
             && self.rules.iter().zip(&other.rules).all(|(ours, other)| ours.clients == other.clients);
-        if !has_same_clients {
-            return self.merge_different_rules(&other);
+        if has_same_clients {
+            self.merge_matching_rules(other);
+        } else if !self.merge_different_rules(&other) {
+            return false;
         }
-        self.merge_matching_rules(other);
+
+        self.sites.iter_mut().for_each(|site| site.is_routed_by_family = true);
         true
     }
 

@@ -66,6 +66,19 @@ pub(super) fn derive_check_timing(
     }
 }
 
+/// Returns `check` with the timing that it gets on a single nameserver if it has no timing keys, and `ttl` is
+/// the shortest TTL of its services. That timing can be too slow for `ttl`.
+pub fn with_default_timing(check: &HealthCheck, ttl: Duration) -> HealthCheck {
+    let HealthCheck { interval, timeout, fall, rise, .. } = HealthCheck::new("", CheckKind::Tcp, 0);
+    let check = HealthCheck { interval, timeout, fall, rise, ..check.clone() };
+    if !check.kind.properties().is_quick {
+        return check;
+    }
+
+    let explicit = ExplicitTiming { has_interval: false, has_timeout: false, has_rise: false };
+    fit_timing(&check, explicit, DetectionLimits { goal: ttl, required: ttl })
+}
+
 /// Returns `check` with the slowest timing that meets the goal, but no faster than the timing for a 5 s TTL
 /// unless that is required and sufficient. The timeout never goes below [`SHORT_TTL_TIMEOUT`], because a
 /// shorter one removes distant and busy nodes.

@@ -63,7 +63,7 @@ mod acme;
 mod check_secrets;
 mod checks;
 mod coverage;
-mod derived_timing;
+pub mod derived_timing;
 mod detection_hint;
 mod detection_time;
 mod discovery;
@@ -305,6 +305,7 @@ fn build_server_settings(
         nsid: server.nsid.as_deref().unwrap_or_default().as_bytes().into(),
         version: VERSION.into(),
         commit: None,
+        has_repository: server.git.is_some(),
         payload_max: server.edns_size,
         ecs_distrust: server.ecs_distrust.clone(),
         why_networks: server.explain_allow.clone(),

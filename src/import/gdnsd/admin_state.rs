@@ -16,7 +16,7 @@ const DEFAULT_STATE_DIR: &str = "/var/lib/gdnsd";
 const DEFAULT_CONFIG_DIR: &str = "/etc/gdnsd";
 const STATE_FILE_NAME: &str = "admin_state";
 
-/// Overrides (`up` or `down`) by key pattern. The last matching pattern wins. Each has its value in the file,
+/// Overrides (`up` or `drain`) by key pattern. The last matching pattern wins. Each has its value in the file,
 /// which is consumed when the pattern matches, so that overrides without an effect are reported.
 #[derive(Default)]
 pub(super) struct GdnsdAdminState(Vec<(String, &'static str, SourceValue)>);
@@ -55,7 +55,8 @@ impl GdnsdAdminState {
         loader.ledger.track(&states, &LEDGER_RULES);
         let verdict =
             |state: &SourceValue| match state.peek_text()?.split('/').next()?.to_ascii_uppercase().as_str() {
-                "DOWN" => Some("down"),
+                // gdnsd still returns what is DOWN to clients that have nothing else.
+                "DOWN" => Some("drain"),
                 "UP" => Some("up"),
                 _ => None,
             };
@@ -84,11 +85,25 @@ impl GdnsdAdminState {
         found
     }
 
-    /// Applies the override of the first of `keys` that has one to all nodes of `sites`.
-    pub(super) fn apply_overrides(&self, keys: &[String], sites: &mut [ImportedSite]) {
+    /// Drains the `sites` of a datacenter if the first of `keys` that has a state is DOWN. Warns if it is UP.
+    pub(super) fn apply_datacenter_state(
+        &self,
+        keys: &[String],
+        datacenter: &SourceValue,
+        sites: &mut [ImportedSite],
+        diagnostics: &mut Vec<Diagnostic>,
+    ) {
         let Some((key, verdict)) = keys.iter().find_map(|key| Some((key, self.find_override(key)?))) else {
             return;
         };
+        if verdict == "up" {
+            let message = format!("`{} => UP` in {STATE_FILE_NAME} is not imported", format_value(key));
+            let hint =
+                "both servers omit the datacenter's failed nodes, but steerdns fails over if too few remain";
+            diagnostics.push(datacenter.warning(message, hint).omitting(1));
+            return;
+        }
+
         for node in sites.iter_mut().flat_map(|site| &mut site.nodes) {
             node.override_state = Some((verdict, format!("`{key}` in gdnsd's {STATE_FILE_NAME}")));
         }

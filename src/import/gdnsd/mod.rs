@@ -72,6 +72,7 @@ pub(super) fn import_file(
     loader.ledger.track(&root, &LEDGER_RULES);
     root.get("options").into_iter().for_each(SourceValue::recognize_table);
     root.warn_non_integers(&["zones_default_ttl", "interval", "timeout", "port"], diagnostics);
+    warn_proxy_listeners(&root, diagnostics);
     let directory = parent_directory(&config).join("zones");
     let names = loader.file_names(&directory);
     if names.is_empty() {
@@ -138,6 +139,15 @@ pub(super) fn import_file(
     }
     model.databases = resources.into_databases();
     model
+}
+
+/// Unlike the other settings of a listener, the PROXY protocol decides where clients are located.
+fn warn_proxy_listeners(root: &SourceValue, diagnostics: &mut Vec<Diagnostic>) {
+    let Some(listen) = root.get("options").and_then(|options| options.get("listen")) else { return };
+    for listener in listen.entries().iter().filter(|listener| listener.value.is_enabled("tcp_proxy")) {
+        let hint = "configure `[proxy_protocol]` in steerdns.toml; see docs/anycast.md";
+        diagnostics.push(listener.value.reject("`tcp_proxy` in `listen` is not imported", hint));
+    }
 }
 
 /// Converts a DYNA or DYNC record. Returns `None`, with a warning, if its resource cannot be imported.

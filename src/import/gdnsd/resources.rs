@@ -173,7 +173,7 @@ impl<'a> GdnsdResolver<'a> {
             };
             let mut keys = vec![format!("{plugin}/{resource}/{datacenter}")];
             keys.extend(map.map(|(name, _)| format!("{plugin}/{name}/{datacenter}")));
-            self.admin_state.apply_overrides(&keys, &mut inner.sites);
+            self.admin_state.apply_datacenter_state(&keys, dcmap_entry, &mut inner.sites, diagnostics);
             let location = map.and_then(|(_, map)| geoip_map::datacenter_location(map, datacenter));
             inner.sites.iter_mut().for_each(|site| site.location = location.or(site.location));
             routing.append_fallback(inner);

@@ -1,5 +1,6 @@
 //! Converts the gdnsd plugins `multifo`, `weighted` and `simplefo` into sites and nodes.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::admin_state::GdnsdAdminState;
@@ -83,7 +84,12 @@ impl GdnsdSiteParser<'_, '_> {
                 }
             }
         }
-        let scope_of = |key: &str| find_parameter_scope(key, &parts, &scopes);
+
+        // One value applies to both families: that of IPv4, if the site has it.
+        let scope_of = |key: &str| find_parameter_scope(key, parts[0], &scopes);
+        if let [Some(v4), Some(v6)] = families {
+            self.warn_ipv6_parameters(v4, v6, &scopes);
+        }
         if plugin == "weighted" {
             let is_multi = scope_of("multi").is_some_and(|scope| scope.is_enabled("multi"));
             // gdnsd answers one name at a time, whatever `multi` says.
@@ -119,6 +125,20 @@ impl GdnsdSiteParser<'_, '_> {
             }
         }
         if secondary.nodes.is_empty() { vec![site] } else { vec![site, secondary] }
+    }
+
+    /// Warns about each parameter whose own or inherited value for IPv6 differs from that for IPv4.
+    fn warn_ipv6_parameters(&mut self, v4: &SourceValue, v6: &SourceValue, scopes: &[&SourceValue]) {
+        for key in ["service_types", "up_thresh", "ignore_health", "multi"] {
+            let for_v4 = find_parameter_scope(key, v4, scopes).and_then(|scope| scope.get(key));
+            let for_v6 = find_parameter_scope(key, v6, scopes).and_then(|scope| scope.get(key));
+            let peek_texts = |value: &SourceValue| value.unread_copy().string_elements().join(",");
+            if for_v4.map(peek_texts) != for_v6.map(peek_texts) {
+                let message = format!("`{key}` in `addrs_v6` differs from the setting for IPv4");
+                self.diagnostics.push(v6.warning(message, "the setting for IPv4 applies to both families"));
+            }
+            v6.get(key).into_iter().for_each(SourceValue::consume);
+        }
     }
 
     /// `reference` is `%plugin!resource`, or `!resource` for the inherited `plugin`. Returns no sites, with a
@@ -162,26 +182,57 @@ impl GdnsdSiteParser<'_, '_> {
     /// always down.
     fn apply_service_types(&mut self, site: &mut ImportedSite, types: &[SourceValue]) {
         for name in types {
-            let type_name = name.as_str().unwrap_or_default();
             let probe = monitors::convert_service_type(self.service_types, name, self.diagnostics);
             let is_new = |probe: &ImportedProbe| site.probes.iter().all(|other| other.check != probe.check);
             let probe = probe.filter(is_new);
             site.probes.extend(probe);
-            let is_always_down = monitors::is_always_down(self.service_types, type_name);
-            for node in &mut site.nodes {
-                let admin_override = node
-                    .addresses
-                    .iter()
-                    .find_map(|ip| self.admin_state.find_override(&format!("{ip}/{type_name}")));
-                node.override_state = match admin_override {
-                    Some(verdict) => Some((verdict, "gdnsd's admin_state".into())),
-                    None if is_always_down => {
-                        Some(("down", format!("`service_types => {type_name}` in gdnsd")))
-                    }
-                    None => node.override_state.take(),
-                };
+        }
+        for node in &mut site.nodes {
+            node.override_state = self.choose_override(node, types);
+        }
+    }
+
+    /// gdnsd forces the state of one address in one service type, whereas an override applies to a whole node.
+    /// Warns if that makes a difference.
+    fn choose_override(
+        &mut self,
+        node: &ImportedNode,
+        types: &[SourceValue],
+    ) -> Option<(&'static str, String)> {
+        let mut down_addresses = BTreeSet::new();
+        let mut up_count = 0;
+        let mut always_down = None;
+        for type_name in types.iter().filter_map(SourceValue::as_str) {
+            let earlier_up_count = up_count;
+            for address in &node.addresses {
+                match self.admin_state.find_override(&format!("{address}/{type_name}")) {
+                    Some("up") => up_count += 1,
+                    Some(_) => _ = down_addresses.insert(address),
+                    None => {}
+                }
+            }
+            if monitors::is_always_down(self.service_types, type_name) && up_count == earlier_up_count {
+                always_down = Some(("drain", format!("`service_types => {type_name}` in gdnsd")));
             }
         }
+        if always_down.is_some() || down_addresses.is_empty() && up_count == 0 {
+            return always_down;
+        }
+
+        let (verdict, is_whole_node) = match down_addresses.len() {
+            0 => ("up", up_count == types.len() * node.addresses.len()),
+            count => ("drain", count == node.addresses.len()),
+        };
+        if !is_whole_node {
+            let message = format!(
+                "admin_state forces only some addresses or service types of the node at `{}`",
+                node.addresses[0]
+            );
+            let hint =
+                format!("the whole node gets the override `{verdict}`; review it in zones/clusters.toml");
+            self.diagnostics.push(types[0].warning(message, hint));
+        }
+        Some((verdict, "gdnsd's admin_state".into()))
     }
 
     /// In `multi` mode, `weighted` includes each address with probability weight / maximum weight. Returns
@@ -201,6 +252,16 @@ impl GdnsdSiteParser<'_, '_> {
                                 by weight"
             );
             self.diagnostics.push(value.warning(message, hint));
+        }
+        if site
+            .nodes
+            .iter()
+            .any(|node| IpFamily::ALL.into_iter().any(|family| node.address_count(family) > 1))
+        {
+            let message =
+                format!("`{}` sets `multi`, so gdnsd returns one address from each group", site.name);
+            self.diagnostics
+                .push(value.warning(message, "steerdns can return several addresses of one group"));
         }
         answers
     }
@@ -273,23 +334,13 @@ fn parse_hostname(text: &str) -> Option<Name> {
     Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname)
 }
 
-/// Returns the first of `parts` (one for each address family), or else of the enclosing `scopes`, that sets
-/// `key`. One value applies to both families; a different one is left unread, so that the import warns about
-/// it.
+/// Returns the first of `addresses` and its enclosing `scopes` that sets `key`.
 fn find_parameter_scope<'v>(
     key: &str,
-    parts: &[&'v SourceValue],
+    addresses: &'v SourceValue,
     scopes: &[&'v SourceValue],
 ) -> Option<&'v SourceValue> {
-    let scope = parts.iter().chain(scopes).copied().find(|scope| scope.get(key).is_some())?;
-    let texts = |value: &'v SourceValue| value.elements().iter().map(SourceValue::peek_text);
-    let chosen = scope.get(key)?;
-    for other in parts.iter().copied().filter_map(|part| part.get(key)) {
-        if !std::ptr::eq(other, chosen) && texts(other).eq(texts(chosen)) {
-            other.consume();
-        }
-    }
-    Some(scope)
+    std::iter::once(addresses).chain(scopes.iter().copied()).find(|scope| scope.get(key).is_some())
 }
 
 /// Returns the fraction `threshold` (`up_thresh`) of the site's IPv4 or IPv6 nodes, whichever are fewer.

@@ -178,7 +178,8 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
             rule.add_fallback(sites.len());
         }
     }
-    let mut site = ImportedSite { name: "elsewhere".into(), ..ImportedSite::default() };
+    let mut site =
+        ImportedSite { name: "elsewhere".into(), is_routed_by_family: true, ..ImportedSite::default() };
     for (number, node) in (1..).zip(static_nodes) {
         add_node(&mut site.nodes, ImportedNode { name: u32::to_string(&number), ..node });
     }

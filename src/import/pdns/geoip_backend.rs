@@ -219,6 +219,7 @@ fn build_zone(
         .iter()
         .map(|(name, name_records)| (name.clone(), name_records.iter().any(RawGeoipRecord::is_steerable)));
     let geoip_names = GeoipNames::new(geoip_names, CustomMapping::from_config(domain, root));
+    warn_dangling_mappings(&geoip_names, services, &zone.origin, diagnostics);
     for entry in services {
         let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else {
             let message = format!("invalid domain name `{}`", format_value(&entry.key));
@@ -324,6 +325,25 @@ fn build_zone(
         }
     }
     Some(zone)
+}
+
+fn warn_dangling_mappings(
+    names: &GeoipNames<'_>,
+    services: &[SourceEntry],
+    origin: &Name,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let by_network = services.iter().flat_map(|service| formats_by_network(&service.value));
+    let formats: Vec<&str> = by_network.flat_map(|(_, formats)| formats.string_elements()).collect();
+    for entry in names.dangling_mappings(&formats) {
+        let message = format!(
+            "`custom_mapping` maps `{}` to {}, which selects no name in `{origin}`",
+            format_value(&entry.key),
+            entry.value.describe()
+        );
+        let hint = "the clients with this value get a service's fallback; check the spelling";
+        diagnostics.push(entry.value.warning(message, hint));
+    }
 }
 
 /// Returns the names outside `origin` that are built from the client's continent alone (`%cn`). The backend

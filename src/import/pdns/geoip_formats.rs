@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use steerdns_config::foreign::value::SourceValue;
+use crate::loader::matches_glob;
+use steerdns_config::foreign::value::{SourceEntry, SourceValue};
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
@@ -32,10 +33,11 @@ const UNSUPPORTED_PLACEHOLDERS: [&str; 15] =
 
 /// A client as the backend sees it.
 #[derive(Clone, Copy, Default)]
-struct GeoipClient {
+struct GeoipClient<'r> {
     continent: Option<Continent>,
     country: Option<Country>,
-    region: Option<Subdivision>,
+    /// The code within the country, as the source spells it, which can be a former code.
+    region: Option<&'r str>,
     asn: Option<u32>,
 }
 
@@ -44,6 +46,7 @@ struct GeoipClient {
 pub(super) struct CustomMapping<'v> {
     formats: Vec<&'v str>,
     values: BTreeMap<&'v str, &'v str>,
+    entries: &'v [SourceEntry],
 }
 
 impl<'v> CustomMapping<'v> {
@@ -64,6 +67,7 @@ impl<'v> CustomMapping<'v> {
                 .filter(|format| format.peek_text().is_some_and(|text| !text.contains("%mp")))
                 .filter_map(SourceValue::as_str)
                 .collect(),
+            entries: mappings,
             values: mappings
                 .iter()
                 .filter_map(|entry| Some((entry.key.as_str(), entry.value.as_str()?)))
@@ -111,7 +115,7 @@ impl<'v> GeoipNames<'v> {
             let tokens = names.flat_map(|name| name.split(|c: char| !c.is_ascii_alphanumeric()));
             tokens.collect::<BTreeSet<&str>>()
         };
-        let answer = |client: GeoipClient| self.resolve_name(formats, client);
+        let answer = |client: GeoipClient<'_>| self.resolve_name(formats, client);
         let asns: Vec<u32> = if uses("as") {
             tokens().iter().filter_map(|token| token.parse().ok()).collect()
         } else {
@@ -144,13 +148,14 @@ impl<'v> GeoipNames<'v> {
             for country in &members {
                 let country_name = answer(client(*country));
                 *counts.entry(country_name).or_default() += 1;
-                let parts = regions.iter().filter_map(|part| Subdivision::new(*country, part));
+                let parts =
+                    regions.iter().filter_map(|part| Some((*part, Subdivision::new(*country, part)?)));
                 let is_known = |region: &Subdivision| countries::subdivision_point(*region).is_some();
                 let exists = |region: &Subdivision| {
                     is_known(region) || !is_region_ambiguous && !countries::is_invalid_subdivision(*region)
                 };
-                for region in parts.filter(exists) {
-                    let other = answer(GeoipClient { region: Some(region), ..client(*country) });
+                for (part, region) in parts.filter(|(_, region)| exists(region)) {
+                    let other = answer(GeoipClient { region: Some(part), ..client(*country) });
                     if other != country_name {
                         specific_rules.push((
                             ClientMatch { subdivisions: vec![region], ..ClientMatch::default() },
@@ -203,6 +208,38 @@ impl<'v> GeoipNames<'v> {
             && !self.uses_placeholder(formats, "co")
     }
 
+    /// Returns the first entry for each value of the custom mapping with which none of `formats` expands to an
+    /// existing name. `formats` are those of all services.
+    pub(super) fn dangling_mappings(&self, formats: &[&str]) -> Vec<&'v SourceEntry> {
+        let to_pattern = |format: &&str| {
+            let others = SUPPORTED_PLACEHOLDERS
+                .into_iter()
+                .chain(UNSUPPORTED_PLACEHOLDERS)
+                .filter(|name| *name != "mp");
+            others.fold((*format).to_owned(), |pattern, name| pattern.replace(&format!("%{name}"), "*"))
+        };
+        let patterns: BTreeSet<String> =
+            formats.iter().filter(|format| format.contains("%mp")).map(to_pattern).collect();
+        if patterns.is_empty() {
+            return Vec::new();
+        }
+
+        let exists = |pattern: String| {
+            let pattern = pattern.trim_end_matches('.').to_ascii_lowercase();
+            self.names.contains_key(&pattern)
+                || pattern.contains('*') && self.names.keys().any(|name| matches_glob(name, &pattern))
+        };
+        let mut seen = BTreeSet::new();
+        let mut dangling = Vec::new();
+        for entry in self.mapping.entries {
+            let value = entry.value.peek_text().unwrap_or_default();
+            if seen.insert(value) && !patterns.iter().any(|pattern| exists(pattern.replace("%mp", value))) {
+                dangling.push(entry);
+            }
+        }
+        dangling
+    }
+
     /// Their values are treated as unknown.
     pub(super) fn unsupported_placeholders(&self, formats: &[&str]) -> Vec<&'static str> {
         UNSUPPORTED_PLACEHOLDERS
@@ -239,7 +276,7 @@ impl<'v> GeoipNames<'v> {
     }
 
     /// Returns the first of `formats` that expands to an existing name. An empty name means no addresses.
-    fn resolve_name(&self, formats: &[&str], client: GeoipClient) -> &str {
+    fn resolve_name(&self, formats: &[&str], client: GeoipClient<'_>) -> &str {
         let mut last = String::new();
         for format in formats {
             // Older databases use three-letter country codes, newer ones two-letter codes.
@@ -267,7 +304,7 @@ impl<'v> GeoipNames<'v> {
     }
 
     /// `use_alpha3` selects three-letter country codes for `%co`.
-    fn expand_format(&self, format: &str, client: GeoipClient, use_alpha3: bool) -> String {
+    fn expand_format(&self, format: &str, client: GeoipClient<'_>, use_alpha3: bool) -> String {
         let mut parts = format.split('%');
         let mut expanded = parts.next().unwrap_or_default().to_owned();
         while let Some(part) = parts.next() {
@@ -288,9 +325,7 @@ impl<'v> GeoipNames<'v> {
                 Some("cc") => country,
                 Some("co") if use_alpha3 => country.and_then(|country| alpha3_code(&country)),
                 Some("co") => country,
-                Some("re") => {
-                    client.region.and_then(|region| Some(region.to_string().split_once('-')?.1.to_owned()))
-                }
+                Some("re") => client.region.map(str::to_owned),
                 Some("as") => client.asn.map(|asn| asn.to_string()),
                 Some("mp") => {
                     let formats = self.mapping.formats.iter();
@@ -365,6 +400,7 @@ mod tests {
 
     fn build_names(names: &[&str]) -> GeoipNames<'static> {
         let mapping = CustomMapping {
+            entries: &[],
             formats: vec!["%cc-%re", "%cc"],
             values: [("es", "south"), ("us-tx", "south")].into(),
         };
@@ -374,7 +410,7 @@ mod tests {
     fn resolve_for_country(names: &GeoipNames<'_>, formats: &[&str], country: &str) -> String {
         let (country, region) = country.split_once('-').unwrap_or((country, ""));
         let country = Country::parse(country).unwrap();
-        let region = Subdivision::new(country, region);
+        let region = (!region.is_empty()).then_some(region);
         let continent = countries::continent(country);
         names
             .resolve_name(formats, GeoipClient { continent, country: Some(country), region, asn: None })

@@ -91,13 +91,13 @@ fn copy_sample_config(source: &str, database_path: &str, replacements: &[(&str, 
 
 /// Imports `files`, which refer to a GeoIP database, and returns an in-process server with all nodes up.
 fn import_and_start(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
-    let server = start_imported(peer, files);
+    let (server, _) = start_imported(peer, files);
     assert_eq!(server.geography.databases.len(), 1, "both servers use the same GeoIP database");
     server
 }
 
-/// Imports `files` and returns an in-process server with all nodes up.
-fn start_imported(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
+/// Imports `files` and returns an in-process server with all nodes up, and the import's warnings.
+fn start_imported(peer: ImportFormat, files: &[PathBuf]) -> (SimServer, String) {
     let imported = import_config(
         peer,
         files,
@@ -111,7 +111,7 @@ fn start_imported(peer: ImportFormat, files: &[PathBuf]) -> SimServer {
     imported.files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
     let mut server = SimServer::start(&texts).unwrap();
     server.bring_all_up();
-    server
+    (server, render_diagnostics(&imported.diagnostics, DiagnosticFormat::Short))
 }
 
 /// Queries the server at `addr`, retrying while it starts.

@@ -5,8 +5,8 @@ use steerdns_config::diagnostic::Diagnostic;
 use steerdns_import::{ImportFormat, ImportOutput};
 
 use super::{
-    CLIENT_DE, CLIENT_US, ZONE_HEADER, assert_answers, assert_contains_all, generated_file, import_in_memory,
-    query_records, resolve_name, serve_imported,
+    CLIENT_DE, CLIENT_US, ZONE_HEADER, assert_answers, assert_contains_all, fail_addresses, generated_file,
+    import_in_memory, query_records, resolve_name, serve_imported,
 };
 
 type ImportResult = Result<ImportOutput, Vec<Diagnostic>>;
@@ -209,6 +209,147 @@ fn powerdns_settings_apply_to_the_imported_zones() {
         &["`gsqlite3` backend", "`enable-lua-records` is off", "`GeoIP.dat`", "`allow-axfr-ips`"],
     );
     assert!(!diagnostics.contains("gmysql") && !diagnostics.contains("gsqlite3-database"), "{diagnostics}");
+}
+
+/// Imports `www`, for which Germany prefers the datacenter `fra` and other clients `iad`, and `fra`'s own name.
+fn import_two_datacenters(iad: &str, fra: &str, admin_state: &str) -> ImportResult {
+    let config = format!(
+        "service_types => {{ web => {{ plugin => http_status }}, port => {{ plugin => tcp_connect, port => 80 }} }}
+         plugins => {{ geoip => {{
+           maps => {{ m => {{ datacenters => [iad, fra], nets => {{ {CLIENT_DE} => [fra, iad] }} }} }}
+           resources => {{ r => {{ map => m, service_types => web, dcmap => {{ iad => {iad}, fra => {fra} }} }} }} }} }}"
+    );
+    let zone = format!("{ZONE_HEADER}www DYNA geoip!r\nfra DYNA geoip!r/fra\n");
+    import_in_memory(
+        ImportFormat::Gdnsd,
+        &[("config", &config), ("zones/example.com", &zone), ("admin_state", admin_state)],
+    )
+}
+
+const DUAL_STACK: &str = "{ addrs_v4 => [192.0.2.1], addrs_v6 => [2001:db8::1] }";
+
+#[test]
+fn client_gets_an_aaaa_record_only_if_the_source_gave_it_one() {
+    let gdnsd = |fra: &str, admin_state: &str| import_two_datacenters(DUAL_STACK, fra, admin_state);
+    let lua = |aaaa: &str| {
+        let a = ";if country('DE') then return '192.0.2.2' end return '192.0.2.1'";
+        let zone = format!("$ORIGIN example.com.\n{ZONE_HEADER}www LUA A \"{a}\"\nwww LUA AAAA \"{aaaa}\"\n");
+        import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)])
+    };
+    let cases = [
+        (gdnsd("192.0.2.2", ""), "NOERROR", true),
+        (gdnsd("192.0.2.2", "geoip/m/fra => DOWN"), "2001:db8::1", true),
+        (gdnsd("2001:db8::2", ""), "2001:db8::2", false),
+        (import_two_datacenters("192.0.2.1", "2001:db8::2", ""), "2001:db8::2", true),
+        (lua(";if country('US') then return '2001:db8::1' end"), "NOERROR", true),
+        (lua("pickrandom({'2001:db8::1'})"), "2001:db8::1", false),
+    ];
+    for (index, (imported, expected, has_warning)) in cases.into_iter().enumerate() {
+        let (sim, diagnostics) = serve_imported(imported);
+        let answer = resolve_name(&sim, "www.example.com", "AAAA", CLIENT_DE);
+        assert!(answer.starts_with(expected), "{index}: {answer}");
+        assert_eq!(diagnostics.contains("at only some sites"), has_warning, "{index}: {diagnostics}");
+    }
+}
+
+#[test]
+fn timeout_is_kept_or_reported_and_never_falls_below_the_default() {
+    for (plugin, ttl, timeout, expected_ms, has_limit) in [
+        ("http_status", 1, 2, 2000, true),
+        ("http_status", 3, 5, 2200, true),
+        ("http_status", 4, 2, 2000, false),
+        ("http_status", 5, 5, 2200, false),
+        ("http_status", 30, 5, 5000, false),
+        ("extmon, cmd => [/bin/true]", 5, 5, 2500, true),
+    ] {
+        let config = format!(
+            "service_types => {{ t => {{ plugin => {plugin}, timeout => {timeout} }} }}
+             plugins => {{ multifo => {{ r => {{ service_types => t, a => 192.0.2.1 }} }} }}"
+        );
+        let zone = format!("{ZONE_HEADER}www {ttl} DYNA multifo!r\n");
+        let imported =
+            import_in_memory(ImportFormat::Gdnsd, &[("config", &config), ("zones/example.com", &zone)]);
+
+        let (sim, diagnostics) = serve_imported(imported);
+        assert_eq!(sim.select_targets("all", None)[0].spec.check.timeout.as_millis(), expected_ms, "{ttl}");
+        assert_eq!(diagnostics.contains("is shortened"), expected_ms < timeout * 1000, "{diagnostics}");
+        assert_eq!(diagnostics.contains("`detect_within = "), has_limit, "{diagnostics}");
+    }
+}
+
+#[test]
+fn gdnsd_datacenter_that_is_forced_down_serves_only_clients_without_another() {
+    for (fra, admin_state) in [
+        ("192.0.2.2", "geoip/m/fra => DOWN"),
+        ("{ service_types => [web, port], a => 192.0.2.2 }", "192.0.2.2/web => DOWN, 192.0.2.2/port => UP"),
+        ("{ service_types => down, a => 192.0.2.2 }", ""),
+    ] {
+        let (sim, _) = serve_imported(import_two_datacenters("192.0.2.1", fra, admin_state));
+        assert_answers(
+            &sim,
+            &[
+                ("www.example.com", "A", CLIENT_DE, "192.0.2.1"),
+                ("fra.example.com", "A", CLIENT_DE, "192.0.2.2"),
+            ],
+        );
+    }
+}
+
+#[test]
+fn gdnsd_datacenter_that_is_forced_up_serves_no_dead_nodes() {
+    let admin_state = "geoip/m/fra => DOWN, geoip/r/fra => UP";
+    let (mut sim, diagnostics) =
+        serve_imported(import_two_datacenters("192.0.2.1", "[192.0.2.2, 192.0.2.3]", admin_state));
+    fail_addresses(&mut sim, &[2]);
+    assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.3")]);
+    assert_contains_all(&diagnostics, &["`geoip/r/fra => UP`"]);
+}
+
+#[test]
+fn gdnsd_state_for_a_part_of_a_node_is_reported() {
+    for (admin_state, is_partial) in [
+        ("2001:db8::1/web => DOWN", true),
+        ("192.0.2.1/web => UP", true),
+        ("*1/web => DOWN", false),
+        ("*1/web => UP", false),
+    ] {
+        let messages = messages(&import_two_datacenters(DUAL_STACK, "192.0.2.2", admin_state));
+        assert_eq!(messages.contains("forces only some"), is_partial, "{admin_state}: {messages}");
+    }
+}
+
+#[test]
+fn gdnsd_check_for_ipv6_does_not_replace_the_one_for_ipv4() {
+    for (v4, v6_types, kind, has_warning) in [
+        ("addrs_v4 => [192.0.2.2],", "service_types => port,", "http", true),
+        ("addrs_v4 => [192.0.2.2],", "service_types => [web],", "http", false),
+        ("addrs_v4 => { service_types => port, a => 192.0.2.2 },", "", "tcp", true),
+        ("", "service_types => port,", "tcp", false),
+    ] {
+        let fra = format!("{{ {v4} addrs_v6 => {{ {v6_types} a => 2001:db8::2 }} }}");
+        let (sim, diagnostics) = serve_imported(import_two_datacenters(DUAL_STACK, &fra, ""));
+        assert_eq!(sim.select_targets("fra", None)[0].spec.check.kind.as_str(), kind, "{fra}");
+        assert_eq!(diagnostics.contains("`addrs_v6`"), has_warning, "{diagnostics}");
+    }
+}
+
+#[test]
+fn gdnsd_proxy_listener_and_groups_with_multi_are_reported() {
+    let config = "options => { listen => { 127.0.0.1 => { tcp_proxy => true } } }
+        plugins => { weighted => { w => { multi => true, g => { a => [192.0.2.1, 1], b => [192.0.2.2, 1] } } } }";
+    assert_contains_all(&messages(&import_gdnsd(config, "weighted!w")), &["`tcp_proxy`", "from each group"]);
+}
+
+#[test]
+fn powerdns_mapping_to_a_missing_name_is_reported() {
+    let imported = import_geoip_zone(
+        "  mapping_lookup_formats: ['%cc-%re', '%cc']
+  custom_mapping: { de: ohter, fr: Other, in-tg: other }
+  services: { www.example.com: ['%mp.example.com', 'unknown.example.com'] }",
+    );
+    assert_contains_all(&messages(&imported), &["maps `de` to `ohter`"]);
+    assert_eq!(messages(&imported).matches("`custom_mapping`").count(), 1);
+    assert_contains_all(&generated_file(&imported, "clusters.toml"), &["\"FR\"", "\"IN-TS\""]);
 }
 
 #[test]
