@@ -62,6 +62,11 @@ pub fn unvalidated_settings<'s>(
             }
         }
     }
+
+    // The edition's default for an inline policy does not apply to a service with a named one.
+    for object in settings.0.values_mut().filter(|object| object.contains_key("policy")) {
+        object.remove("distance");
+    }
     settings
 }
 
@@ -105,11 +110,6 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
         for (key, value) in derived_check_settings(check) {
             object.insert(key.into(), Setting::new(value));
         }
-    }
-
-    // The edition's default for an inline policy does not apply to a service with a named one.
-    for object in settings.0.values_mut().filter(|object| object.contains_key("policy")) {
-        object.remove("distance");
     }
 
     for cluster in &parts.inventory.clusters {

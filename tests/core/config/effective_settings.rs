@@ -168,6 +168,42 @@ fn report_has_the_old_and_new_value() {
 }
 
 #[test]
+fn inserted_deleted_or_moved_rule_is_shown_without_the_others() {
+    let policy = |networks: &[usize]| {
+        let rule = |asn: &usize| format!("[[policy.a.rule]]\nfrom.asn = [{asn}]\nprefer = ['c{asn}']\n");
+        networks.iter().map(rule).collect::<String>()
+    };
+    let changes = |before: &[usize], after: &[usize]| {
+        let change = compare_clusters(&policy(before), &policy(after)).routing.remove(0);
+        (change.removed, change.added)
+    };
+    let rule =
+        |number: usize| vec![format!("rule[{number}].from.asn 99"), format!("rule[{number}].prefer c99")];
+    let others: Vec<usize> = (1..=12).collect();
+    let inserted_at = |index: usize| [&others[..index], &[99][..], &others[index..]].concat();
+
+    for index in 0..=others.len() {
+        assert_eq!(changes(&others, &inserted_at(index)), (vec![], rule(index + 1)));
+        assert_eq!(changes(&inserted_at(index), &others), (rule(index + 1), vec![]));
+    }
+    assert_eq!(changes(&inserted_at(10), &inserted_at(0)), (rule(11), rule(1)));
+}
+
+#[test]
+fn default_is_shown_only_for_a_version_to_which_it_applies() {
+    let with_service = |keys: &str| read("zones/x.test.toml", &format!("[service.play]\n{keys}"));
+    let inline = with_service("");
+    assert_eq!(compare(&inline, &with_service("policy = 'main'")).services[0].added, ["policy main"]);
+    let great_circle = with_service("distance = 'great-circle'");
+    assert_eq!(compare(&inline, &great_circle).services[0].added, ["distance great-circle"]);
+
+    let other_kind = compare_clusters("check.a = { kind = 'http', path = '/a' }", "check.a.kind = 'tcp'");
+    assert_eq!(other_kind.checks[0].added, ["kind tcp"]);
+    let without_table = compare_clusters("policy.a.quality.weight = 3", "policy.a = {}");
+    assert_eq!(without_table.routing[0].added, [""; 0]);
+}
+
+#[test]
 fn secret_reaches_neither_the_report_nor_the_digest() {
     for check in [
         "kind = 'http', headers.Authorization = 'SECRET'",

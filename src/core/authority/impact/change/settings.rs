@@ -1,16 +1,21 @@
 //! Finds the objects whose [effective settings](crate::authority::plan::effective_settings) changed.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::{ObjectChange, ObjectChangeKind};
 use crate::authority::plan::effective_settings::{
-    EffectiveSettings, ObjectSettings, Setting, SettingsSection,
+    EffectiveSettings, ObjectSettings, Setting, SettingsSection, TIMING_KEYS,
 };
 
 /// A longer list is shown by the elements that changed.
 const WHOLE_LIST_MAX: usize = 8;
 /// Programs that read the JSON report find a node's addresses without this key.
 const ADDRESSES_KEY: &str = "addresses";
+/// The keys of an inline policy that have a default.
+const POLICY_KEYS: [&str; 4] = ["distance", "ecs", "rtt_margin", "spread"];
+
+/// An element of a list of tables, such as a rule: its number, and its settings by their keys within the table.
+type NumberedTable = (usize, ObjectSettings);
 
 pub(super) fn diff_section(
     section: SettingsSection,
@@ -43,32 +48,131 @@ fn diff_object(
     };
     let mut change = ObjectChange { object: name.to_owned(), kind, removed: Vec::new(), added: Vec::new() };
 
-    let keys: BTreeSet<&String> = old.into_iter().chain(new).flat_map(ObjectSettings::keys).collect();
-    for key in keys {
-        let old_setting = old.and_then(|settings| settings.get(key));
-        let new_setting = new.and_then(|settings| settings.get(key));
-        change.add_setting(key, old_setting, new_setting);
+    let (old_values, mut old_lists) = split_lists(old);
+    let (new_values, mut new_lists) = split_lists(new);
+    change.add_table("", old.and(Some(&old_values)), new.and(Some(&new_values)));
+
+    let lists: BTreeSet<&str> = old_lists.keys().chain(new_lists.keys()).copied().collect();
+    for list in lists {
+        let old_tables = Vec::from_iter(old_lists.remove(list).unwrap_or_default());
+        let new_tables = Vec::from_iter(new_lists.remove(list).unwrap_or_default());
+        change.add_list(list, &old_tables, &new_tables);
     }
     Some(change)
 }
 
-impl ObjectChange {
-    fn add_setting(&mut self, key: &str, old: Option<&Setting>, new: Option<&Setting>) {
-        let format_default = |setting: &Setting| {
-            let default = setting.default.as_ref()?;
-            (self.kind == ObjectChangeKind::Modified).then(|| format!("{key} {default}"))
+/// Separates the lists of tables, by name and number, from an object's other settings.
+fn split_lists(
+    settings: Option<&ObjectSettings>,
+) -> (ObjectSettings, BTreeMap<&str, BTreeMap<usize, ObjectSettings>>) {
+    let mut values = ObjectSettings::new();
+    let mut lists: BTreeMap<&str, BTreeMap<usize, ObjectSettings>> = BTreeMap::new();
+    for (key, setting) in settings.into_iter().flatten() {
+        let (table, key) = match parse_element_key(key) {
+            Some((list, number, key)) => (lists.entry(list).or_default().entry(number).or_default(), key),
+            None => (&mut values, key.as_str()),
         };
-        match (old, new) {
-            (Some(old), Some(new)) if old != new => self.add_changed_value(key, old, new),
-            (Some(old), None) => {
-                self.added.extend(format_default(old));
-                self.removed.extend(format_value(key, &old.items));
+        table.insert(key.to_owned(), setting.clone());
+    }
+    (values, lists)
+}
+
+/// Splits a key such as `rule[2].prefer`. Brackets after a quote are user text.
+fn parse_element_key(key: &str) -> Option<(&str, usize, &str)> {
+    let (list, rest) = key.split_once('[').filter(|(list, _)| !list.contains('"'))?;
+    let (number, key) = rest.split_once("].")?;
+    Some((list, number.parse().ok()?, key))
+}
+
+/// Returns the indexes of the nearest pair of equal tables.
+fn find_next_match(old: &[NumberedTable], new: &[NumberedTable]) -> Option<(usize, usize)> {
+    let mut pairs =
+        (0..old.len() + new.len()).flat_map(|sum| (0..=sum).map(move |index| (index, sum - index)));
+    pairs.find(|&(old_index, new_index)| {
+        old.get(old_index).zip(new.get(new_index)).is_some_and(|(old, new)| old.1 == new.1)
+    })
+}
+
+fn is_similar(old: &ObjectSettings, new: &ObjectSettings) -> bool {
+    let count_values =
+        |table: &ObjectSettings| table.values().map(|setting| setting.items.len()).sum::<usize>();
+    let kept = old.iter().filter_map(|(key, setting)| {
+        Some(setting.items.len() - missing_items(&setting.items, &new.get(key)?.items).len())
+    });
+    4 * kept.sum::<usize>() > 3 * count_values(old).max(count_values(new))
+}
+
+/// Returns the value of `key`, which only `own` has, in the `other` version. Returns `None` if the key may not apply
+/// to that version at all.
+fn implied_value<'s>(key: &str, own: &'s ObjectSettings, other: &ObjectSettings) -> Option<&'s str> {
+    let has_other_kind = own.get("kind") != other.get("kind") && !TIMING_KEYS.contains(&key);
+    let has_named_policy = other.contains_key("policy")
+        && key.split('.').next().is_some_and(|first| POLICY_KEYS.contains(&first));
+    // An optional table has an entry of its own or a required key.
+    let lacks_table = key.match_indices('.').any(|(dot, _)| {
+        let table = &key[..dot];
+        let is_inside = |name: &str| name == table || name.starts_with(&key[..=dot]);
+        let is_optional =
+            own.iter().any(|(name, setting)| name == table || is_inside(name) && setting.default.is_none());
+        is_optional && !other.keys().any(|name| is_inside(name))
+    });
+
+    if has_other_kind || has_named_policy || lacks_table {
+        return None;
+    }
+    own.get(key)?.default.as_deref()
+}
+
+impl ObjectChange {
+    /// Skips the tables that only have another number. A moved table is removed and added.
+    fn add_list(&mut self, list: &str, mut old: &[NumberedTable], mut new: &[NumberedTable]) {
+        while !old.is_empty() || !new.is_empty() {
+            let (old_end, new_end) = find_next_match(old, new).unwrap_or((old.len(), new.len()));
+            let mut unpaired = &old[..old_end];
+            for (number, table) in &new[..new_end] {
+                // An edited table has kept its position, or over three quarters of its values.
+                let edited =
+                    unpaired.iter().position(|(_, old)| old_end == new_end || is_similar(old, table));
+                let (removed, rest) = unpaired.split_at(edited.unwrap_or(0));
+                self.add_removed_tables(list, removed);
+                let before = edited.map(|index| &unpaired[index].1);
+                self.add_table(&format!("{list}[{number}]."), before, Some(table));
+                unpaired = &rest[usize::from(edited.is_some())..];
             }
-            (None, Some(new)) => {
-                self.removed.extend(format_default(new));
-                self.added.extend(format_value(key, &new.items));
+            self.add_removed_tables(list, unpaired);
+
+            old = old.get(old_end + 1..).unwrap_or_default();
+            new = new.get(new_end + 1..).unwrap_or_default();
+        }
+    }
+
+    fn add_removed_tables(&mut self, list: &str, tables: &[NumberedTable]) {
+        for (number, table) in tables {
+            self.add_table(&format!("{list}[{number}]."), Some(table), None);
+        }
+    }
+
+    fn add_table(&mut self, prefix: &str, old: Option<&ObjectSettings>, new: Option<&ObjectSettings>) {
+        let keys: BTreeSet<&String> = old.into_iter().chain(new).flat_map(ObjectSettings::keys).collect();
+        for key in keys {
+            let label = format!("{prefix}{key}");
+            let format_implied = |own: Option<&ObjectSettings>, other: Option<&ObjectSettings>| {
+                Some(format!("{label} {}", implied_value(key, own?, other?)?))
+            };
+            match (old.and_then(|old| old.get(key)), new.and_then(|new| new.get(key))) {
+                (Some(before), Some(after)) if before != after => {
+                    self.add_changed_value(&label, before, after)
+                }
+                (Some(before), None) => {
+                    self.removed.extend(format_value(&label, &before.items));
+                    self.added.extend(format_implied(old, new));
+                }
+                (None, Some(after)) => {
+                    self.removed.extend(format_implied(new, old));
+                    self.added.extend(format_value(&label, &after.items));
+                }
+                _ => {}
             }
-            _ => {}
         }
     }
 
