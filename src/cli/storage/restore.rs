@@ -54,6 +54,10 @@ impl RestoreArgs {
 
     /// Verifies the backup, restores it unless --check is given, and returns the text to print.
     fn restore_backup(self) -> Result<String, String> {
+        if self.from.as_os_str() == "-" && !self.from.exists() {
+            return Err("cannot restore from standard input; save the backup to a file first".into());
+        }
+
         let config = self.config.path();
         let plan = backup::plan_restore(&self.from, &config, &self.into)?;
         let files = plan.file_count(self.replace || self.check);

@@ -128,6 +128,8 @@ fn resolve_destinations(
             || is_mounted_copy(archive, paths.len(), &path);
         if !is_allowed && tls_paths.contains(&path) {
             is_certificate_outside = true;
+        } else if !is_allowed && is_unwritable(&path) && is_readable_file(&path) {
+            return Err(describe_unwritable(&path, "differs from the backup"));
         } else if !is_allowed {
             let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
             return Err(format!(
@@ -147,10 +149,27 @@ fn resolve_destinations(
 fn is_mounted_copy(archive: &BackupArchive, index: usize, path: &Path) -> bool {
     let directory = path.parent().unwrap_or(Path::new("/"));
     let is_read_only = fs::metadata(directory).is_ok_and(|metadata| metadata.permissions().readonly())
-        || rustix::fs::access(directory, rustix::fs::Access::WRITE_OK) == Err(rustix::io::Errno::ROFS);
+        || is_unwritable(path);
     is_read_only
         && path.is_file()
         && fs::read(path).is_ok_and(|bytes| archive.read_file(index).is_ok_and(|saved| saved == bytes))
+}
+
+/// Returns whether this user cannot replace the existing file `path`. Even on a read-only mount, the error can be EACCES.
+fn is_unwritable(path: &Path) -> bool {
+    rustix::fs::access(path.parent().unwrap_or(Path::new("/")), rustix::fs::Access::WRITE_OK).is_err()
+}
+
+fn is_readable_file(path: &Path) -> bool {
+    path.is_file() && File::open(path).is_ok()
+}
+
+fn describe_unwritable(path: &Path, problem: &str) -> String {
+    format!(
+        "`{}` {problem}, and its directory is not writable; make the directory match the backup, or run the \
+         command with write access",
+        path.display()
+    )
 }
 
 fn is_hidden(path: &Path) -> bool {
@@ -287,6 +306,14 @@ impl RestorePlan {
         }
         let conflicts =
             self.find_conflicts(replace).map_err(|error| format!("cannot list existing files: {error}"))?;
+        if let Some(path) = conflicts.iter().find(|path| is_unwritable(path)) {
+            let problem = match self.paths.contains(path) {
+                true if is_readable_file(path) => "differs from the backup",
+                true => "cannot be read",
+                false => "is not in the backup",
+            };
+            return Err(describe_unwritable(path, problem));
+        }
         if let (Some(first), false) = (conflicts.first(), replace) {
             let more = format_and_more(conflicts.len() - 1);
             let first = first.display();

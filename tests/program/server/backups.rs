@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -530,4 +531,52 @@ fn backup_contains_the_shared_ca_key_or_says_that_it_does_not() {
     fs::remove_file(fixture.path("ca.pem")).unwrap();
     run_ok(&["restore", archive.to_str().unwrap(), "--replace"], &fixture.config_path());
     assert_eq!(fs::read(fixture.path("ca.pem")).unwrap(), b"a key");
+}
+
+/// As in a container, whose user does not own the mounted configuration.
+#[test]
+fn state_is_restored_without_write_access_to_an_unchanged_configuration() {
+    let fixture = ServerFixture::new();
+    let set_modes = |names: &[&str], mode: u32| {
+        for name in names {
+            fs::set_permissions(fixture.path(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+    };
+    let run = |args: &[&str]| {
+        // Another user may have no access to the binary's directory.
+        let mut command = Command::new("/proc/self/fd/0");
+        command.stdin(fs::File::open(env!("CARGO_BIN_EXE_steerdns")).unwrap());
+        if nix::unistd::Uid::effective().is_root() {
+            command.uid(65532).gid(65532);
+        }
+        command
+            .args(args)
+            .arg("--config")
+            .arg(fixture.config_path())
+            .current_dir(fixture.path(""))
+            .output()
+            .unwrap()
+    };
+    fs::create_dir(fixture.path("state")).unwrap();
+    fs::create_dir(fixture.path("backups")).unwrap();
+    fixture.write_file("state/audit.jsonl", "{\"saved\": 1}\n");
+    set_modes(&["state", "backups"], 0o777);
+    // Only the group may write, so the mode alone does not show that this user may not.
+    set_modes(&["", "zones"], 0o575);
+    let backup = run(&["backup", "backups/a.tar"]);
+    assert!(backup.status.success(), "{backup:?}");
+    fs::remove_file(fixture.path("state/audit.jsonl")).unwrap();
+
+    let zone = fixture.path("zones/live.example.com.zone");
+    let original = fs::read_to_string(&zone).unwrap();
+    fs::write(&zone, format!("{original}; edited\n")).unwrap();
+    let rejected = run(&["restore", "--replace", "backups/a.tar"]);
+    assert!(combined_output(&rejected).contains("zone` differs from the backup"), "{rejected:?}");
+    assert!(!rejected.status.success() && !fixture.path("state/audit.jsonl").exists());
+
+    fs::write(&zone, original).unwrap();
+    let restored = run(&["restore", "--replace", "backups/a.tar"]);
+    set_modes(&["", "zones"], 0o755);
+    assert!(restored.status.success(), "{restored:?}");
+    assert!(fs::read_to_string(fixture.path("state/audit.jsonl")).unwrap().contains("saved"));
 }
