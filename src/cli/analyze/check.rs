@@ -16,6 +16,7 @@ use steerdns_config::server::ServerConfig;
 use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_count;
 use steerdns_core::observability::alert::condition::evaluate::stale_measurement_conditions;
+use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
@@ -69,9 +70,19 @@ impl StrictLevel {
     }
 }
 
+#[derive(Default)]
+struct CheckFindings {
+    diagnostics: Vec<Diagnostic>,
+    /// `None` if the configuration failed to load.
+    summary: Option<String>,
+    delegation: Vec<Diagnostic>,
+    /// The abbreviated commit ID, if the zones were read from the server's own checkout.
+    active_commit: Option<String>,
+}
+
 impl CheckArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let (mut diagnostics, summary, delegation) = self.validate();
+        let CheckFindings { mut diagnostics, summary, delegation, active_commit } = self.validate();
         diagnostics.extend_from_slice(&delegation);
         let mut text = render::render_diagnostics(
             &diagnostics,
@@ -100,15 +111,16 @@ impl CheckArgs {
             if !diagnostics.is_empty() {
                 text += &format!(" ({})", render::format_counts(&diagnostics));
             }
+            if let Some(commit) = active_commit {
+                text += &format!("; checked the active commit {commit}, which may not be the newest");
+            }
             text.push('\n');
         }
         print_stdout(text);
         exit_code
     }
 
-    /// Returns the configuration's diagnostics, the lines that summarize it unless it failed to load, and the
-    /// findings of `--delegation`.
-    fn validate(&self) -> (Vec<Diagnostic>, Option<String>, Vec<Diagnostic>) {
+    fn validate(&self) -> CheckFindings {
         let path = self.config.path();
         if self.tree.is_none()
             && let Some((server, mut diagnostics)) = check_before_first_fetch(&path)
@@ -116,12 +128,18 @@ impl CheckArgs {
             diagnostics.extend(check_machine(&server));
             let message = "cannot check the delegation without the zones from the Git repository";
             let error = Diagnostic::global_error(message).with_hint("pass a clone with `--tree`");
-            return (diagnostics, Some(String::new()), Vec::from_iter(self.delegation.then_some(error)));
+            let delegation = Vec::from_iter(self.delegation.then_some(error));
+            return CheckFindings {
+                diagnostics,
+                summary: Some(String::new()),
+                delegation,
+                active_commit: None,
+            };
         }
         let loader = ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&path) };
         let loaded = match loader.load() {
             Ok(loaded) => loaded,
-            Err(diagnostics) => return (diagnostics, None, Vec::new()),
+            Err(diagnostics) => return CheckFindings { diagnostics, ..CheckFindings::default() },
         };
         let mut diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
         diagnostics.extend(check_machine(&loaded.server));
@@ -132,7 +150,10 @@ impl CheckArgs {
         let stored_nodes = StoredNodes::read(&loaded.server.state);
         let summary = format!("{}\n{lines}", format_summary(&loaded, &stored_nodes));
         diagnostics.extend(lint_conntrack_limit(&stored_nodes.apply_to(&Arc::new(loaded.plan)).targets));
-        (diagnostics, Some(summary), findings)
+        let working_copy = if self.tree.is_none() { loaded.server.working_copy.as_deref() } else { None };
+        let commit_id = working_copy.and_then(|path| path.file_name()?.to_str());
+        let active_commit = commit_id.map(|id| short_commit_id(id).to_owned());
+        CheckFindings { diagnostics, summary: Some(summary), delegation: findings, active_commit }
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct ExplainArgs {
     /// /56 for IPv6
     #[arg(long, value_name = "ADDRESS")]
     client: Option<String>,
-    /// IP address of the resolver that sends the query
+    /// Outgoing IP address of the resolver that sends the query
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     resolver: IpAddr,
     /// Simulate a failure of a node (`sin-1`), a cluster (`sin`) or a region (`region:NAME`); may be repeated
@@ -60,6 +60,10 @@ pub(crate) struct ExplainArgs {
 
 impl ExplainArgs {
     pub(crate) fn run(self) -> ExitCode {
+        if self.qtype.split('/').next().is_some_and(|address| address.parse::<IpAddr>().is_ok()) {
+            return report_failure(format!("`{0}` is not a record type; use `--client {0}`", self.qtype));
+        }
+
         let is_json = self.json || self.format == OutputFormat::Json;
         let resolver = self.resolver.to_string();
         let format = if is_json { "json" } else { "text" };

@@ -127,7 +127,12 @@ impl DemoArgs {
             }
             reading
         });
-        Ok((start_server(InitialConfig::from_load(loader(None))?, &loader)?, nodes))
+        let server = start_server(InitialConfig::from_load(loader(None))?, &loader).map_err(|error| {
+            StartError(format!(
+                "{error}; to change the ports, use `--listen` for DNS and `--admin` for the dashboard"
+            ))
+        })?;
+        Ok((server, nodes))
     }
 }
 

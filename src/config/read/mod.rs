@@ -123,8 +123,8 @@ pub fn list_server_paths(source: &SourceFile) -> Vec<(String, PathBuf)> {
     crate::document::canonical::list_paths(source, &schema::SERVER)
 }
 
-const NO_CONFIG_HINT: &str = "use `--config FILE` to specify another path, or run `steerdns demo` to try \
-                              steerdns without a configuration file";
+const NO_CONFIG_HINT: &str = "run `steerdns init` to create a configuration, use `--config FILE` to specify \
+                              another path, or try `steerdns demo`";
 pub const NO_COMMIT_HINT: &str = "start the server or run `steerdns replace` to fetch the repository, or use \
                                   `steerdns check --tree DIR` to check a working copy";
 

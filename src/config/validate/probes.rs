@@ -1,6 +1,7 @@
 //! Validates the `probe` setting of nodes: the checks that it names, and ports that several checks share.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::ids::KeyIndex;
@@ -34,6 +35,8 @@ pub(super) fn check_probe_overrides(
                 .push(Diagnostic::error(key.span.clone(), message).with_hint("list the sub-checks instead"));
         }
     }
+    diagnostics.extend(find_stray_private_address(config));
+
     let mut addresses =
         inventory.clusters.iter().flat_map(|cluster| &cluster.nodes).flat_map(|node| &node.addresses);
     if addresses.all(|address| address.probe_port.is_none()) {
@@ -53,6 +56,34 @@ pub(super) fn check_probe_overrides(
         let checks: Vec<&HealthCheck> = ids.iter().map(|id| &*checks[usize::from(id.0)]).collect();
         diagnostics.extend(find_shared_probe_port(config, id, inventory.cluster(id), &checks));
     }
+}
+
+/// Returns a note about the first private address without `probe`, unless most nodes are in private networks.
+fn find_stray_private_address(config: &ParsedConfig) -> Option<Diagnostic> {
+    let clusters = config.clusters.clusters.iter().filter(|cluster| cluster.target.is_none());
+    let mut private = Vec::new();
+    let mut public_count = 0;
+    for raw in clusters.flat_map(|cluster| &cluster.nodes) {
+        for (address, span) in raw.node.addresses.iter().zip(&raw.address_spans) {
+            match address.ip {
+                IpAddr::V4(ip) if ip.is_private() => private.push((raw, ip, span)),
+                IpAddr::V4(ip) if !ip.is_loopback() => public_count += 1,
+                _ => {}
+            }
+        }
+    }
+    if private.len() > public_count {
+        return None;
+    }
+
+    let (raw, ip, span) = private.into_iter().find(|(raw, ..)| raw.probe_span.is_none())?;
+    let message = format!(
+        "node `{}` has the private address `{ip}`, which clients on the Internet cannot reach even if its \
+         health check passes",
+        format_value(&raw.node.key)
+    );
+    let hint = format!("list the address that clients use in `addresses`, and set `probe = [\"{ip}\"]`");
+    Some(Diagnostic::note(span.clone(), message).with_hint(hint))
 }
 
 /// Returns a note about the first node that redirects checks for different ports to one, because the failure

@@ -126,12 +126,18 @@ impl GitMirror {
         let args =
             ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--"];
         let fetched = self.git_command().args(args).args([&**repository, &refspec]).run(limits);
-        let tip = fetched.and_then(|_| self.branch_tip(limits));
+        let mut tip = fetched.and_then(|_| self.branch_tip(limits));
         if let Err(GitError::Exited { stderr: Some(stderr), .. }) = &tip
             && CORRUPTION_MARKERS.iter().any(|marker| stderr.contains(marker))
             && !self.is_intact(limits)
         {
             let _ = fs::remove_dir_all(&bare);
+        }
+        // Git has no exit status for a missing branch.
+        if let Err(GitError::Exited { stderr: Some(stderr), .. }) = &mut tip
+            && stderr.contains("find remote ref")
+        {
+            stderr.push_str(" (push this branch, or set `branch` in `[git]`)");
         }
         tip
     }

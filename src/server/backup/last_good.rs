@@ -127,11 +127,11 @@ fn read_config_lossy(config: &Path) -> String {
     read_file(config).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
-/// Names the state directories in which [`find_last_good`] looked. Returns `None` if `config` sets the state
-/// directory explicitly.
+/// Names the state directories in which [`find_last_good`] looked. Returns `None` if `config` is missing or sets
+/// the state directory explicitly.
 pub(crate) fn search_hint(config: &Path) -> Option<String> {
     let source = SourceFile { path: config.to_string_lossy().into(), text: read_config_lossy(config) };
-    if server::extract_state_dir(&source).is_some() {
+    if !config.exists() || server::extract_state_dir(&source).is_some() {
         return None;
     }
     let [_, default_dir, packaged] = candidate_state_dirs(config, String::new());

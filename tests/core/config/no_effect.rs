@@ -90,3 +90,11 @@ fn rule_that_matches_no_client_is_reported_with_its_position() {
         "small/clusters.toml:20:1: warning: this rule matches no clients because no GeoIP source has AS numbers"
     ));
 }
+
+#[test]
+fn private_address_among_public_ones_gets_a_note_unless_it_is_deliberate() {
+    let stray = CLUSTERS.replace("192.0.2.23", "10.0.0.5");
+    assert!(load_diagnostics(&stray, "").contains("note: node `fra-3` has the private address `10.0.0.5`"));
+    assert_eq!(load_diagnostics(&stray.replace("0.5\"]", "0.5\"], probe = [\"10.0.0.5\"]"), ""), "");
+    assert_eq!(load_diagnostics(&CLUSTERS.replace("192.0.2.", "10.0.0."), ""), "");
+}
