@@ -47,7 +47,7 @@ fn piped_status_is_one_json_line_unless_the_environment_selects_text() {
     };
     let [json, _] = run(&["status"], "");
     assert!(
-        json.starts_with("{\"summary\":\"Clients are being served") && json.lines().count() == 1,
+        json.starts_with("{\"summary\":\"All services have healthy nodes") && json.lines().count() == 1,
         "{json}"
     );
     let status: Value = serde_json::from_str(&json).unwrap();

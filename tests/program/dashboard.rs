@@ -266,7 +266,7 @@ fn headline_reports_what_is_down_and_the_impact_on_viewers() {
     let alert = |stage: &str, cluster: &str| json!({ "alert": "ClusterDown", "severity": "critical", "stage": stage, "summary": "no address up", "viewers": "are sent farther", "labels": { "cluster": cluster } });
     let headline = "Cluster sin is down: 0/2 nodes healthy (connect: refused)";
     let status = json!({
-        "server": "ns1", "viewers": "Clients are being served", "headline": headline,
+        "server": "ns1", "viewers": "All services have healthy nodes", "headline": headline,
         "wrong": [alert("firing", "sin")], "alerts": [alert("firing", "sin"), alert("ending", "fra")],
     });
     let map = empty_map();
@@ -274,7 +274,7 @@ fn headline_reports_what_is_down_and_the_impact_on_viewers() {
     let problems = text_between(&answered, "<section id=\"wrong\"", "</section>");
     assert!(problems.contains(&format!("<h2>{headline} ")), "{problems}");
     assert!(
-        problems.contains("Clients are being served.") && problems.contains("clients are rerouted"),
+        problems.contains("All services have healthy nodes.") && problems.contains("clients are rerouted"),
         "{problems}"
     );
     assert!(
@@ -396,6 +396,7 @@ fn explanation_starts_with_the_best_cluster_if_it_is_down() {
             cluster: cluster.into(),
             pool_status,
             skipped: (pool_status == "dead").then_some("down"),
+            nodes_in_rotation: usize::from(pool_status == "up"),
             ..Default::default()
         });
         let explanation = AnswerExplanation {
@@ -403,13 +404,15 @@ fn explanation_starts_with_the_best_cluster_if_it_is_down() {
             family: "A",
             cluster: Some("fra".into()),
             reason: "load",
+            start_rank: 1,
             list: list.into(),
             ..Default::default()
         };
         render_dashboard(&DashboardData { explanation: Some(Ok(explanation)), ..empty_view() }).into_string()
     };
     assert!(
-        render("dead").contains("<b id=\"reason\">load</b>: top-ranked cluster sin is down; load balancing")
+        render("dead")
+            .contains("<b id=\"reason\">load</b>: top-ranked cluster sin is down; this is the next")
     );
     assert!(render("up").contains("<b id=\"reason\">load</b>: load balancing"));
 }
@@ -556,11 +559,14 @@ fn dashboard_cli_and_api_share_the_same_summary_and_list_every_alert() {
                 && (api["viewers"] == viewers && api["headline"].as_str().unwrap().starts_with(headline))
         });
     };
-    wait_for_summary("Clients are being served", "No problems: 3 nodes, 0 down");
+    wait_for_summary("All services have healthy nodes", "No problems: 3 nodes, 0 down");
     fixture.backends[0].close();
-    wait_for_summary("Clients are being served", "Node sin/sin-1 is down");
+    wait_for_summary("All services have healthy nodes", "Node sin/sin-1 is down");
     fixture.backends[1].close();
-    wait_for_summary("Clients are being served", "Cluster sin is down: 0/2 nodes healthy (connect: refused)");
+    wait_for_summary(
+        "All services have healthy nodes",
+        "Cluster sin is down: 0/2 nodes healthy (connect: refused)",
+    );
     fixture.backends[2].close();
     let service = "play.live.example.com";
     // The headline depends on how quickly all nodes failed.

@@ -147,7 +147,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
 
     let status = || host.run_ok(&["status", "--format", "text"]);
     let first = wait_for_output("clients are served", status, |output| {
-        output.starts_with("Clients are being served. ")
+        output.starts_with("All services have healthy nodes. ")
     });
     assert!(first.contains("\nclusters\n"), "{first}");
     assert_eq!(serde_json::from_str::<Value>(&host.run_ok(&["status"])).unwrap()["server"], "demo-ns1");

@@ -202,16 +202,21 @@ fn replay_sessions(readme: &str) {
                 assert!(command.starts_with("dig @127.0.0.1 -p 5300 "), "{command}");
                 // On a busy machine, a late probe may briefly make a node suspect.
                 let (expected, started) = (normalize_lines(expected.into_iter()), Instant::now());
+                let is_excerpt = expected.iter().any(|line| line == "…");
+                let matches = |actual: &Vec<String>| match is_excerpt {
+                    true => expected.iter().all(|line| line == "…" || actual.contains(line)),
+                    false => *actual == expected,
+                };
                 let query = || (demo.emulate_dig(&command), run_real_dig(&demo.address, &command));
                 let (emulated, real) = loop {
                     let (emulated, real) = query();
-                    let is_expected = emulated == expected && real.iter().all(|real| *real == expected);
+                    let is_expected = matches(&emulated) && real.iter().all(matches);
                     if is_expected || started.elapsed() >= TIMEOUT {
                         break (emulated, real);
                     }
                 };
-                assert_eq!(emulated, expected, "{command}");
-                assert!(real.iter().all(|real| *real == expected), "real dig: {command}: {real:?}");
+                assert!(matches(&emulated), "{command}: {emulated:?}");
+                assert!(real.iter().all(matches), "real dig: {command}: {real:?}");
             }
             ReadmeStep::Input(command) => {
                 let reply = demo.send_command(&command);

@@ -24,7 +24,7 @@
 //!
 //! `option 00 01 18 …` replaces `ecs` with the raw bytes of the client subnet option. The response is `later`
 //! while the first probe results are pending, `later` followed by a response if the slow path produces one
-//! (`_why`), or `nothing`.
+//! (`_why`), or `nothing`. Each query for a steered address is also compared with its explanation.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -34,6 +34,7 @@ use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns_core::observability::why_txt::answer_why_query;
+use steerdns_io::admin::explain_request::ExplainRequest;
 
 use super::dns_client::{TestQuery, TestResponse, test_now};
 use super::sim_server::{MemoryFiles, SimServer};
@@ -230,12 +231,86 @@ impl ScenarioRunner<'_> {
         let sim = self.sim.as_ref().ok_or(NOT_STARTED)?;
         let QueryCommand { query, rotation, in_order } = parse_query_command(line)?;
         let actual = response_lines(sim, &query, rotation);
+        let subnet = line.split_whitespace().skip_while(|token| *token != "ecs").nth(1);
+        for subnet in [None, subnet.or(Some("20.2.1.0/24"))] {
+            check_explanation(sim, &query, subnet)?;
+        }
+
         let expected: Vec<String> =
             block.iter().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         let is_match = if in_order { expected == actual } else { matches_expected(&expected, &actual) };
         let mismatch = ResponseMismatch { line: line_number, query: line.into(), expected, actual };
         Ok((!is_match).then_some(mismatch))
     }
+}
+
+/// Checks that `_why` names the addresses of real answers, and a cause for each cluster that ranks above the chosen
+/// one. `_why` covers only one address family, so `explain` provides its lines for AAAA.
+fn check_explanation(sim: &SimServer, query: &TestQuery, subnet: Option<&str>) -> Result<(), String> {
+    let qtype = match query.qtype {
+        1 => "A",
+        28 => "AAAA",
+        _ => return Ok(()),
+    };
+    let build_query = |name: &str, qtype: &str| {
+        let plain = TestQuery { peer: query.peer, transport: Transport::Tcp, ..TestQuery::new(name, qtype) };
+        match subnet {
+            Some(subnet) => plain.with_subnet(subnet),
+            None => plain,
+        }
+    };
+    let params =
+        format!("name={}&type={qtype}&resolver={}&client={}", query.name, query.peer, subnet.unwrap_or(""));
+    let explanation = ExplainRequest::from_query_string(&params)
+        .and_then(|request| request.explain(&sim.snapshot, |_| Err(String::new()), &[], sim.now));
+    let (Ok(explanation), false) = (explanation, sim.snapshot.is_warming_up) else { return Ok(()) };
+
+    let lines = explanation.to_short_lines();
+    let fail = |problem: &str| Err(format!("`_why` with subnet {subnet:?} {problem}: {lines:#?}"));
+    if qtype == "A" && query.name.len() < 250 {
+        let packet = build_query(&format!("_why.{}", query.name), "TXT").to_bytes();
+        let why = answer_why_query(&sim.snapshot, &packet, query.peer, sim.now, &[], |_| Err(String::new()));
+        if why.is_none_or(|why| why.lines != lines) {
+            return fail("differs from `explain`");
+        }
+    }
+
+    let words_after = |keyword: &str| -> Vec<String> {
+        let rests = lines.iter().filter_map(|line| line.strip_prefix(keyword));
+        rests
+            .flat_map(str::split_whitespace)
+            .map(|word| word.trim_end_matches([',', ':']).to_owned())
+            .collect()
+    };
+    let answer = words_after("answer ");
+    let named: Vec<IpAddr> = answer.iter().filter_map(|word| word.parse().ok()).collect();
+    let rotates = answer.iter().any(|word| word == "rotates");
+    for rotation in 0..16 {
+        let ask = |name: &str| response_lines(sim, &build_query(name, qtype), 257 * rotation);
+        let mut response = ask(&query.name);
+        // With a client subnet, the resolver follows each CNAME itself. An external target ends with REFUSED.
+        while let Some((_, target)) = response.last().and_then(|line| line.split_once(" CNAME ")) {
+            response = ask(target);
+        }
+
+        let records =
+            response.iter().filter(|line| is_address_record(line) && !line.starts_with("additional:"));
+        let served: Vec<IpAddr> = records.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
+        if !served.iter().all(|address| named.contains(address)) || rotates != (served.len() < named.len()) {
+            return fail(&format!("contradicts the answer {response:?}"));
+        }
+    }
+
+    let skipped = words_after("skipped ");
+    let clusters = explanation.list.iter().map(|entry| &entry.cluster);
+    let unexplained =
+        clusters.take_while(|cluster| **cluster != answer[0]).filter(|cluster| !skipped.contains(cluster));
+    // A long list ends with a count.
+    let omitted: usize = skipped.iter().filter_map(|word| word.parse::<usize>().ok()).sum();
+    if unexplained.count() != omitted {
+        return fail("has no cause for a skipped cluster");
+    }
+    Ok(())
 }
 
 /// A parsed `ask` command.

@@ -82,6 +82,11 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     if let Some(line) = status.describe_unreadiness() {
         out += &format!("{line}\n");
     }
+    if let Some(window) = status.recent_queries.or(status.share_window) {
+        let noun = if window.queries == 1 { "query" } else { "queries" };
+        let period = format_age(window.seconds.max(1));
+        out += &format!("this nameserver steered {} {noun} in the last {period}\n", window.queries);
+    }
     if let Some(mode) = &status.udp.xdp {
         out += &format!("serving UDP with XDP {mode}\n");
         out.extend(status.udp.xdp_restrictions.iter().map(|restriction| format!("  {restriction}\n")));
@@ -90,10 +95,10 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         out += &format!("serving UDP with sockets instead of XDP: {reason}\n");
     }
     let clusters = status.clusters.iter().map(|cluster| {
-        let NodeStateCounts { up, total: all, other_states: rest } = cluster.count_nodes();
+        let NodeStateCounts { in_rotation, total: all, other_states: rest } = cluster.count_nodes();
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();
         let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
-        vec![cluster.cluster.to_string(), region, format!("{up}/{all} up"), share, rest]
+        vec![cluster.cluster.to_string(), region, format!("{in_rotation}/{all} in rotation"), share, rest]
     });
     let overrides = status.overrides.iter().map(|entry| vec![status_text::format_override(entry)]);
     for (title, rows) in [
@@ -109,11 +114,6 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
             out += &format!("\n{title}\n");
             out.extend(format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")));
         }
-    }
-    if let Some(window) = status.share_window {
-        let queries = window.queries;
-        let period = format_age(window.seconds.max(1));
-        out += &format!("  shares are based on {queries} queries to this nameserver in the last {period}\n");
     }
     out
 }

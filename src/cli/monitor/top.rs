@@ -150,10 +150,11 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
         now.saturating_sub(then) as f64
     };
     let total: f64 = now.keys().map(|key| steered(key)).sum();
-    let header =
-        ["cluster", "region", "answers/s", "query share", "nodes", "load", ""].map(str::to_owned).to_vec();
+    let header = ["cluster", "region", "answers/s", "query share", "in rotation", "load", ""]
+        .map(str::to_owned)
+        .to_vec();
     let clusters = status.clusters.iter().map(|cluster| {
-        let (key, NodeStateCounts { up, total: nodes, other_states: rest }) =
+        let (key, NodeStateCounts { in_rotation, total: nodes, other_states: rest }) =
             (&*cluster.cluster, cluster.count_nodes());
         let share = if total > 0.0 { 100.0 * steered(key) / total } else { 0.0 };
         vec![
@@ -161,7 +162,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             cluster.region.as_deref().unwrap_or_default().to_owned(),
             format!("{:9.0}", steered(key) / seconds),
             format!("{share:10.0}%"),
-            format!("{up}/{nodes} up"),
+            format!("{in_rotation}/{nodes}"),
             if matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) {
                 "   –".into()
             } else {
@@ -233,7 +234,7 @@ mod tests {
         assert!(frame_lines[0].starts_with("100 queries/s   steerdns 1, up "), "{frame_lines:?}");
         let sin = frame_lines.iter().find(|line| line.starts_with("sin ")).unwrap();
         let cells: Vec<&str> = sin.split_whitespace().collect();
-        assert_eq!(cells, ["sin", "75", "75%", "1/2", "up", "1", "partially", "down"]);
+        assert_eq!(cells, ["sin", "75", "75%", "2/2", "1", "partially", "down"]);
         assert!(frame_lines.iter().any(|line| line.contains("connect: refused")), "{frame_lines:?}");
         let utilization = |assigned, capacity, known| {
             let load = from_json(json!({ "assigned": assigned, "capacity": capacity, "known": known }));

@@ -1,6 +1,7 @@
 //! The publisher's table of the health of all targets of a Plan, as reported by the probe scheduler
 //! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
 
+pub mod changed_checks;
 mod other_family;
 pub(crate) mod records;
 mod reload;

@@ -66,6 +66,8 @@ pub struct ServerStatus {
     /// The period that the clusters' shares of queries cover; `None` if there are too few queries, so that
     /// their shares are of address space.
     pub share_window: Option<QueryShareWindow>,
+    /// The same period, even if it has too few queries; `None` from an earlier release.
+    pub recent_queries: Option<QueryShareWindow>,
     /// Recent reports from players; `None` without `[https]`.
     pub players: Option<Vec<PlayerReportStatus>>,
     pub zones: Vec<ZoneStatus>,

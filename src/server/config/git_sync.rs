@@ -59,9 +59,8 @@ pub(crate) struct GitSync {
     pub(crate) mirror: GitMirror,
     /// The waiting operator's confirmation for a destructive commit.
     confirmation: OperatorConfirmation,
-    /// A separate line that describes what the active commit removed. Empty if the change was not
-    /// destructive.
-    removal_notice: String,
+    /// The notices from the reload of the active commit, each after a line break.
+    reload_notices: String,
     /// Why the commit in `status.rejected` was rejected.
     rejection_kind: AdminErrorKind,
     state_dir: PathBuf,
@@ -135,7 +134,7 @@ impl GitSync {
         let git_sync = GitSync {
             mirror,
             confirmation: OperatorConfirmation::Unconfirmed,
-            removal_notice: String::new(),
+            reload_notices: String::new(),
             rejection_kind: AdminErrorKind::Conflict,
             state_dir,
             status,
@@ -265,7 +264,7 @@ impl GitSync {
                     rejected.first_error
                 ),
             }),
-            _ => Ok(format!("commit {active_id} is active{}", self.removal_notice)),
+            _ => Ok(format!("commit {active_id} is active{}", self.reload_notices)),
         }
     }
 
@@ -388,11 +387,10 @@ impl GitSync {
             );
         }
         self.report_commit(id, CommitAction::Activated);
-        self.removal_notice =
-            reload_report.removal_warning.map(|warning| format!("\n{warning}")).unwrap_or_default();
+        self.reload_notices = reload_report.notices.iter().map(|notice| format!("\n{notice}")).collect();
         let stale_serials: String =
             reload_report.stale_serial_warnings.iter().map(|warning| format!("\n{warning}")).collect();
-        Ok(stale_serials + &self.removal_notice)
+        Ok(stale_serials + &self.reload_notices)
     }
 
     /// Also deletes working copies that are no longer needed for rollbacks.

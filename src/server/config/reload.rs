@@ -48,6 +48,7 @@ use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::dnssec::signer::ZoneSigner;
 use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::health::overrides::RuntimeOverride;
+use steerdns_core::health::state_table::changed_checks::ChangedCheckResults;
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
 use steerdns_core::topology::succession::ClusterSuccession;
@@ -356,7 +357,7 @@ impl ConfigReloader {
                 .take(render::RENDERED_MAX)
                 .map(str::to_owned)
                 .collect(),
-            removal_warning: removed.as_ref().map(LargeRemoval::format_warning),
+            notices: removed.iter().map(LargeRemoval::format_warning).collect(),
         };
         self.stage = ReloadStage::Activating(reply, report);
         let pending_removals = (confirmation == OperatorConfirmation::LastGood)
@@ -384,9 +385,15 @@ impl ConfigReloader {
 
     /// Tells the requester of the current reload that the new configuration is active, and starts the next
     /// queued reload.
-    pub(crate) fn finish_reload(&mut self) {
-        if let ReloadStage::Activating(reply, report) = std::mem::replace(&mut self.stage, ReloadStage::Idle)
+    pub(crate) fn finish_reload(&mut self, changed_checks: Option<&ChangedCheckResults>) {
+        if let ReloadStage::Activating(reply, mut report) =
+            std::mem::replace(&mut self.stage, ReloadStage::Idle)
         {
+            if let Some(results) = changed_checks {
+                let notice = report_changed_checks(results);
+                report.message += &format!("\n{notice}");
+                report.notices.push(notice);
+            }
             let _ = reply.send(Ok(report));
         }
         self.start_next();
@@ -513,6 +520,16 @@ fn report_reload(
     let report = reply.clone();
     stats.events().publish(unix_now(), &EventPayload::Reload { commit, removed_zones, report, has_removals });
     reply
+}
+
+/// Logs `results`, and returns them as a line of the reply.
+fn report_changed_checks(results: &ChangedCheckResults) -> String {
+    if results.failed == 0 {
+        tracing::info!(target: "steerdns::server::reloading", "after the reload, {results}");
+        return format!("note: {results}");
+    }
+    tracing::warn!(target: "steerdns::server::reloading", "after the reload, {results}");
+    format!("warning: {results}")
 }
 
 fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {

@@ -307,7 +307,7 @@ impl PublishingTask {
                 .retain_targets(self.publisher.plan().targets.iter().map(|target| &target.spec));
         }
         if changes.plan_activated {
-            self.reloader.finish_reload();
+            self.reloader.finish_reload(changes.changed_checks.as_ref());
         }
         // The prober must know the overrides: a node that goes down while an override keeps it out of
         // rotation is not flapping.

@@ -81,8 +81,8 @@ pub(crate) struct ReloadReport {
     pub(crate) message: String,
     /// One line for each zone that changed without a serial increase.
     pub(crate) stale_serial_warnings: Vec<String>,
-    /// What the reload removed, if it was destructive.
-    pub(crate) removal_warning: Option<String>,
+    /// What a destructive reload removed, and how many nodes failed a changed health check.
+    pub(crate) notices: Vec<String>,
 }
 
 #[derive(Debug)]

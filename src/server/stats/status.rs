@@ -80,6 +80,7 @@ impl ServerStats {
                 })
                 .collect(),
             share_window: shares.window,
+            recent_queries: Some(shares.recent_queries),
             players: self
                 .state
                 .encrypted

@@ -7,6 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
 use steerdns_core::observability::alert::summary::ProblemSummary;
@@ -98,20 +99,23 @@ fn headline_after_override(verdict: &str, target: &str, failed: &[&str]) -> Stri
 
 #[test]
 fn headline_states_viewer_impact_and_what_is_down() {
-    assert_eq!(headline_after_failure(&[]), "Clients are being served. No problems: 3 nodes, 0 down");
-    assert_eq!(headline_after_failure(&["sin/sin-1"]), "Clients are being served. Node sin/sin-1 is down");
+    assert_eq!(headline_after_failure(&[]), "All services have healthy nodes. No problems: 3 nodes, 0 down");
+    assert_eq!(
+        headline_after_failure(&["sin/sin-1"]),
+        "All services have healthy nodes. Node sin/sin-1 is down"
+    );
     assert_eq!(
         headline_after_failure(&["sin/sin-1/192.0.2.11"]),
-        "Clients are being served. Node sin/sin-1 is partially down"
+        "All services have healthy nodes. Node sin/sin-1 is partially down"
     );
     assert_eq!(
         headline_after_failure(&["sin"]),
-        "Clients are being served. Cluster sin is down: 0/2 nodes healthy (connect: refused)"
+        "All services have healthy nodes. Cluster sin is down: 0/2 nodes healthy (connect: refused)"
     );
     let ipv4_targets = ["sin/sin-1/192.0.2.11", "sin/sin-2/192.0.2.12"];
     assert_eq!(
         headline_after_failure(&ipv4_targets),
-        "Clients are being served. 1 problem: cluster sin is down for IPv4: 0/2 nodes healthy (health check \
+        "All services have healthy nodes. 1 problem: cluster sin is down for IPv4: 0/2 nodes healthy (health check \
          \"edge\", connect: refused); traffic has failed over to fra"
     );
     let expected = "Clients of play.live.example.com are routed to unhealthy nodes. All nodes are failing \
@@ -186,16 +190,19 @@ fn override_of_all_nodes_is_reported_with_its_viewer_impact() {
                     nodes of play.live.example.com from rotation";
     assert_eq!(down, expected);
     let drained = headline_after_override("drain", "*", &[]);
-    let expected = "Clients are being served. 1 problem: the `drain` override for * covers all nodes of \
+    let expected = "All services have healthy nodes. 1 problem: the `drain` override for * covers all nodes of \
                     play.live.example.com";
     assert!(drained.starts_with(expected), "{drained}");
     let up = headline_after_override("hold-up", "*", &[]);
-    assert!(up.starts_with("Clients are being served. 1 problem: the `up` override for * covers"), "{up}");
+    assert!(
+        up.starts_with("All services have healthy nodes. 1 problem: the `up` override for * covers"),
+        "{up}"
+    );
     let up = headline_after_override("hold-up", "*", &["sin", "fra"]);
     assert!(up.starts_with("Clients are routed to unhealthy nodes. "), "{up}");
     assert_eq!(
         headline_after_override("drain", "sin", &[]),
-        "Clients are being served. No problems: 3 nodes, 0 down, 2 drained or forced down"
+        "All services have healthy nodes. No problems: 3 nodes, 0 down, 2 drained or forced down"
     );
 }
 
@@ -230,7 +237,7 @@ proptest! {
             let pool = |id: steerdns_core::topology::cluster::ClusterId| snapshot.pools[usize::from(id.0)].pools[usize::from(group.kind)].pool;
             choose_cluster(&group.candidates, 0, 0, pool).is_none()
         });
-        prop_assert!(!unanswered || !headline.starts_with("Clients are being served"), "{}", headline);
+        prop_assert!(!unanswered || !headline.starts_with("All services have healthy nodes"), "{}", headline);
     }
 }
 
@@ -245,4 +252,63 @@ fn headline_counts_healthy_nodes_that_an_override_excludes() {
         let expected = format!("Cluster sin is down: {expected} (connect: refused)");
         assert!(headline.contains(&expected), "{headline}");
     }
+}
+
+/// Reloads with a check on another port, which the nodes in `failing` fail. Returns how many nodes the reload
+/// reports as failed.
+fn change_check(sim: &mut SimServer, port: u16, failing: &[&str]) -> Option<usize> {
+    let clusters = CLUSTERS.replace("port = 80", &format!("port = {port}"));
+    let mut plan = config_files(&clusters, "").load().unwrap().plan;
+    plan.settings.commit = Some(GitCommit { id: format!("c{port}").into(), is_modified: false });
+    plan.settings.has_repository = true;
+    sim.changes.clear();
+    sim.load_plan(plan.into());
+
+    for target in sim.select_targets("all", None) {
+        match failing.contains(&&*target.spec.key.node) {
+            true => sim.bring_down(&target),
+            false => sim.bring_up(&target),
+        }
+    }
+    let results = sim.changes.iter().find_map(|changes| changes.changed_checks.as_ref())?;
+    Some(results.failed)
+}
+
+fn blamed_commit(sim: &SimServer) -> Option<String> {
+    let outage = problem_summary(sim).problems.into_iter().find(|problem| problem.is_outage()).unwrap();
+    let (_, rest) = outage.summary.split_once("began when commit ")?;
+    assert!(rest.contains("`steerdns rollback`"), "{rest}");
+    rest.split(' ').next().map(String::from)
+}
+
+#[test]
+fn outage_names_the_commit_that_broke_the_check() {
+    for failing in [&["sin-1", "sin-2"][..], &["sin-1", "sin-2", "fra-1"][..]] {
+        let mut sim = start_sim("");
+        assert_eq!(change_check(&mut sim, 81, failing), Some(failing.len()));
+        sim.advance(Duration::from_secs(200));
+        assert_eq!(blamed_commit(&sim).as_deref(), Some("c81"));
+
+        change_check(&mut sim, 82, failing);
+        assert_eq!(blamed_commit(&sim).as_deref(), Some("c81"), "a failed fix is not the cause");
+    }
+}
+
+#[test]
+fn outage_before_or_after_a_changed_check_names_no_commit() {
+    let mut earlier = start_sim("");
+    mark_down(&mut earlier, &["sin"]);
+    assert_eq!(change_check(&mut earlier, 81, &["sin-1", "sin-2"]), None);
+    assert_eq!(blamed_commit(&earlier), None);
+
+    let mut passed = start_sim("");
+    assert_eq!(change_check(&mut passed, 81, &[]), None);
+    mark_down(&mut passed, &["sin"]);
+    assert_eq!(blamed_commit(&passed), None);
+
+    let mut later = start_sim("");
+    change_check(&mut later, 81, &["sin-1"]);
+    later.advance(Duration::from_secs(200));
+    mark_down(&mut later, &["sin/sin-2"]);
+    assert_eq!(blamed_commit(&later), None);
 }

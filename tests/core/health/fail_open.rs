@@ -155,9 +155,8 @@ fn recovered_cluster_does_not_lose_its_clients_to_one_that_only_responds() {
 
 #[test]
 fn page_points_to_a_shared_cause_only_if_most_nodes_respond() {
-    let has_hint = |sim: &SimServer| {
-        active_conditions(sim).iter().any(|alert| alert.summary.contains("what they share"))
-    };
+    let has_hint =
+        |sim: &SimServer| active_conditions(sim).iter().any(|alert| alert.summary.contains("fail alike"));
     let mut sim = start_with_stopped_monitor_stream();
     assert!(has_hint(&sim));
     fail(&mut sim, "fra", "connect", 3);

@@ -160,11 +160,12 @@ impl InterfaceViews {
             self.explain_text
         );
 
-        let answer = format!("answer {cluster} ({reason}) ttl {ttl_secs}: ");
+        let answer = format!("answer {cluster} ({reason})");
+        let ttl = format!(" ttl {ttl_secs}: ");
         let why = self
             .why_lines
             .iter()
-            .find_map(|line| line.strip_prefix(&answer))
+            .find_map(|line| Some(line.strip_prefix(&answer)?.split_once(&ttl)?.1))
             .unwrap_or_else(|| panic!("{:?}", self.why_lines));
         let why = sorted_strings(why.split(' ').map(|address| address.parse().unwrap()).collect());
         assert_eq!(why, addresses, "_why");
@@ -194,7 +195,11 @@ impl InterfaceViews {
                 let line = line.unwrap_or_else(|| panic!("{:?}", self.why_lines));
                 assert!(line.contains(verdict) && line.ends_with(cause), "_why: {line}");
             }
-            None => assert_eq!(line, None, "_why lists only failing nodes"),
+            None => assert_eq!(
+                line.is_some(),
+                explained_node.override_kind.is_some() || explained_node.drains,
+                "{line:?}"
+            ),
         }
 
         let clusters = self.status["clusters"].as_array().unwrap();

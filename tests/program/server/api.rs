@@ -252,6 +252,9 @@ fn the_cli_api_dig_events_and_log_report_the_same_cause() {
     assert!(
         log.iter().any(|line| line["message"].as_str().is_some_and(is_failure) && line["cause"] == cause)
     );
+    for line in log.iter().filter(|line| line["verdict"].is_string() && line["check"].is_string()) {
+        assert_eq!(line["level"] == "WARN", line["verdict"] == "down", "{line}");
+    }
     let answer = json["answer"].as_array().unwrap().iter().map(|address| address.as_str().unwrap());
     assert_eq!(answer.collect::<Vec<_>>(), resolve_play(&server, SINGAPORE));
     assert!(why_answer.contains(&format!(
@@ -484,8 +487,9 @@ fn in_a_terminal_status_prints_a_summary_and_top_restores_the_terminal() {
     wait_for_verdict(&server, "sin-1", "down");
     let summary = run_in_terminal(&server, "status", "clusters", "");
     let first = summary.lines().next().unwrap();
-    assert!(first.starts_with("Clients are being served. ") && first.contains(" down"), "{summary}");
-    assert!(summary.contains("1/2 up") && summary.contains("1 down"), "{summary}");
+    assert!(first.starts_with("All services have healthy nodes. ") && first.contains(" down"), "{summary}");
+    assert!(summary.contains("1/2 in rotation") && summary.contains("1 down"), "{summary}");
+    assert!(summary.contains("steered 0 queries"), "{summary}");
     let top = run_in_terminal(&server, "top", "queries/s", "q");
     assert!(top.contains("connect: refused"), "{top}");
     assert!(top.starts_with("\x1b[?1049h") && top.ends_with("\x1b[?1049l"), "{top:?}");

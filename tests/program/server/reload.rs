@@ -294,3 +294,17 @@ fn a_reload_reports_only_new_notes() {
     drop(server);
     assert!(!fixture.start_warm_server().cli_stdout(&["reload"]).contains("note: "));
 }
+
+#[test]
+fn reload_reports_the_healthy_nodes_that_do_not_pass_a_changed_check() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    // The backends close each connection without a response.
+    let clusters = fixture.clusters_toml(&["sin-1", "sin-2"], "").replace("\"tcp\"", "\"http\"");
+    fixture.write_file("zones/clusters.toml", &clusters);
+
+    let reply = server.cli_stdout(&["reload"]);
+    assert!(reply.contains("previously healthy node") && reply.contains("check `edge`"), "{reply}");
+    server.wait_for_log(0, "after the reload, ");
+    assert!(!server.cli_stdout(&["reload"]).contains("previously healthy"));
+}

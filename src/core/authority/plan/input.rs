@@ -91,6 +91,8 @@ pub struct AuthoritySettings {
     /// The commit of the configuration when it was read; `None` if unknown. Later commits may contain the
     /// same files.
     pub commit: Option<GitCommit>,
+    /// Whether `[git]` is set, which `steerdns rollback` requires.
+    pub has_repository: bool,
     /// The largest datagram that we send and advertise, in bytes; 512..=4096.
     pub payload_max: u16,
     /// The networks of resolvers whose client subnets are ignored.

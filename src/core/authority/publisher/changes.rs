@@ -10,6 +10,7 @@ use crate::dns::zone::version::ZoneVersion;
 use crate::health::certificate::CertificateProfile;
 use crate::health::overrides::OverrideEvent;
 use crate::health::scheduler::{IsolationEvent, VerdictChange};
+use crate::health::state_table::changed_checks::ChangedCheckResults;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::FailureTimeline;
 use crate::topology::cluster::IpFamily;
@@ -40,6 +41,8 @@ pub struct StateChanges {
     pub deferred_failures: Vec<(Arc<ProbeSpec>, FailureTimeline)>,
     /// Whether a new plan became active.
     pub plan_activated: bool,
+    /// The first results of the health checks that this plan changed, unless all have passed.
+    pub changed_checks: Option<ChangedCheckResults>,
     /// Whether the set of targets to probe changed, because nameservers joined or left the region or clusters
     /// gained or lost nodes.
     pub probe_list_changed: bool,

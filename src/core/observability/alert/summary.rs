@@ -93,7 +93,7 @@ fn problem_key(key: &AlertKey) -> AlertKey {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProblemSummary {
-    /// A sentence, without the final period, that says whether viewers are served.
+    /// A sentence, without the final period, that says whether answers point to healthy nodes.
     pub viewers: String,
     /// A sentence, without the final period, that names the most severe problem and counts the others.
     pub headline: String,
@@ -198,7 +198,15 @@ impl SummaryContext<'_> {
         }
         let unserved = || self.problems.iter().filter(|problem| !problem.viewers.are_viewers_served());
         let Some(worst) = unserved().map(|problem| problem.viewers).max() else {
-            return "Clients are being served".into();
+            // The server cannot know whether queries reach it, so it claims nothing about clients.
+            let status = if self.node_states.iter().all(|nodes| !nodes.is_used || nodes.states.is_empty()) {
+                "The zones are loaded"
+            } else if self.snapshot.all_down.contains(&true) {
+                "All services have healthy nodes or a fallback"
+            } else {
+                "All services have healthy nodes"
+            };
+            return status.into();
         };
         let mut names: BTreeSet<AffectedName> = BTreeSet::new();
         for problem in unserved().filter(|problem| problem.viewers == worst) {

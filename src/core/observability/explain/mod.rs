@@ -2,8 +2,10 @@
 
 mod dominant_prefix;
 mod ranking;
+mod short;
 mod ttl;
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -15,8 +17,8 @@ pub use self::ranking::{ExplainedCluster, ExplainedNode};
 use self::ranking::{ExplainedPath, explain_ranked_list};
 use self::ttl::explain_ttl;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
-use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
+use crate::authority::snapshot::{Snapshot, has_rotating_slot};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
@@ -25,6 +27,7 @@ use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
 use crate::steering::rules::{Policy, RttSource, RuleOrder};
+use crate::steering::slots::NODE_SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 use crate::topology::geo::location::{GeoLocation, GeoPoint, Precision};
 use crate::topology::geo::sources::{SourceLookup, SourceRole};
@@ -82,6 +85,9 @@ pub struct AnswerExplanation {
     pub target: Option<String>,
     /// The addresses in the answer; empty if the CNAME points to an external target.
     pub answer: Vec<IpAddr>,
+    /// All addresses that the client can get, if they differ from query to query. `answer` is then only an example.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rotates_among: Vec<IpAddr>,
     pub ttl_s: u32,
     pub ttl_why: String,
     /// Whether the answer has records with a lower TTL than the service's.
@@ -131,11 +137,9 @@ pub fn explain_name(
     let pools = snapshot.pools_for_client(route, &placement);
     let choices =
         choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
-    let addresses = choices.iter().flat_map(|choice| {
-        let buffer = &mut None;
-        let set = view.select_addresses(pools, choice, (placement.node_slot, client.source, 0), buffer);
-        parse_packed_addresses(set.as_bytes(), route.family)
-    });
+    let answer = collect_addresses(view, &placement, client.source, &choices, 1);
+    let cycle_len = if has_rotating_slot(route, client.source) { NODE_SLOTS } else { 1 };
+    let possible = collect_addresses(view, &placement, client.source, &choices, cycle_len);
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
     let dominant = context.vicinity.map(|vicinity| {
         let has_family = |id: &ClusterId| plan.inventory.cluster(*id).may_have_family(route.family);
@@ -197,11 +201,39 @@ pub fn explain_name(
         cluster: choices.first().map(cluster_key),
         other_clusters: choices.iter().skip(1).map(cluster_key).collect(),
         reason: result.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
-        answer: addresses.collect(),
+        rotates_among: if possible.len() > answer.len() { possible } else { Vec::new() },
+        answer,
         ttl_s: ttl.secs,
         ttl_why: ttl.why,
         is_ttl_reduced: ttl.is_reduced,
     }
+}
+
+/// Returns the addresses in the first `query_count` answers to a client, cluster by cluster.
+fn collect_addresses(
+    view: ServiceView<'_>,
+    placement: &ClientMapping<'_>,
+    source: AddressSource,
+    choices: &[ClusterChoice],
+    query_count: u16,
+) -> Vec<IpAddr> {
+    let pools = view.snapshot.pools_for_client(view.route, placement);
+    let mut addresses = Vec::new();
+    for choice in choices {
+        let mut sets = BTreeSet::<Vec<u8>>::new();
+        for rotation in 0..u32::from(query_count) {
+            let buffer = &mut None;
+            let set = view.select_addresses(pools, choice, (placement.node_slot, source, rotation), buffer);
+            if !sets.contains(set.as_bytes()) {
+                sets.insert(set.as_bytes().to_vec());
+            }
+        }
+
+        let mut seen = BTreeSet::new();
+        let parsed = sets.iter().flat_map(|set| parse_packed_addresses(set, view.route.family));
+        addresses.extend(parsed.filter(|address| seen.insert(*address)));
+    }
+    addresses
 }
 
 /// `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
@@ -349,29 +381,57 @@ pub(crate) fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAd
     }
 }
 
-const MAX_SHORT_CLUSTERS: usize = 4;
-const MAX_SHORT_FAILING_NODES: usize = 8;
-/// The maximum length of a string in a TXT record, in bytes (RFC 1035 §3.3).
-const MAX_TXT_STRING_LEN: usize = 255;
-
 fn format_omitted_count(total: usize, limit: usize, suffix: &str) -> String {
     if total > limit { format!(", and {} more{suffix}", total - limit) } else { String::new() }
 }
 
-/// Truncates `text` to at most `max_bytes` bytes, ending it with `…` if anything was removed.
-fn truncate_with_ellipsis(text: &mut String, max_bytes: usize) {
-    if text.len() > max_bytes {
-        while text.len() + '…'.len_utf8() > max_bytes {
-            text.pop();
-        }
-        text.push('…');
-    }
-}
-
 impl AnswerExplanation {
+    pub fn possible_addresses(&self) -> &[IpAddr] {
+        if self.rotates_among.is_empty() { &self.answer } else { &self.rotates_among }
+    }
+
+    /// Returns a phrase that introduces the [possible addresses](Self::possible_addresses), unless each answer has all.
+    pub fn describe_rotation(&self) -> Option<String> {
+        let count = self.rotates_among.len();
+        (count > 0).then(|| format!("rotates among {count} addresses, {} per answer", self.answer.len()))
+    }
+
+    /// Returns whether load balancing bypasses a cluster in rotation. It also moves the clients of a failed cluster,
+    /// but is not the cause then.
+    pub fn is_moved_by_load(&self) -> bool {
+        self.list.iter().take(self.start_rank.into()).any(|entry| entry.nodes_in_rotation > 0)
+    }
+
+    fn format_slot(&self) -> String {
+        if !self.is_moved_by_load() {
+            return self.slot.to_string();
+        }
+        format!(
+            "{} (load balancing assigns this slot to the cluster at rank {})",
+            self.slot,
+            self.start_rank + 1
+        )
+    }
+
+    fn is_in_answer(&self, entry: &ExplainedCluster) -> bool {
+        self.cluster.iter().chain(&self.other_clusters).any(|key| *key == entry.cluster)
+    }
+
+    /// Returns the client's best cluster if it is out of rotation, and another one serves the client.
+    fn failover_source(&self) -> Option<&str> {
+        let best = self
+            .list
+            .iter()
+            .find(|entry| entry.node_count > 0 && !entry.is_starting && entry.pool_status != "unknown")?;
+        let is_replaced =
+            self.cluster.is_some() && best.skipped.is_some() && self.reason != ChoiceReason::ServeAll.name();
+        (is_replaced && best.nodes_in_rotation == 0).then_some(best.cluster.as_str())
+    }
+
     /// Returns a suffix for the name of the chosen cluster.
     pub fn format_other_clusters(&self) -> String {
-        match self.other_clusters.is_empty() {
+        let failover = self.failover_source().map(|cluster| format!(", failover from {cluster}"));
+        let others: String = match self.other_clusters.is_empty() {
             true if self.reason == ChoiceReason::Backup.name() => {
                 match self.list.iter().any(|entry| Some(&entry.cluster) == self.cluster.as_ref()) {
                     true => ", the next healthy cluster after the first choice".into(),
@@ -380,7 +440,8 @@ impl AnswerExplanation {
             }
             true => String::new(),
             false => format!(", with {} (spread_answers)", self.other_clusters.join(", ")),
-        }
+        };
+        others + &failover.unwrap_or_default()
     }
 
     /// Returns one phrase for each reason for which clusters were skipped, such as `fra, lhr: down`.
@@ -398,81 +459,6 @@ impl AnswerExplanation {
             format!("{listed}{}: {reason}", format_omitted_count(clusters.len(), max_clusters, ""))
         });
         phrases.collect()
-    }
-
-    /// Formats the explanation as a few lines of at most 255 bytes each, for `_why` TXT records.
-    pub fn to_short_lines(&self) -> Vec<String> {
-        let list = self.list.iter().take(MAX_SHORT_CLUSTERS).map(|entry| {
-            let up = entry.nodes.iter().filter(|node| matches!(node.verdict, "up" | "suspect")).count();
-            let withheld = entry.nodes.iter().filter(|node| node.is_withheld()).count();
-            let drained = if withheld > 0 { format!(" ({withheld} out of rotation)") } else { String::new() };
-            let cost = entry.format_rtt(0);
-            let nodes = entry.nodes.len();
-            let penalty = match entry.penalty_ms {
-                0.0 => String::new(),
-                ms => format!("+{ms:.0}ms"),
-            };
-            let held_back = if entry.held_back_s.is_some() { " (awaiting failback)" } else { "" };
-            let limit = entry.client_limit.map(|share| format!(" (limited to {:.0}%)", 100.0 * share));
-            let note = limit.as_deref().unwrap_or(held_back);
-            let (cluster, status) = (&entry.cluster, entry.display_status());
-            format!("{cluster} {cost}{penalty} {status}{note} {}/{nodes}{drained}", up - withheld)
-        });
-        let list = list.collect::<Vec<_>>().join(", ")
-            + &format_omitted_count(self.list.len(), MAX_SHORT_CLUSTERS, "");
-        let addresses = self.answer.iter().map(IpAddr::to_string);
-        let answer: Vec<_> = self.target.iter().cloned().chain(addresses).collect();
-        let cluster = self.cluster.as_deref().unwrap_or(self.reason);
-        let mut lines = vec![format!("client {}", self.client)];
-        if !self.follows.is_empty() {
-            lines.push(format!("follows {}", self.follows));
-        }
-        if !self.place.is_empty() {
-            lines.push(format!("place {}", self.place));
-            lines.push(format!("rule {}", self.short_rule));
-        } else if !self.location_error.is_empty() {
-            lines.push(format!(
-                "place unknown ({}); the RTTs shown are averages for all clients with the same cluster ranking",
-                self.location_error
-            ));
-        }
-        lines.extend([
-            format!("policy {}: {list}", self.policy),
-            match self.start_rank {
-                0 => format!("slot {} scope {}: {}", self.slot, self.scope, self.scope_why),
-                rank => format!(
-                    "slot {} (load balancing assigns this slot to the cluster at rank {}); scope {}: {}",
-                    self.slot,
-                    rank + 1,
-                    self.scope,
-                    self.scope_why
-                ),
-            },
-            format!(
-                "answer {cluster} ({}){} ttl {}: {}",
-                self.reason,
-                self.format_other_clusters(),
-                self.ttl_s,
-                answer.join(" ")
-            ),
-        ]);
-        lines.extend(self.is_ttl_reduced.then(|| format!("ttl {}: {}", self.ttl_s, self.ttl_why)));
-        lines
-            .extend(self.format_skipped(MAX_SHORT_CLUSTERS).iter().map(|phrase| format!("skipped {phrase}")));
-        let penalized = self.list.iter().take(MAX_SHORT_CLUSTERS).filter(|entry| entry.penalty_ms > 0.0);
-        lines.extend(penalized.filter_map(|entry| Some(format!("{} {}", entry.cluster, entry.path?))));
-        let nodes = self.list.iter().flat_map(|entry| &entry.nodes);
-        let failing: Vec<_> = nodes.filter(|node| !node.cause.is_empty() || node.has_split_vote()).collect();
-        lines.extend(failing.iter().take(MAX_SHORT_FAILING_NODES).map(|node| {
-            let reason = if node.has_split_vote() { node.format_votes() } else { node.cause.clone() };
-            format!("{} {} {} for {}s: {reason}", node.node, node.address, node.display_verdict(), node.age_s)
-        }));
-        if let Some(last) = lines.last_mut().filter(|_| failing.len() > MAX_SHORT_FAILING_NODES) {
-            truncate_with_ellipsis(last, MAX_TXT_STRING_LEN - 40);
-            *last += &format_omitted_count(failing.len(), MAX_SHORT_FAILING_NODES, " nodes");
-        }
-        lines.iter_mut().for_each(|line| truncate_with_ellipsis(line, MAX_TXT_STRING_LEN));
-        lines
     }
 }
 
@@ -495,9 +481,7 @@ impl fmt::Display for AnswerExplanation {
             writeln!(f, "costs    {}", self.basis)?;
         }
         for (rank, entry) in self.list.iter().enumerate() {
-            let is_in_answer =
-                self.cluster.iter().chain(&self.other_clusters).any(|key| *key == *entry.cluster);
-            let mark = if is_in_answer { "*" } else { " " };
+            let mark = if self.is_in_answer(entry) { "*" } else { " " };
             let mut line = format!(
                 "{:>7} {mark} {:<10} {:>9}  {}",
                 rank + 1,
@@ -563,15 +547,7 @@ impl fmt::Display for AnswerExplanation {
                 writeln!(f, "{line}")?;
             }
         }
-        match self.start_rank {
-            0 => writeln!(f, "slot     {}", self.slot)?,
-            rank => writeln!(
-                f,
-                "slot     {} (load balancing assigns this slot to the cluster at rank {})",
-                self.slot,
-                rank + 1
-            )?,
-        }
+        writeln!(f, "slot     {}", self.format_slot())?;
         if !self.share.is_empty() {
             writeln!(f, "share    {}", self.share)?;
         }
@@ -591,7 +567,10 @@ impl fmt::Display for AnswerExplanation {
         if let Some(target) = &self.target {
             writeln!(f, "         CNAME {target}")?;
         }
-        for address in &self.answer {
+        if let Some(rotation) = self.describe_rotation() {
+            writeln!(f, "         {rotation}:")?;
+        }
+        for address in self.possible_addresses() {
             writeln!(f, "         {address}")?;
         }
         write!(f, "ttl      {} ({})", self.ttl_s, self.ttl_why)

@@ -8,8 +8,8 @@ use std::time::Instant;
 use serde::Serialize;
 
 use crate::authority::plan::ClientMapping;
-use crate::authority::snapshot::TargetState;
 use crate::authority::snapshot::view::{ClusterState, ServiceView};
+use crate::authority::snapshot::{PoolSnapshot, TargetState};
 use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
@@ -21,6 +21,7 @@ use crate::steering::ranker::RankReason;
 use crate::steering::rerank::undamped_penalty_ms;
 use crate::steering::rules::QualityWeight;
 use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::member_set::MemberSet;
 
 /// A cluster in the ranked list of an explanation.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -59,6 +60,14 @@ pub struct ExplainedCluster {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped: Option<&'static str>,
     pub nodes: Vec<ExplainedNode>,
+    /// The number of nodes that the name has in this cluster and address family.
+    #[serde(skip)]
+    pub node_count: usize,
+    #[serde(skip)]
+    pub nodes_in_rotation: usize,
+    /// Whether the cluster is `up` only because of an override.
+    #[serde(skip)]
+    pub is_forced_up: bool,
 }
 
 impl ExplainedCluster {
@@ -72,6 +81,7 @@ impl ExplainedCluster {
     pub(super) fn display_status(&self) -> &'static str {
         match self.pool_status {
             _ if self.is_starting => "starting",
+            "up" if self.is_forced_up => "forced up",
             "dead" => "down",
             "short" => "below min_nodes",
             status => status,
@@ -137,6 +147,8 @@ pub struct ExplainedNode {
     pub is_starting: bool,
     /// The node's override; empty if there is none.
     pub pinned: String,
+    #[serde(skip)]
+    pub override_kind: Option<OverrideKind>,
     /// In a fleet, the vote of each nameserver that probes the address, by nameserver name.
     pub votes: BTreeMap<Arc<str>, &'static str>,
 }
@@ -145,12 +157,6 @@ impl ExplainedNode {
     /// Returns this address's health status for text output, which is `starting` while its node boots.
     pub fn display_verdict(&self) -> &'static str {
         if self.is_starting { "starting" } else { self.verdict }
-    }
-
-    /// Returns whether the address is healthy, but drained or forced down.
-    pub(super) fn is_withheld(&self) -> bool {
-        let is_overridden = !self.pinned.is_empty() && !self.pinned.starts_with(OverrideKind::Up.keyword());
-        matches!(self.verdict, "up" | "suspect") && (self.drains || is_overridden)
     }
 
     /// Returns whether the nameservers disagree about this address's health.
@@ -238,6 +244,19 @@ pub(super) fn explain_ranked_list(
                 "the first choice, which a backup name avoids"
             }
         });
+        let count_nodes = |members: MemberSet| {
+            let flags = PoolSnapshot::slots_per_node(cluster, route.family, |member| {
+                u8::from(members.contains(member))
+            });
+            flags.iter().filter(|flag| **flag > 0).count()
+        };
+        let members = service.member_set(*id);
+        let is_in_rotation = pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0;
+        let answering = match (service.nodes, &pools[*id].pool(route.kind).health) {
+            _ if !is_in_rotation => MemberSet::EMPTY,
+            (Some(_), Some(health)) => health.state_for_members(members).answering,
+            _ => pools[*id].pool(route.kind).answering,
+        };
         ExplainedCluster {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
@@ -260,6 +279,9 @@ pub(super) fn explain_ranked_list(
             is_starting,
             skipped,
             nodes,
+            node_count: count_nodes(members),
+            nodes_in_rotation: count_nodes(answering),
+            is_forced_up: pool.is_forced_up,
         }
     };
     clusters.iter().enumerate().map(explain_cluster).collect()
@@ -317,6 +339,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
     let nodes = targets.map(|(index, state)| {
         let node = &cluster.nodes[usize::from(state.target.node)];
         let cause = state.health.cause();
+        let active_override = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
         ExplainedNode {
             node: node.key.to_string(),
             address: state.target.spec.format_address(),
@@ -324,11 +347,8 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
             age_s: now.saturating_duration_since(state.health.status.since).as_secs(),
             cause: cause.map(|cause| cause.to_string()).unwrap_or_default(),
             check: if is_layered { state.target.spec.check.key.to_string() } else { String::new() },
-            pinned: pools
-                .overrides
-                .get(usize::from(state.target.node))
-                .and_then(Option::as_ref)
-                .map_or_else(String::new, format_override),
+            pinned: active_override.map_or_else(String::new, format_override),
+            override_kind: active_override.map(|effective| effective.kind),
             drains: state.health.self_report.drain,
             is_starting: state.is_starting,
             votes: votes.get(index).cloned().unwrap_or_default(),

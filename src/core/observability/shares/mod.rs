@@ -112,6 +112,8 @@ pub struct QueryShareWindow {
 pub struct ClusterShares {
     /// The period that the shares in `current` cover, or `None` if they are shares of address space.
     pub window: Option<QueryShareWindow>,
+    /// The same period, even if it has too few queries.
+    pub recent_queries: QueryShareWindow,
     /// The share of each cluster, by name.
     pub current: HashMap<Arc<str>, ClusterShare>,
     /// The clusters that are out of rotation and would otherwise have traffic, by name.

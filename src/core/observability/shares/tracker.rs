@@ -210,10 +210,10 @@ impl ShareTracker {
         let names = || plan.inventory.clusters.iter().map(|cluster| &cluster.key);
         let count_of = |name: &Arc<str>| counts.get(&**name).copied().unwrap_or(0);
         let queries: u64 = names().map(count_of).sum();
-        let window = self.window.front().filter(|_| queries >= MIN_SHARE_QUERIES).map(|oldest| {
-            let seconds = now.saturating_duration_since(oldest.start).as_secs_f64().round() as u64;
-            QueryShareWindow { seconds, queries }
-        });
+        let start = self.window.front().map_or(now, |oldest| oldest.start);
+        let seconds = now.saturating_duration_since(start).as_secs_f64().round() as u64;
+        let recent_queries = QueryShareWindow { seconds, queries };
+        let window = (queries >= MIN_SHARE_QUERIES).then_some(recent_queries);
         let share_of = |name: &Arc<str>| match window {
             Some(_) => ClusterShare {
                 fraction: count_of(name) as f64 / queries as f64,
@@ -230,6 +230,7 @@ impl ShareTracker {
             .map(|(name, outage)| (Arc::clone(name), self.describe_failover(name, outage)));
         ClusterShares {
             window,
+            recent_queries,
             current: names().map(|name| (Arc::clone(name), share_of(name))).collect(),
             failovers: failovers.collect(),
         }

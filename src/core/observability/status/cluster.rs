@@ -175,13 +175,13 @@ pub struct NodeOverrideStatus {
     pub why: Arc<str>,
 }
 
-/// How many nodes are up, and how many are in each other state.
+/// How many nodes are in rotation, and how many are in each unusual state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStateCounts {
-    pub up: usize,
+    /// The nodes that get clients other than as a last resort, at one or more of their addresses.
+    pub in_rotation: usize,
     pub total: usize,
-    /// The nodes in states other than `up`, such as `1 down, 2 drained`. Nodes that are forced up are counted
-    /// here too.
+    /// All nodes except those that are up and in rotation, such as `1 down, 2 forced up`.
     pub other_states: String,
 }
 
@@ -223,9 +223,9 @@ impl ClusterStatus {
 
     pub fn count_nodes(&self) -> NodeStateCounts {
         let nodes = self.node_statuses();
-        let is_up = |state| matches!(state, DisplayState::Up | DisplayState::HeldUp);
+        let is_bypassed = self.failover.is_some() || self.held_back_s.is_some();
         let mut others: Vec<(DisplayState, usize)> = Vec::new();
-        for node in nodes.iter().filter(|node| node.state != DisplayState::Up) {
+        for node in nodes.iter().filter(|node| is_bypassed || node.state != DisplayState::Up) {
             match others.iter_mut().find(|(state, _)| *state == node.state) {
                 Some((_, count)) => *count += 1,
                 None => others.push((node.state, 1)),
@@ -233,7 +233,10 @@ impl ClusterStatus {
         }
         let other_states: Vec<String> =
             others.iter().map(|(state, count)| format!("{count} {}", state.display_name())).collect();
-        let up = nodes.iter().filter(|node| is_up(node.state)).count();
-        NodeStateCounts { up, total: nodes.len(), other_states: other_states.join(", ") }
+
+        let serving =
+            [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect, DisplayState::PartlyDown];
+        let in_rotation = nodes.iter().filter(|node| !is_bypassed && serving.contains(&node.state)).count();
+        NodeStateCounts { in_rotation, total: nodes.len(), other_states: other_states.join(", ") }
     }
 }

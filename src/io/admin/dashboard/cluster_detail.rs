@@ -58,9 +58,9 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
     html! {
         dl {
             @if let Some(region) = &cluster.region { dt { "Region" } dd { (region) } }
-            dt { "Nodes up" }
+            dt { "In rotation" }
             dd {
-                (count.up) " of " (format_count(count.total as u64, "node", "nodes"))
+                (count.in_rotation) " of " (format_count(count.total as u64, "node", "nodes"))
                 @if !count.other_states.is_empty() { " (" (count.other_states) ")" }
             }
             dt { "Share" }

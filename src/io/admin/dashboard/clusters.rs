@@ -128,7 +128,7 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
     html! {
         table.rows #cluster-table {
             thead { tr {
-                th scope="col" { "Cluster" } th scope="col" { "State" } th.region scope="col" { "Region" } th scope="col" { "Nodes up" } th scope="col" { "Share" }
+                th scope="col" { "Cluster" } th scope="col" { "State" } th.region scope="col" { "Region" } th scope="col" { "In rotation" } th scope="col" { "Share" }
                 @for column in &columns { (column.render_header()) }
             } }
             @for (index, row) in rows.iter().enumerate() {
@@ -143,7 +143,7 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
                         }
                         td.health { (row.badge.to_markup()) }
                         td.region { (cluster.region.as_deref().unwrap_or_default()) }
-                        td.count { (count.up) " of " (format_count(count.total as u64, "node", "nodes")) }
+                        td.count { (count.in_rotation) " of " (format_count(count.total as u64, "node", "nodes")) }
                         td.share { (render_share(cluster)) }
                         @for column in &columns { (column.render_cell(index)) }
                     }

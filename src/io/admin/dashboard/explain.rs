@@ -49,14 +49,15 @@ fn render_answer(explanation: &AnswerExplanation) -> Markup {
         p.answer {
             @if let Some(cluster) = &explanation.cluster {
                 b { (cluster) } " serves " (strip_trailing_dot(&explanation.service)) " " (explanation.family) (explanation.format_other_clusters()) ": "
-                @for address in &explanation.answer { code { (address) } " " }
+                @if let Some(rotation) = explanation.describe_rotation() { (rotation) " " }
+                @for address in explanation.possible_addresses() { code { (address) } " " }
             } @else if reason == "nodata" {
                 (strip_trailing_dot(&explanation.service)) " " (explanation.family) " returns an " b { "empty answer" } " (NODATA)"
             } @else {
                 b { "No cluster" } " can serve " (strip_trailing_dot(&explanation.service)) " " (explanation.family) ": SERVFAIL"
             }
         }
-        p { "Reason " b #reason { (reason) } ": " (render_message(&describe_skipped_best(explanation))) (describe_reason(reason)) "." }
+        p { "Reason " b #reason { (reason) } ": " (render_message(&describe_skipped_best(explanation))) (describe_reason(explanation)) "." }
     }
 }
 
@@ -71,13 +72,13 @@ fn describe_skipped_best(explanation: &AnswerExplanation) -> String {
 
 /// Describes a reason code such as `first` or `fallback`. The code itself is the same in `explain`, dig,
 /// metrics and logs.
-fn describe_reason(reason: &str) -> &'static str {
-    match reason {
+fn describe_reason(explanation: &AnswerExplanation) -> &'static str {
+    match explanation.reason {
         "first" => "this is the client’s top-ranked cluster",
-        "load" => {
+        "load" if explanation.is_moved_by_load() => {
             "load balancing sends the client to this cluster to avoid overloading a higher-ranked cluster"
         }
-        "next" => "this is the next healthy cluster in the ranking that can accept the client",
+        "load" | "next" => "this is the next healthy cluster in the ranking that can accept the client",
         "closed" => "none of the healthy clusters is accepting this client, so one of them is used anyway",
         "short" => {
             "every remaining cluster is drained or has too few healthy nodes, so the highest-ranked \
@@ -107,7 +108,7 @@ fn render_details(explanation: &AnswerExplanation) -> Markup {
             @if let Some(basis) = non_empty(&explanation.basis) { dt { "Cost basis" } dd { (render_message(basis)) } }
             dt { "Slot" } dd {
                 (explanation.slot)
-                @if explanation.start_rank > 0 { " (to balance load, clients in this slot skip the clusters ranked above position " (usize::from(explanation.start_rank) + 1) ")" }
+                @if explanation.is_moved_by_load() { " (to balance load, clients in this slot skip the clusters ranked above position " (usize::from(explanation.start_rank) + 1) ")" }
             }
             dt { "ECS scope" } dd { "/" (explanation.scope) ": " (render_message(&explanation.scope_why)) }
             dt { "TTL" } dd { (explanation.ttl_s) " s: " (render_message(&explanation.ttl_why)) }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! problems         current problems and their impact on viewers
-//! totals           the numbers of clusters in rotation, nodes up and reachable nameservers
+//! totals           the numbers of clusters and nodes in rotation, and of reachable nameservers
 //! clusters         the list of clusters; `traffic` renders their shares, load and failovers
 //! cluster_detail   the view of one cluster (`/?cluster=sin`), with its `nodes` and their `checks`
 //! graphs           graphs and health timelines

@@ -7,7 +7,6 @@ use maud::{Markup, html};
 use super::DashboardData;
 use super::format::{format_duration, format_number};
 use super::health::{HealthBadge, HealthCategory};
-use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::ClusterStatus;
 
 /// Renders a row of tiles with the server's totals. The numbers of clusters in each state link to the
@@ -27,9 +26,11 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
             a href={ (url) "#clusters" } data-view { (count) " " (label) } " "
         }
     };
-    let in_rotation = status.clusters.iter().filter(|cluster| is_in_rotation(cluster)).count();
-    let counts = status.clusters.iter().map(ClusterStatus::count_nodes);
-    let (nodes_up, nodes) = counts.fold((0, 0), |(up, total), count| (up + count.up, total + count.total));
+    let counts: Vec<_> = status.clusters.iter().map(ClusterStatus::count_nodes).collect();
+    let in_rotation = counts.iter().filter(|count| count.in_rotation > 0).count();
+    let nodes_in_rotation = counts.iter().map(|count| count.in_rotation).sum();
+    let nodes = counts.iter().map(|count| count.total).sum();
+    let window = status.recent_queries.unwrap_or_default();
     html! {
         dl.totals #totals {
             div {
@@ -37,17 +38,12 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
                 (render_ratio(in_rotation, status.clusters.len()))
                 dd.small { (state_links) }
             }
-            div { dt { "Nodes up" } (render_ratio(nodes_up, nodes)) }
+            div { dt { "Nodes in rotation" } (render_ratio(nodes_in_rotation, nodes)) }
             div {
                 dt { "Steered queries" }
-                @if let Some(window) = status.share_window {
-                    @let rate = window.queries as f64 / window.seconds.max(1) as f64;
-                    dd { b { @if rate < 10.0 { (format!("{rate:.1}")) } @else { (format_number(rate.round() as u64)) } } " per second" }
-                    dd.small { "in the last " (format_duration(window.seconds)) }
-                } @else {
-                    dd { b { "–" } }
-                    dd.small { "too few to measure" }
-                }
+                @let rate = window.queries as f64 / window.seconds.max(1) as f64;
+                dd { b { @if rate < 10.0 { (format!("{rate:.1}")) } @else { (format_number(rate.round() as u64)) } } " per second" }
+                dd.small { (format_number(window.queries)) " in the last " (format_duration(window.seconds.max(1))) }
             }
             div {
                 dt { "Overrides" }
@@ -63,14 +59,6 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
             }
         }
     }
-}
-
-/// Returns whether at least some of the cluster's nodes serve its own clients.
-fn is_in_rotation(cluster: &ClusterStatus) -> bool {
-    use DisplayState::{HeldUp, PartlyDown, PartlyOut, Suspect, Up};
-    matches!(cluster.effective_state(), Up | HeldUp | Suspect | PartlyDown | PartlyOut)
-        && cluster.failover.is_none()
-        && cluster.held_back_s.is_none()
 }
 
 /// Renders `part` and `total` as text such as `10 of 12`, for one of the dashboard's summary tiles.

@@ -1,6 +1,7 @@
 //! Writes the log line of an event. Its target and fields are a released interface.
 
 use steerdns_core::authority::publisher::changes::MembershipEvent;
+use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::notification::AlertEvent;
 use steerdns_core::observability::event::{
     CommitAction, EventPayload, EventTarget, EvictionEventStep, RejectionOccasion,
@@ -9,13 +10,13 @@ use steerdns_core::observability::event::{
 pub(super) fn log_event(payload: &EventPayload) {
     let message = payload.summary();
     match payload {
-        EventPayload::Verdict {
-            target: EventTarget { cluster, node, address, check }, to, cause, ..
-        } => {
-            tracing::info!(
-                target: "steerdns::server::telling",
-                %cluster, %node, %address, %check, verdict = %to, %cause, "{message}"
-            );
+        EventPayload::Verdict { target, to, cause, starting, .. } => {
+            let EventTarget { cluster, node, address, check } = target;
+            if to == Verdict::Down.as_str() && !starting {
+                tracing::warn!(target: "steerdns::server::telling", %cluster, %node, %address, %check, verdict = %to, %cause, "{message}");
+            } else {
+                tracing::info!(target: "steerdns::server::telling", %cluster, %node, %address, %check, verdict = %to, %cause, "{message}");
+            }
         }
         EventPayload::Certificate { target, days_left: days, expires_within } => {
             let EventTarget { cluster, node, address, check } = target;

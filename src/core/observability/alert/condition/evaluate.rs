@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::batch::{ConditionBatch, NodeConditionCache};
 use super::failback::pending_failback_conditions;
+use super::git_sync::short_commit_id;
 use super::isolation::isolation_condition;
 use super::limited::prolonged_limit_conditions;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
@@ -24,7 +25,9 @@ use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::DRILL_LAYER;
 use crate::observability::alert::text::message::format_date;
-use crate::observability::alert::text::outage::{DRILL_PREFIX, OutageEffect, OutageFacts, OutageState};
+use crate::observability::alert::text::outage::{
+    DRILL_PREFIX, OutageEffect, OutageFacts, OutageReload, OutageState,
+};
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
 use crate::steering::rules::RttTableDate;
@@ -100,9 +103,20 @@ pub fn evaluate_health(
     conditions.extend(isolation_condition(snapshot, now, unix_time));
     let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down).enumerate();
     for (index, (group, _)) in groups.filter(|(_, (_, down))| **down) {
-        let last = candidate_keys(snapshot, group).filter_map(|key| outages.get(&key)?.since).max();
+        let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
+        let last = keys.iter().filter_map(|key| outages.get(key)?.since).max();
         let since = last.map_or(unix_time, to_unix_time);
-        conditions.push(all_down_condition(snapshot, group, &pools, analyzer.group_impact(index), since));
+        let mut candidates = pools.iter().filter(|pool| keys.contains(&pool.key()));
+        let reload =
+            last.and_then(|last| candidates.find_map(|pool| find_causing_reload(snapshot, pool, last)));
+        conditions.push(all_down_condition(
+            snapshot,
+            group,
+            &pools,
+            analyzer.group_impact(index),
+            reload,
+            since,
+        ));
     }
     let mut nodes = Vec::new();
     for pool in &pools {
@@ -327,6 +341,7 @@ fn detect_cluster_outage(
         cause,
         has_other_causes,
         has_shared_cause: false,
+        reload: since.and_then(|since| find_causing_reload(snapshot, pool, since)),
         effect,
         destinations,
         traffic: None,
@@ -355,6 +370,27 @@ fn most_common_cause<'p, 's: 'p>(
     }
     let has_others = counts.len() > 1;
     (counts.into_iter().max_by_key(|(_, count)| *count).map(|(cause, _)| sanitize_line(&cause)), has_others)
+}
+
+/// Looks for an address that is down only under checks that a reload changed just before `outage_start`.
+fn find_causing_reload(
+    snapshot: &Snapshot,
+    pool: &PoolEvaluation<'_>,
+    outage_start: Instant,
+) -> Option<OutageReload> {
+    let mut down =
+        pool.members().filter(|member| !member.is_withdrawn() && pool.down_since(member).is_some());
+    let change = down.find_map(|member| {
+        let changes: Option<Vec<_>> = pool
+            .failing_layers(&member)
+            .map(|state| snapshot.changed_checks.find_cause(&state.target.spec.key, outage_start))
+            .collect();
+        changes?.pop()
+    })?;
+    Some(OutageReload {
+        commit: change.commit.as_deref().map(|id| short_commit_id(id).to_owned()),
+        can_roll_back: snapshot.plan.settings.has_repository,
+    })
 }
 
 /// See [`OutageFacts::has_shared_cause`].
@@ -420,6 +456,7 @@ fn all_down_condition(
     group: &ServiceGroup,
     pools: &[PoolEvaluation<'_>],
     impact: ViewerImpact,
+    reload: Option<OutageReload>,
     since: Duration,
 ) -> AlertCondition {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
@@ -440,6 +477,7 @@ fn all_down_condition(
         cause,
         has_other_causes,
         has_shared_cause: has_shared_cause(pools.iter().filter(|pool| keys.contains(&pool.key()))),
+        reload,
         effect: match impact {
             ViewerImpact::Rerouted => OutageEffect::Fallback,
             ViewerImpact::DownNodes => OutageEffect::FailOpen,

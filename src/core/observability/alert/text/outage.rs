@@ -16,7 +16,7 @@ pub(crate) const OUTAGE_KINDS: [AlertKind; 3] =
     [AlertKind::AllDown, AlertKind::ClusterDown, AlertKind::ClusterShort];
 /// Starts the summary of an alert that a drill has caused.
 pub(crate) const DRILL_PREFIX: &str = "this is a drill: ";
-const SHARED_CAUSE_HINT: &str = "the nodes respond but fail alike, so check what they share, such as a monitor stream, certificate or backend";
+const SHARED_CAUSE_HINT: &str = "the nodes respond but fail alike, so check the last configuration change, or a shared monitor stream, certificate or backend";
 const MAX_NAMED_DESTINATIONS: usize = 5;
 
 /// What an alert about a failed cluster or service says. Its labels have the address family and the health check.
@@ -34,6 +34,8 @@ pub struct OutageFacts {
     /// Whether at least half of the nodes respond, and fail at the same step of their probes.
     #[serde(default)]
     pub has_shared_cause: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reload: Option<OutageReload>,
     pub effect: OutageEffect,
     /// The clusters that take over according to the rankings, each with its percentage of the clients.
     pub destinations: Vec<(Arc<str>, u32)>,
@@ -51,6 +53,22 @@ pub enum OutageState {
     OnlyDrainedNodes,
     OnlyForcedDownNodes,
     TooFewNodes { available: usize, required: usize, unavailable: Vec<Arc<str>> },
+}
+
+/// The reload with which an outage began, because it changed a health check.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct OutageReload {
+    /// The abbreviated commit ID.
+    pub commit: Option<String>,
+    pub can_roll_back: bool,
+}
+
+impl OutageReload {
+    fn describe(&self) -> String {
+        let subject = self.commit.as_ref().map_or_else(|| "a reload".into(), |id| format!("commit {id}"));
+        let hint = if self.can_roll_back { " (see `steerdns rollback`)" } else { "" };
+        format!("the outage began when {subject} changed the health check{hint}")
+    }
 }
 
 /// What becomes of the clients.
@@ -119,6 +137,7 @@ impl OutageFacts {
             &self.state,
             self.effect,
             &self.traffic,
+            &self.reload,
             self.is_drill,
             self.is_only_drill(),
             self.end.map(|end| end.is_back),
@@ -213,8 +232,10 @@ impl Outage<'_> {
         });
         let also_drill =
             (common.is_drill && !common.is_only_drill()).then(|| "a drill is also running".to_owned());
-        let hint = self.all_facts().all(|facts| facts.has_shared_cause).then(|| SHARED_CAUSE_HINT.to_owned());
-        [Some(problem), self.describe_effect(common), traffic, hint, also_drill]
+        let reload = common.reload.as_ref().map(OutageReload::describe);
+        let needs_hint = reload.is_none() && self.all_facts().all(|facts| facts.has_shared_cause);
+        let hint = needs_hint.then(|| SHARED_CAUSE_HINT.to_owned());
+        [Some(problem), reload, self.describe_effect(common), traffic, hint, also_drill]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()
@@ -312,6 +333,7 @@ mod tests {
             cause: Some(cause.into()),
             has_other_causes: false,
             has_shared_cause: false,
+            reload: None,
             effect: OutageEffect::FailedOver,
             destinations: destinations.into_iter().map(|cluster| (cluster.into(), 50)).collect(),
             traffic: None,
