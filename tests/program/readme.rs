@@ -172,8 +172,8 @@ fn configuration_example_serves_the_nearest_cluster_and_a_backup() {
                 std::fs::write(dir.path().join("zones").join(name), text).unwrap();
             }
         };
-        let example = readme.split("```").find_map(|block| block.strip_prefix("toml\n")).unwrap();
-        write_files(example);
+        let example: String = readme.split("```").filter_map(|block| block.strip_prefix("toml\n")).collect();
+        write_files(&example);
         let config = dir.path().join("steerdns.toml");
         let output = run_steerdns(&["check", "--strict"], &config);
         assert!(output.status.success(), "{output:?}");

@@ -256,7 +256,7 @@ static UDP: TableSchema = TableSchema::new(&[
         "I/O engine for UDP. `auto` selects `mmsg` where it is available. `mmsg` (Linux only) processes \
          datagrams in batches. `portable` makes one system call per datagram. `hickory` uses the \
          hickory-server library. `xdp` (Linux only) bypasses kernel sockets for queries that arrive on \
-         `interface`, and behaves like `auto` for all other traffic. See [Sizing](sizing.md).",
+         `interface`, and behaves like `auto` for all other traffic. See [XDP](xdp.md).",
     ),
     optional_key(
         "interface",
@@ -277,7 +277,7 @@ static UDP: TableSchema = TableSchema::new(&[
         "true",
         "Whether the `xdp` engine sends responses according to the routing table. If this is disabled, each \
          response goes to the MAC address that sent the query, which fails with direct server return and \
-         asymmetric routes. See [Routing](sizing.md#routing).",
+         asymmetric routes. See [Routing](xdp.md#routing).",
     ),
 ]);
 

@@ -15,7 +15,7 @@ use crate::support::server_process::{ServerProcess, run_steerdns, udp_exchange, 
 
 const CAP_NET_BIND_SERVICE: u64 = 1 << 10;
 const CAP_NET_RAW: u64 = 1 << 13;
-/// The capabilities that docs/sizing.md grants the service.
+/// The capabilities that docs/xdp.md grants the service.
 const DOCUMENTED_CAPABILITIES: &str = "+net_bind_service,+net_raw,+net_admin,+bpf";
 
 /// Creates an XDP fixture whose directory other users can read.
