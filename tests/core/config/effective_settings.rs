@@ -187,6 +187,11 @@ fn inserted_deleted_or_moved_rule_is_shown_without_the_others() {
         assert_eq!(changes(&inserted_at(index), &others), (rule(index + 1), vec![]));
     }
     assert_eq!(changes(&inserted_at(10), &inserted_at(0)), (rule(11), rule(1)));
+
+    let edited = policy(&[2, 3, 4]).replace("c3", "other");
+    let change = compare_clusters(&policy(&[1, 2, 3]), &edited).routing.remove(0);
+    assert_eq!(change.removed, ["rule[1].from.asn 1", "rule[1].prefer c1", "rule[3].prefer c3"]);
+    assert_eq!(change.added, ["rule[2].prefer other", "rule[3].from.asn 4", "rule[3].prefer c4"]);
 }
 
 #[test]

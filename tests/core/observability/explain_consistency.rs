@@ -195,9 +195,8 @@ impl InterfaceViews {
                 let line = line.unwrap_or_else(|| panic!("{:?}", self.why_lines));
                 assert!(line.contains(verdict) && line.ends_with(cause), "_why: {line}");
             }
-            None => assert_eq!(
-                line.is_some(),
-                explained_node.override_kind.is_some() || explained_node.drains,
+            None => assert!(
+                line.is_none() || explained_node.override_kind.is_some() || explained_node.drains,
                 "{line:?}"
             ),
         }

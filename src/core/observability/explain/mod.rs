@@ -139,7 +139,8 @@ pub fn explain_name(
         choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
     let answer = collect_addresses(view, &placement, client.source, &choices, 1);
     let cycle_len = if has_rotating_slot(route, client.source) { NODE_SLOTS } else { 1 };
-    let possible = collect_addresses(view, &placement, client.source, &choices, cycle_len);
+    let mut possible = collect_addresses(view, &placement, client.source, &choices, cycle_len);
+    possible.sort_unstable();
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
     let dominant = context.vicinity.map(|vicinity| {
         let has_family = |id: &ClusterId| plan.inventory.cluster(*id).may_have_family(route.family);

@@ -87,15 +87,19 @@ impl AnswerExplanation {
     fn format_node_lines(&self) -> Vec<String> {
         let mut nodes: Vec<_> =
             self.list.iter().flat_map(|entry| entry.nodes.iter().map(move |node| (entry, node))).collect();
-        // Many failed nodes must not hide an override that keeps another one in the answer.
-        nodes.sort_by_key(|(entry, node)| {
-            !(self.is_in_answer(entry)
-                && node.override_kind == Some(OverrideKind::Up)
-                && node.verdict == "down")
+        // For the healthy nodes of other clusters, the `skipped` lines say enough.
+        nodes.retain(|(entry, node)| {
+            is_failing(node) || self.is_in_answer(entry) || entry.pool_status == "short"
         });
         // An override needs only one line, however many checks the address passes.
         nodes.dedup_by(|(_, next), (_, first)| {
-            next.address == first.address && next.cause.is_empty() && next.override_kind.is_some()
+            next.address == first.address && !is_failing(next) && next.override_kind.is_some()
+        });
+        // The limit must not hide an override that keeps a failed node in the answer, or failures behind drains.
+        nodes.sort_by_key(|(entry, node)| {
+            let is_forced_into_answer =
+                self.is_in_answer(entry) && node.override_kind == Some(OverrideKind::Up);
+            (!is_failing(node), !is_forced_into_answer)
         });
         let mut lines: Vec<String> = nodes.into_iter().filter_map(|(_, node)| format_node(node)).collect();
 
@@ -119,6 +123,10 @@ fn format_cluster(entry: &ExplainedCluster) -> String {
     };
     let rtt = entry.format_rtt(0);
     format!("{cluster} {rtt}{penalty} {}{note} {nodes_in_rotation}/{node_count}", entry.display_status())
+}
+
+fn is_failing(node: &ExplainedNode) -> bool {
+    !node.cause.is_empty() || node.has_split_vote()
 }
 
 /// Omits who set an override and why, because anyone behind an allowed resolver can read the answer.

@@ -50,7 +50,7 @@ fn diff_object(
 
     let (old_values, mut old_lists) = split_lists(old);
     let (new_values, mut new_lists) = split_lists(new);
-    change.add_table("", old.and(Some(&old_values)), new.and(Some(&new_values)));
+    change.add_table(["", ""], old.and(Some(&old_values)), new.and(Some(&new_values)));
 
     let lists: BTreeSet<&str> = old_lists.keys().chain(new_lists.keys()).copied().collect();
     for list in lists {
@@ -99,7 +99,7 @@ fn is_similar(old: &ObjectSettings, new: &ObjectSettings) -> bool {
     let kept = old.iter().filter_map(|(key, setting)| {
         Some(setting.items.len() - missing_items(&setting.items, &new.get(key)?.items).len())
     });
-    4 * kept.sum::<usize>() > 3 * count_values(old).max(count_values(new))
+    2 * kept.sum::<usize>() >= count_values(old).max(count_values(new))
 }
 
 /// Returns the value of `key`, which only `own` has, in the `other` version. Returns `None` if the key may not apply
@@ -130,13 +130,16 @@ impl ObjectChange {
             let (old_end, new_end) = find_next_match(old, new).unwrap_or((old.len(), new.len()));
             let mut unpaired = &old[..old_end];
             for (number, table) in &new[..new_end] {
-                // An edited table has kept its position, or over three quarters of its values.
+                // An edited table has kept its position, or at least half of its values.
                 let edited =
                     unpaired.iter().position(|(_, old)| old_end == new_end || is_similar(old, table));
                 let (removed, rest) = unpaired.split_at(edited.unwrap_or(0));
                 self.add_removed_tables(list, removed);
-                let before = edited.map(|index| &unpaired[index].1);
-                self.add_table(&format!("{list}[{number}]."), before, Some(table));
+                let (old_number, before) =
+                    edited.map(|index| (unpaired[index].0, &unpaired[index].1)).unzip();
+                let prefixes =
+                    [old_number.unwrap_or(*number), *number].map(|number| format!("{list}[{number}]."));
+                self.add_table(prefixes.each_ref().map(String::as_str), before, Some(table));
                 unpaired = &rest[usize::from(edited.is_some())..];
             }
             self.add_removed_tables(list, unpaired);
@@ -148,41 +151,43 @@ impl ObjectChange {
 
     fn add_removed_tables(&mut self, list: &str, tables: &[NumberedTable]) {
         for (number, table) in tables {
-            self.add_table(&format!("{list}[{number}]."), Some(table), None);
+            self.add_table([format!("{list}[{number}].").as_str(), ""], Some(table), None);
         }
     }
 
-    fn add_table(&mut self, prefix: &str, old: Option<&ObjectSettings>, new: Option<&ObjectSettings>) {
+    /// `prefixes` precede the keys of the old and the new version.
+    fn add_table(&mut self, prefixes: [&str; 2], old: Option<&ObjectSettings>, new: Option<&ObjectSettings>) {
         let keys: BTreeSet<&String> = old.into_iter().chain(new).flat_map(ObjectSettings::keys).collect();
         for key in keys {
-            let label = format!("{prefix}{key}");
-            let format_implied = |own: Option<&ObjectSettings>, other: Option<&ObjectSettings>| {
-                Some(format!("{label} {}", implied_value(key, own?, other?)?))
-            };
+            let [old_key, new_key] = prefixes.map(|prefix| format!("{prefix}{key}"));
+            let format_implied =
+                |label: &str, own: Option<&ObjectSettings>, other: Option<&ObjectSettings>| {
+                    Some(format!("{label} {}", implied_value(key, own?, other?)?))
+                };
             match (old.and_then(|old| old.get(key)), new.and_then(|new| new.get(key))) {
                 (Some(before), Some(after)) if before != after => {
-                    self.add_changed_value(&label, before, after)
+                    self.add_changed_value(&old_key, &new_key, before, after)
                 }
                 (Some(before), None) => {
-                    self.removed.extend(format_value(&label, &before.items));
-                    self.added.extend(format_implied(old, new));
+                    self.removed.extend(format_value(&old_key, &before.items));
+                    self.added.extend(format_implied(&new_key, old, new));
                 }
                 (None, Some(after)) => {
-                    self.removed.extend(format_implied(new, old));
-                    self.added.extend(format_value(&label, &after.items));
+                    self.removed.extend(format_implied(&old_key, new, old));
+                    self.added.extend(format_value(&new_key, &after.items));
                 }
                 _ => {}
             }
         }
     }
 
-    fn add_changed_value(&mut self, key: &str, old: &Setting, new: &Setting) {
+    fn add_changed_value(&mut self, old_key: &str, key: &str, old: &Setting, new: &Setting) {
         if old.items == new.items {
             self.added.push(format!("{key} changed"));
             return;
         }
         if key != ADDRESSES_KEY && old.items.len().max(new.items.len()) <= WHOLE_LIST_MAX {
-            self.removed.extend(format_value(key, &old.items));
+            self.removed.extend(format_value(old_key, &old.items));
             self.added.extend(format_value(key, &new.items));
             return;
         }
@@ -192,7 +197,7 @@ impl ObjectChange {
         if removed.is_empty() && added.is_empty() {
             self.added.push(format!("{key} reordered"));
         }
-        self.removed.extend(format_elements(key, removed));
+        self.removed.extend(format_elements(old_key, removed));
         self.added.extend(format_elements(key, added));
     }
 }
