@@ -32,7 +32,8 @@ pub(super) fn answer_acme_challenge(
                 .to_bytes();
         buf[offset..offset + RECORD_HEADER_LEN].copy_from_slice(&rr_header);
         buf[offset + RECORD_HEADER_LEN..end].copy_from_slice(rdata);
-        (offset, answers) = (end, answers + 1);
+        offset = end;
+        answers += 1;
     }
     ResponseBody::new_unsteered(offset, header.with_counts(answers, 0, 0))
 }

@@ -2,12 +2,11 @@
 //! the CNAME, so that what exists never depends on the client.
 
 use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
-use super::context::QueryContext;
+use super::context::{QueryContext, has_trusted_subnet};
+use super::exchange::SteeringDecision;
 use super::multi_cluster;
 use super::outage::all_down_response;
-use super::respond::has_trusted_subnet;
 use super::steered::extended_error_for;
-use super::worker::SteeringDecision;
 use crate::authority::plan::services::{MultiClusterAnswer, ServiceAlias};
 use crate::authority::snapshot::view::ServiceView;
 use crate::dns::wire::compression::POINTER_OFFSET_MAX;
@@ -87,9 +86,10 @@ pub(super) fn answer_service_cname(
         _ => None,
     };
     let has_own_nodes = plan.inventory.cluster(choice.cluster).target.is_none();
-    match address_route.filter(|_| {
-        has_own_nodes && !has_trusted_subnet(plan, query, peer) && rdata_start <= POINTER_OFFSET_MAX
-    }) {
+    let may_add_addresses =
+        has_own_nodes && !has_trusted_subnet(plan, query, peer) && rdata_start <= POINTER_OFFSET_MAX;
+    let address_route = if may_add_addresses { address_route } else { None };
+    match address_route {
         None => cname_only,
         Some(route) => {
             let owner = (0xc000 | rdata_start as u16).to_be_bytes();

@@ -126,6 +126,7 @@ impl fmt::Display for AuthFailure {
                 _ => "the request or its TSIG record is malformed",
             });
         };
+
         let format_name = |name: &Name| name.to_string().trim_end_matches('.').to_owned();
         let key = format_name(&claim.key);
         match (self.cause, &self.key) {

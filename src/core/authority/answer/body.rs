@@ -1,6 +1,6 @@
 //! Building blocks for the records of a response, which follow the question and precede the OPT record.
 
-use super::worker::SteeringDecision;
+use super::exchange::SteeringDecision;
 use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::query::{HEADER_LEN, Query};
 use crate::dns::wire::response::ResponseHeader;
@@ -108,8 +108,11 @@ impl RecordHeader {
     /// Encodes the header in wire format, with class IN.
     #[inline]
     pub(super) fn to_bytes(self) -> [u8; RECORD_HEADER_LEN] {
-        let ([o0, o1], [t0, t1], [c0, c1]) = (self.owner, self.rtype.to_be_bytes(), CLASS_IN.to_be_bytes());
-        let ([s0, s1, s2, s3], [l0, l1]) = (self.ttl_secs.to_be_bytes(), self.rdata_len.to_be_bytes());
+        let [o0, o1] = self.owner;
+        let [t0, t1] = self.rtype.to_be_bytes();
+        let [c0, c1] = CLASS_IN.to_be_bytes();
+        let [s0, s1, s2, s3] = self.ttl_secs.to_be_bytes();
+        let [l0, l1] = self.rdata_len.to_be_bytes();
         [o0, o1, t0, t1, c0, c1, s0, s1, s2, s3, l0, l1]
     }
 }

@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::dnssec::SigningParams;
-use super::worker::{QueryTime, Transport};
+use super::exchange::{QueryTime, Transport};
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::dns::wire::cookie::{COOKIE_LEN, CookieStatus};
@@ -11,6 +10,7 @@ use crate::dns::wire::edns::{self, RequestedOptions};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::Query;
 use crate::dns::wire::tsig::TsigSigner;
+use crate::dns::zone::record::rtype;
 use crate::steering::client::SteeringClient;
 
 /// Maximum response size in bytes for a client without EDNS (RFC 1035 §4.2.1).
@@ -91,6 +91,25 @@ impl<'q> QueryOptions<'q> {
     }
 }
 
+/// Parameters for signing a response.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SigningParams {
+    /// The current Unix time in seconds.
+    pub(super) unix_secs: u64,
+    /// Whether this thread may compute missing signatures.
+    pub(super) may_sign: bool,
+}
+
+impl SigningParams {
+    /// Returns `None` unless the query has the DO bit or asks for RRSIG or NSEC records.
+    #[inline]
+    pub(super) fn for_query(query: &Query, now: QueryTime, may_sign: bool) -> Option<SigningParams> {
+        let dnssec_ok = query.edns.as_ref().is_some_and(|edns| edns.dnssec_ok);
+        let is_dnssec_qtype = matches!(query.qtype, rtype::RRSIG | rtype::NSEC);
+        (dnssec_ok || is_dnssec_qtype).then_some(SigningParams { unix_secs: now.unix_secs, may_sign })
+    }
+}
+
 /// The size limits of a response, as offsets into the message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SizeLimit {
@@ -136,4 +155,10 @@ fn max_options_len(plan: &Plan, requested: RequestedOptions) -> usize {
         error: None,
     };
     options.len()
+}
+
+/// Returns whether the query has a client subnet and its resolver is trusted to send one.
+#[inline]
+pub(super) fn has_trusted_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bool {
+    query.edns.as_ref().is_some_and(|edns| edns.subnet.is_some()) && !plan.is_ecs_ignored_from(peer)
 }

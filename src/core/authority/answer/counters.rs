@@ -1,8 +1,8 @@
 //! The query counters of one worker thread.
 
 use super::counter_ids::{STEERED_COUNTERS, ZONE_COUNTERS};
+use super::exchange::{EcsScope, ResponseInfo, SteeringDecision, Transport};
 use super::recent_clients::RecentClients;
-use super::worker::{EcsScope, ResponseInfo, SteeringDecision, Transport};
 use crate::base::metrics::{Counter, counters};
 use crate::dns::wire::query::rcode::{NOERROR, SERVFAIL};
 use crate::steering::choose::ChoiceReason;

@@ -5,10 +5,10 @@
 //! target, and the others move with the records.
 
 use super::body::{AnswerCursor, RecordHeader, ResponseBody};
-use super::context::QueryContext;
-use super::respond::{has_trusted_subnet, patch_serial, truncate_template};
+use super::context::{QueryContext, has_trusted_subnet};
 use super::steered::answer_steered;
 use super::svcb_srv;
+use super::templates::{patch_serial, truncate_template};
 use crate::dns::wire::compression::{POINTER_OFFSET_MAX, compressible_name_layout};
 use crate::dns::wire::name::{LABEL_LEN_MAX, NAME_LEN_MAX};
 use crate::dns::wire::qname::QueryName;
@@ -35,7 +35,8 @@ pub(super) fn substitute_dname(
     let zones = &snapshot.plan.zones;
     let has_subnet = has_trusted_subnet(&snapshot.plan, query, peer);
     let mut section = AnswerSection { end: cursor.offset, count: cursor.answer_count };
-    let (mut visited, mut dname) = ([None; CNAME_CHAIN_MAX], dname);
+    let mut visited = [None; CNAME_CHAIN_MAX];
+    let mut dname = dname;
     let Some(mut name) = MessageName::parse(buf, usize::from(u16::from_be_bytes(cursor.owner) & 0x3fff))
     else {
         return section.into_body(rcode::NOERROR);
@@ -100,7 +101,8 @@ pub(super) fn substitute_dname(
                     }
                     AliasEnd::Dname(next_dname) => {
                         let Some(target_name) = MessageName::parse(buf, target) else { break };
-                        (name, dname) = (target_name, next_dname);
+                        name = target_name;
+                        dname = next_dname;
                         if section.has_record(buf, query.question_end, rtype::CNAME, &name) {
                             break;
                         }
@@ -137,12 +139,16 @@ impl MessageName {
                 let pointer = u16::from_be_bytes(*buf.get(pos..)?.first_chunk()?);
                 let pointer_target = usize::from(pointer & 0x3fff);
                 first_pointer_end.get_or_insert(pos + 2);
-                pos = Some(pointer_target).filter(|target| *target < pos)?;
+                if pointer_target >= pos {
+                    return None;
+                }
+                pos = pointer_target;
                 continue;
             }
             let end = len + 1 + label;
             bytes.get_mut(len..end)?.copy_from_slice(buf.get(pos..pos + 1 + label)?);
-            (len, pos) = (end, pos + 1 + label);
+            len = end;
+            pos += 1 + label;
             if label == 0 {
                 let is_uncompressed = first_pointer_end.is_none();
                 let end = first_pointer_end.unwrap_or(pos);
@@ -295,6 +301,7 @@ impl AnswerSection {
         let zones = &snapshot.plan.zones;
         let template = zones.template(id);
         let delta = (name.len as u16).wrapping_sub(u16::from(template.name_len));
+
         let mut len = usize::from(template.body_len);
         let mut header = template.header();
         if self.end + len > size_limit.records_end {
@@ -303,6 +310,7 @@ impl AnswerSection {
                 return (truncated_response(ctx), delta);
             }
         }
+
         let offset = self.end;
         let end = self.end + len;
         buf[offset..end].copy_from_slice(&zones.templates().body(template)[..len]);
@@ -320,6 +328,7 @@ impl AnswerSection {
         if template.serial_offset != 0 {
             patch_serial(snapshot, &mut buf[offset..end], template);
         }
+
         // A query for the DNAME itself: the response already has that record.
         let last = scan_records(buf, offset, header.answer_count()).last();
         if let Some((start, owner, rtype::DNAME)) = last
@@ -328,6 +337,7 @@ impl AnswerSection {
             let section = AnswerSection { end: start, count: self.count + header.answer_count() - 1 };
             return (section.into_body(rcode::NOERROR), delta);
         }
+
         let answers = self.count + header.answer_count();
         let header = header.with_counts(answers, header.authority_count(), header.additional_count());
         (ResponseBody::new_unsteered(end, header.with_authoritative()), delta)

@@ -7,8 +7,8 @@ use super::alias;
 use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
 use super::ede;
-use super::respond::copy_precompiled;
 use super::steered::answer_service_addresses;
+use super::templates::copy_precompiled;
 use crate::authority::dynamic::zone::DynamicZone;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
@@ -106,10 +106,11 @@ pub(super) fn answer_dynamic(
         None => entry.unsteered_rrset(rtype),
     };
     // RFC 4035 §2.5: RRSIG and NSEC coexist with a CNAME.
-    let find_cname = || find_rrset(rtype::CNAME).filter(|_| !matches!(qtype, rtype::RRSIG | rtype::NSEC));
+    let find_cname =
+        || if matches!(qtype, rtype::RRSIG | rtype::NSEC) { None } else { find_rrset(rtype::CNAME) };
     let has_records =
         || writer.as_ref().map_or(entry.has_records(), |writer| entry.writes_by(writer).next().is_some());
-    let service = snapshot.dynamic_service_view(zone, entry, qtype).filter(|_| writer.is_none());
+    let service = if writer.is_none() { snapshot.dynamic_service_view(zone, entry, qtype) } else { None };
     let body = match (service, find_rrset(qtype).or_else(find_cname)) {
         (Some(service), _) if entry.is_steered(rtype::CNAME) => {
             alias::answer_service_cname(ctx, buf, service, None, cursor, rotations)
@@ -144,7 +145,12 @@ pub(crate) fn find_why_service<'s>(
     let zone = snapshot.plan.find_enclosing_zone(name, rtype::TXT)?;
     let dynamic_zone = snapshot.dynamic_zone(zone)?;
     let name = Name::from_wire(&name.to_vec())?;
-    let service_name = name.parent().filter(|_| dynamic_zone.lookup(name.as_wire()).encloser_offset > 0)?;
+    let service_name = name.parent()?;
+    let name_exists = dynamic_zone.lookup(name.as_wire()).encloser_offset == 0;
+    if name_exists {
+        return None;
+    }
+
     let entry = dynamic_zone.lookup(service_name.as_wire()).entry?;
     let service_for = |qtype| snapshot.dynamic_service_view(zone, entry, qtype);
     Some((service_name, service_for(rtype::A).or_else(|| service_for(rtype::AAAA))?))

@@ -5,8 +5,9 @@ use std::ops::Range;
 use super::body::ResponseBody;
 use super::context::{QueryContext, QueryOptions, SizeLimit};
 use super::dnssec::sign_response;
+use super::exchange::{EcsScope, ResponseInfo, Transport};
 use super::rrl::{ResponseRateLimiter, RrlAction, RrlCategory};
-use super::worker::{DeferredQuery, EcsScope, ReplyAction, ResponseInfo, Transport};
+use super::worker::{DeferredQuery, ReplyAction};
 use crate::authority::snapshot::Snapshot;
 use crate::dns::dnssec::signer::MissingSignatureError;
 use crate::dns::wire::cookie::CookieStatus;
@@ -93,6 +94,7 @@ pub(super) fn finish_response<const DNSSEC: bool>(
             return ReplyAction::Defer(DeferredQuery::default()); // `respond` adds the query
         }
     }
+
     let ResponseBody { mut end, mut header, scope_len, decision, zone, error, .. } = body;
     let mut ecs = None;
     if let Some(edns) = &query.edns {
@@ -120,6 +122,7 @@ pub(super) fn finish_response<const DNSSEC: bool>(
         header.add_additional();
     }
     header.write_to(buf);
+
     let rcode = body.rcode();
     let truncated = header.is_truncated();
     let cookie_status = options.cookie_status();

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use super::counters::{COUNTED_TYPES, RCODE_NAMES};
+use super::exchange::ResponseInfo;
 use super::query_tap::{QueryOutcome, TappedExchange};
-use super::worker::ResponseInfo;
 use crate::dns::wire::edns::ECS_PREFIX_LEN_MAX;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
@@ -43,6 +43,7 @@ impl QueryLogEntry {
         let mut name = QueryName::default();
         let query = query::parse_query(&message, exchange.query.len(), &mut name).ok();
         let subnet = query.as_ref().and_then(|query| query.edns.as_ref()?.subnet);
+
         let to_prefix = |address: IpAddr, bits: u8| {
             let max_bits =
                 if anonymize { ECS_PREFIX_LEN_MAX[usize::from(address.is_ipv6())] } else { u8::MAX };
@@ -50,6 +51,7 @@ impl QueryLogEntry {
         };
         let resolver = to_prefix(exchange.endpoints.peer.ip().to_canonical(), u8::MAX);
         let client = subnet.and_then(|subnet| Some(to_prefix(subnet.address()?, subnet.source_len())));
+
         let (rcode, decision, reason) = match exchange.outcome {
             QueryOutcome::Answered(ResponseInfo { rcode, decision, slipped, .. }) => {
                 let reason = match decision {
@@ -66,6 +68,7 @@ impl QueryLogEntry {
             QueryOutcome::RateLimited => (None, None, Some(RATE_LIMITED_REASON)),
             QueryOutcome::Dropped => (None, None, Some("dropped")),
         };
+
         QueryLogEntry {
             client: client.unwrap_or(resolver),
             resolver,

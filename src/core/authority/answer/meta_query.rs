@@ -2,8 +2,8 @@
 
 use super::body::ResponseBody;
 use super::context::QueryContext;
-use super::worker::ReplyAction;
-use super::{ede, transfer};
+use super::ede;
+use super::transfer::{MetaResponse, answer_transfer};
 use crate::dns::wire::query::{HEADER_LEN, Query, rcode};
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::{CLASS_IN, rtype};
@@ -18,24 +18,20 @@ pub(super) fn is_meta_query(query: &Query) -> bool {
     is_meta_type || query.qclass != CLASS_IN
 }
 
-/// Answers a query with a class other than IN, or a meta-type. `len` is the query's length in `buf`. `Err`
-/// holds the reply that starts a zone transfer.
+/// Answers a query with a class other than IN, or a meta-type. `len` is the query's length in `buf`.
 #[cold]
-pub(super) fn answer_meta(
-    ctx: &QueryContext<'_>,
-    buf: &mut [u8],
-    len: usize,
-) -> Result<ResponseBody, ReplyAction> {
+pub(super) fn answer_meta(ctx: &QueryContext<'_>, buf: &mut [u8], len: usize) -> MetaResponse {
     let QueryContext { query, .. } = *ctx;
-    match (query.qclass, query.qtype) {
-        (CLASS_IN, rtype::AXFR | rtype::IXFR) => transfer::answer_transfer(ctx, buf, len),
-        (CLASS_IN, rtype::OPT) => Ok(ResponseBody::from_rcode(query, rcode::FORMERR)),
+    let body = match (query.qclass, query.qtype) {
+        (CLASS_IN, rtype::AXFR | rtype::IXFR) => return answer_transfer(ctx, buf, len),
+        (CLASS_IN, rtype::OPT) => ResponseBody::from_rcode(query, rcode::FORMERR),
         (CLASS_IN, _) => {
-            Ok(ResponseBody::from_rcode(query, rcode::NOTIMP).with_error(&ede::UNSUPPORTED_META_TYPE))
+            ResponseBody::from_rcode(query, rcode::NOTIMP).with_error(&ede::UNSUPPORTED_META_TYPE)
         }
-        (CLASS_CHAOS, rtype::TXT | rtype::ANY) => Ok(answer_chaos(ctx, buf)),
-        _ => Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::UNSUPPORTED_CLASS)),
-    }
+        (CLASS_CHAOS, rtype::TXT | rtype::ANY) => answer_chaos(ctx, buf),
+        _ => ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::UNSUPPORTED_CLASS),
+    };
+    MetaResponse::Single(body)
 }
 
 /// Answers CHAOS TXT queries with the server's identity (RFC 4892) or the commit of its configuration.
@@ -57,6 +53,7 @@ fn answer_chaos(ctx: &QueryContext<'_>, buf: &mut [u8]) -> ResponseBody {
     if text.is_empty() {
         return ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::UNSUPPORTED_CLASS);
     }
+
     let len = text.len().min(255);
     let offset = query.question_end;
     let rr_header = [

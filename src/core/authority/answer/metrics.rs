@@ -164,6 +164,7 @@ impl QueryTotals {
             "type",
             TransportTotals::counts_by_type,
         );
+
         let help = "Total number of responses, by zone and response code.";
         self.write_zone_metric(
             exposition,
@@ -173,10 +174,12 @@ impl QueryTotals {
             "rcode",
             TransportTotals::counts_by_rcode,
         );
+
         let counts: Vec<_> =
             self.by_transport.iter().map(|group| (group.0[0].labels, group.event_counts())).collect();
         QueryEvent::write(exposition, "", &counts);
         self.write_scope_histogram(exposition);
+
         let help = "Total number of steered answers, by service, selected cluster and selection reason.";
         let mut family = exposition.family("steerdns_answers_total", MetricKind::Counter, help);
         for (id, reason, count) in self.all_steered_counts() {

@@ -3,9 +3,9 @@
 
 use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
+use super::exchange::SteeringDecision;
 use super::outage::answer_outage;
 use super::steered::{extended_error_for, write_address_records};
-use super::worker::SteeringDecision;
 use crate::authority::plan::services::MultiClusterAnswer;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use rtrb::{Consumer, Producer, RingBuffer};
 
-use super::worker::{ResponseInfo, Transport};
+use super::exchange::{ResponseInfo, Transport};
 use crate::steering::slots::splitmix64;
 
 /// Maximum number of exchanges in a thread's queue: 20 ms at 400,000 queries per second.
@@ -235,7 +235,8 @@ impl QueryTap {
         for index in 0..self.rates.len() {
             let rate = self.sampling.rates[index].load(Ordering::Relaxed);
             if rate != self.rates[index] {
-                (self.rates[index], self.skip_counts[index]) = (rate, self.draw_skip_count(rate));
+                self.rates[index] = rate;
+                self.skip_counts[index] = self.draw_skip_count(rate);
             }
         }
     }

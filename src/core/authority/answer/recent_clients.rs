@@ -49,7 +49,7 @@ impl RecentClients {
     #[inline]
     pub fn record_query(&self, plan: &Plan, worker: &Worker, resolver: IpAddr, unix_secs: u64) {
         let subnet = worker.current.query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
-        let subnet = subnet.filter(|_| !plan.is_ecs_ignored_from(resolver));
+        let subnet = if plan.is_ecs_ignored_from(resolver) { None } else { subnet };
         self.record_client(subnet.and_then(ClientSubnet::address).unwrap_or(resolver), unix_secs);
     }
 

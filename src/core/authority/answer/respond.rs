@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! respond   parses the query, looks up the name, and builds the body from what it finds:
-//!             (here)      static records: copies a precompiled template
+//!             templates   static records: copies a precompiled template
 //!             steered     a service's addresses; multi_cluster: those of several clusters
 //!             svcb_srv    HTTPS, SVCB, SRV; ACME challenges; DNSSEC keys; alias: a service's CNAME
 //!             dynamic     records written by UPDATE
@@ -12,32 +12,33 @@
 //!   rrl     applies the rate limit of the client's network
 //!   dnssec  adds signatures and proofs, if the zone is signed
 //!   finish  writes the OPT record and the header
-//! tsig      for a query with TSIG: verifies it first, and signs the response
+//! tsig      for a query with TSIG: verifies it first
 //! ```
 
 use std::net::IpAddr;
 
 use super::auth_failures::AuthFailure;
 use super::body::{AnswerCursor, ResponseBody};
-use super::context::{QueryContext, QueryOptions, SizeLimit};
+use super::context::{QueryContext, QueryOptions, SigningParams, SizeLimit, has_trusted_subnet};
 use super::dname::substitute_dname;
-use super::dnssec::SigningParams;
+use super::exchange::{QueryTime, Transport};
 use super::finish::{self, finish_response};
 use super::meta_query::{answer_meta, is_meta_query};
 use super::rrl::{RrlAction, RrlCategory};
 use super::steered::answer_steered;
+use super::templates::{copy_precompiled, copy_template};
+use super::transfer::MetaResponse;
 use super::why_txt::answer_why;
-use super::worker::{DeferredQuery, ParsedQuery, QueryTime, ReplyAction, Transport, UpdateResponse, Worker};
+use super::worker::{DeferredQuery, ParsedQuery, ReplyAction, UpdateResponse, Worker};
 use super::{dynamic, ede, svcb_srv, tsig};
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{Query, QueryRejection, UNSUPPORTED_OPCODE_ERROR, rcode};
-use crate::dns::wire::response::ResponseHeader;
-use crate::dns::wire::tsig::TsigSigner;
+use crate::dns::wire::tsig::{TsigError, TsigSigner};
 use crate::dns::zone::lookup::{AliasEnd, AliasId, DnameId, LookupResult, NO_ZONE, PartialChain};
-use crate::dns::zone::precompiled::{OwnerPointer, ResponseTemplate, TemplateId};
+use crate::dns::zone::precompiled::{OwnerPointer, TemplateId};
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{RouteId, SteeredKind};
 
@@ -122,9 +123,58 @@ fn parse_and_respond<const DNSSEC: bool>(
         );
     }
     if query.tsig_offset != 0 {
-        return tsig::respond_with_tsig(snapshot, worker, now, buf, len, peer, transport, parse_result);
+        return respond_with_tsig(snapshot, worker, now, buf, len, peer, transport, parse_result);
     }
     respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, None)
+}
+
+/// Verifies a query's TSIG, answers the query, and signs the response. Reserves space for the TSIG record
+/// after the OPT record.
+#[cold]
+#[expect(
+    clippy::too_many_arguments,
+    reason = "the per-query state is destructured once and passed as separate borrows"
+)]
+fn respond_with_tsig(
+    snapshot: &Snapshot,
+    worker: &mut Worker,
+    now: QueryTime,
+    buf: &mut [u8],
+    len: usize,
+    peer: IpAddr,
+    transport: Transport,
+    parse_result: Result<(), QueryRejection>,
+) -> ReplyAction {
+    // A message that cannot be parsed to its end cannot be verified; one with any other error can.
+    if let Err(QueryRejection::Drop | QueryRejection::Respond { rcode: rcode::FORMERR, error: None, .. }) =
+        parse_result
+    {
+        return respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, None);
+    }
+
+    let mut signer = match tsig::authenticate(snapshot, worker, now, &buf[..len], peer, &parse_result) {
+        Ok(signer) => signer,
+        Err(TsigError::Malformed) => {
+            let reject = QueryRejection::Respond {
+                rcode: rcode::FORMERR,
+                question_end: worker.current.query.question_end,
+                error: None,
+            };
+            return respond_uncommon(snapshot, worker, now, buf, len, peer, transport, Err(reject), None);
+        }
+        Err(TsigError::NotAuth(rejected)) => {
+            return tsig::respond_notauth(snapshot, worker, now, buf, peer, transport, &rejected);
+        }
+    };
+
+    match respond_uncommon(snapshot, worker, now, buf, len, peer, transport, parse_result, Some(&signer)) {
+        ReplyAction::Send(len, info) => ReplyAction::Send(signer.sign(buf, len, now.unix_secs), info),
+        ReplyAction::Stream(mut transfer) => {
+            transfer.set_signer(signer);
+            ReplyAction::Stream(transfer)
+        }
+        reply => reply,
+    }
 }
 
 /// Answers what the fast path does not handle, such as UPDATEs, meta-queries, TSIG-signed queries and invalid
@@ -135,7 +185,7 @@ fn parse_and_respond<const DNSSEC: bool>(
     clippy::too_many_arguments,
     reason = "the per-query state is destructured once and passed as separate borrows"
 )]
-pub(super) fn respond_uncommon(
+fn respond_uncommon(
     snapshot: &Snapshot,
     worker: &mut Worker,
     now: QueryTime,
@@ -150,40 +200,59 @@ pub(super) fn respond_uncommon(
     let parse_result = match parse_result {
         Err(QueryRejection::Update { question_end, is_well_formed }) => {
             match triage_update(plan, worker, peer, signer, is_well_formed) {
-                Ok(UpdateResponse { rcode, error }) => {
+                UpdateTriage::Respond(UpdateResponse { rcode, error }) => {
                     Err(QueryRejection::Respond { rcode, question_end, error })
                 }
-                Err(key) => {
+                UpdateTriage::Defer(key) => {
                     return ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: Some(key) });
                 }
             }
         }
         parse_result => parse_result,
     };
-    let dnssec = SigningParams::for_query(&worker.current.query, now, worker.may_sign);
-    // Transfers are not signed here: their records include the RRSIGs.
-    let dnssec = dnssec.filter(|_| snapshot.signing.is_enabled() && !is_meta_query(&worker.current.query));
-    // Neither are a writer's own records: a signature would let anyone pass them off as the zone's.
+
+    let is_meta = is_meta_query(&worker.current.query);
     let is_writer = || {
         plan.find_enclosing_zone(&worker.current.name, 0)
             .is_some_and(|zone| dynamic::writer_for_key(plan, zone, signer).is_some())
     };
-    let dnssec = dnssec.filter(|_| signer.is_none() || parse_result.is_err() || !is_writer());
+    // Transfers are not signed here: their records include the RRSIGs. Neither are a writer's own records: a
+    // signature would let anyone pass them off as the zone's.
+    let is_signable = snapshot.signing.is_enabled()
+        && !is_meta
+        && (signer.is_none() || parse_result.is_err() || !is_writer());
+    let dnssec = if is_signable {
+        SigningParams::for_query(&worker.current.query, now, worker.may_sign)
+    } else {
+        None
+    };
     let options = QueryOptions::from_query(plan, &worker.current.query, now, peer, signer, dnssec);
-    let rejection = parse_result.err().map(|reject| rejection_response(&mut worker.current.query, reject));
-    if rejection.is_none() && !is_meta_query(&worker.current.query) {
-        return answer_data_query::<true>(snapshot, worker, now, buf, len, peer, transport, &options);
-    }
+
+    let rejection = match parse_result {
+        Ok(()) if is_meta => None,
+        Ok(()) => {
+            return answer_data_query::<true>(snapshot, worker, now, buf, len, peer, transport, &options);
+        }
+        Err(QueryRejection::Respond { rcode, question_end, error }) => {
+            Some(ResponseBody { error, ..rejection_response(&mut worker.current.query, rcode, question_end) })
+        }
+        Err(_) => return ReplyAction::Drop,
+    };
+
     let Worker { current, limiter, .. } = worker;
     let ParsedQuery { query, name, .. } = &**current;
     let size_limit = SizeLimit::for_query(plan, query, buf.len(), transport, &options);
     let ctx = QueryContext { snapshot, query, name, now, peer, transport, size_limit, options };
-    let body = match rejection {
-        Some(Some(body)) => Ok(body),
-        Some(None) => Err(ReplyAction::Drop),
-        None => answer_meta(&ctx, buf, len),
-    };
-    body.map_or_else(|reply| reply, |body| finish::rate_limit_and_finish(&ctx, limiter, buf, body))
+    match rejection.map_or_else(|| answer_meta(&ctx, buf, len), MetaResponse::Single) {
+        MetaResponse::Single(body) => finish::rate_limit_and_finish(&ctx, limiter, buf, body),
+        MetaResponse::Stream(transfer) => ReplyAction::Stream(transfer),
+    }
+}
+
+/// Where the records of a common response come from.
+enum AnswerSource {
+    Service(RouteId, AnswerCursor),
+    Template(TemplateId),
 }
 
 /// Answers a class IN query that is not a meta-type, already parsed into `worker`. `DNSSEC` enables signing.
@@ -211,6 +280,7 @@ fn answer_data_query<const DNSSEC: bool>(
             &QueryContext { snapshot, query, name, now, peer, transport, size_limit, options: *options }
         };
     }
+
     let found = plan.zones.lookup(name, scratch, query.qtype);
     if query.qtype == rtype::TXT
         && name.has_why_label()
@@ -223,14 +293,15 @@ fn answer_data_query<const DNSSEC: bool>(
         let options = QueryOptions { dnssec: None, ..*options };
         return finish::rate_limit_and_finish(&QueryContext { options, ..*context!() }, limiter, buf, body);
     }
+
     let limit = size_limit.records_end;
-    let route_or_template = match found {
-        LookupResult::Template(template) => Err(template),
+    let source = match found {
+        LookupResult::Template(template) => AnswerSource::Template(template),
         // RFC 7871 §7.2.1: the records after the first CNAME have their own scope.
         LookupResult::Alias(alias)
             if is_alias_steered(plan, alias) && has_trusted_subnet(plan, query, peer) =>
         {
-            Err(plan.zones.alias(alias).first)
+            AnswerSource::Template(plan.zones.alias(alias).first)
         }
         LookupResult::Steered(_)
         | LookupResult::Binding(_)
@@ -240,29 +311,33 @@ fn answer_data_query<const DNSSEC: bool>(
         {
             return defer_query(buf, len);
         }
-        LookupResult::Steered(route) => Ok((
+        LookupResult::Steered(route) => AnswerSource::Service(
             route,
             AnswerCursor { offset: query.question_end, answer_count: 0, owner: OwnerPointer::QUESTION.bytes },
-        )),
+        ),
         LookupResult::Alias(alias) => match write_cname_chain(plan, name, query, buf, limit, alias) {
-            Ok((AliasEnd::Steered(SteeredKind::Addresses(route)), cursor)) => Ok((route, cursor)),
+            Ok((AliasEnd::Steered(SteeredKind::Addresses(route)), cursor)) => {
+                AnswerSource::Service(route, cursor)
+            }
             Ok((end, cursor)) => {
                 let body = answer_cname_target(context!(), scratch, rotations, buf, cursor, end);
                 return finish::rate_limit_and_finish(context!(), limiter, buf, body);
             }
-            Err(template) => Err(template),
+            Err(template) => AnswerSource::Template(template),
         },
         LookupResult::Binding(_) | LookupResult::Dname(_) | LookupResult::OutOfZone => {
             let body = answer_special(context!(), scratch, rotations, buf, found);
             return finish::rate_limit_and_finish(context!(), limiter, buf, body);
         }
     };
-    let body = match route_or_template {
-        Ok((route, cursor)) => {
+
+    let body = match source {
+        AnswerSource::Service(route, cursor) => {
             answer_steered(snapshot, query, buf, limit, plan.route(route), peer, rotations, now, cursor)
         }
-        Err(template) => copy_precompiled(snapshot, name, query, buf, limit, template),
+        AnswerSource::Template(template) => copy_precompiled(snapshot, name, query, buf, limit, template),
     };
+
     if options.is_rate_limited(transport) {
         match limiter.check_response(
             &plan.settings.rrl,
@@ -342,91 +417,6 @@ fn is_alias_steered(plan: &Plan, alias: AliasId) -> bool {
     matches!(plan.zones.alias(alias).end, AliasEnd::Steered(_))
 }
 
-/// Returns whether the query has a client subnet and its resolver is trusted to send one.
-#[inline]
-pub(super) fn has_trusted_subnet(plan: &Plan, query: &Query, peer: IpAddr) -> bool {
-    query.edns.as_ref().is_some_and(|edns| edns.subnet.is_some()) && !plan.is_ecs_ignored_from(peer)
-}
-
-/// Copies a precompiled response after the question, and truncates it if it would end beyond offset `limit`.
-#[inline(always)]
-pub(super) fn copy_precompiled(
-    snapshot: &Snapshot,
-    name: &QueryName,
-    query: &Query,
-    buf: &mut [u8],
-    limit: usize,
-    id: TemplateId,
-) -> ResponseBody {
-    let plan = &*snapshot.plan;
-    let template = plan.zones.template(id);
-    let mut len = usize::from(template.body_len);
-    let mut header = template.header();
-    let offset = query.question_end;
-    if offset + len > limit {
-        (len, header) = truncate_template(template, limit.saturating_sub(offset));
-    }
-    let delta = (name.wire_len() as u16).wrapping_sub(u16::from(template.name_len));
-    let end = copy_template(plan, buf, offset, template, len, delta);
-    if template.serial_offset != 0 {
-        patch_serial(snapshot, &mut buf[offset..end], template);
-    }
-    ResponseBody { zone: template.zone, ..ResponseBody::new_unsteered(end, header) }
-}
-
-/// Overwrites the SOA serial in `body`, a copy of the precompiled response `template`, with the zone's
-/// current serial.
-#[cold]
-pub(super) fn patch_serial(snapshot: &Snapshot, body: &mut [u8], template: &ResponseTemplate) {
-    // The SOA may be missing because it did not fit.
-    if let Some(serial_bytes) =
-        body.get_mut(usize::from(template.serial_offset)..).and_then(<[u8]>::first_chunk_mut)
-    {
-        *serial_bytes = snapshot.serial(template.zone).to_be_bytes();
-    }
-}
-
-/// Truncates a precompiled response (`template`) that exceeds `available` bytes: drops the additional
-/// section, or all records if that is not enough. Returns how many bytes to keep, and the matching header,
-/// with TC set if required records were dropped.
-#[cold]
-pub(super) fn truncate_template(template: &ResponseTemplate, available: usize) -> (usize, ResponseHeader) {
-    let header = template.header();
-    let authority_end = usize::from(template.authority_end);
-    if authority_end <= available {
-        // RFC 9471 §3: only missing glue that a referral requires sets TC; other additional records are
-        // optional.
-        let header = header.with_counts(header.answer_count(), header.authority_count(), 0);
-        (authority_end, if template.has_required_glue { header.with_truncated() } else { header })
-    } else {
-        (0, header.with_counts(0, 0, 0).with_truncated())
-    }
-}
-
-/// Copies the first `len` bytes of a precompiled response (`template`) to `offset` in `buf`. Shifts its
-/// compression pointers by `delta`, the number of bytes by which the query name is longer than the name that
-/// it was compiled for. Returns the end offset.
-#[inline(always)]
-fn copy_template(
-    plan: &Plan,
-    buf: &mut [u8],
-    offset: usize,
-    template: &ResponseTemplate,
-    len: usize,
-    delta: u16,
-) -> usize {
-    let templates = plan.zones.templates();
-    let body = &mut buf[offset..offset + len];
-    body.copy_from_slice(&templates.body(template)[..len]);
-    if delta != 0 {
-        for &fixup in templates.fixups(template) {
-            let Some(pointer) = body[usize::from(fixup).min(len)..].first_chunk_mut() else { break };
-            *pointer = u16::from_be_bytes(*pointer).wrapping_add(delta).to_be_bytes();
-        }
-    }
-    offset + len
-}
-
 /// Writes the precompiled CNAME chain `alias`, whose final target (a service or a name below a DNAME) is
 /// resolved at query time. Returns that target and the position for its records. If the CNAMEs would end
 /// beyond offset `limit`, returns the ID of their precompiled response as `Err`, for [`copy_precompiled`] to
@@ -454,9 +444,13 @@ fn write_cname_chain(
     ))
 }
 
-/// Decides whether a worker thread can respond to an UPDATE now. Returns the response if the slow path has
-/// already processed the UPDATE, or if it is rejected immediately. `Err` holds the TSIG key name of an UPDATE
-/// that must go to the slow path.
+enum UpdateTriage {
+    /// The slow path has already processed the UPDATE, or it is rejected immediately.
+    Respond(UpdateResponse),
+    /// The UPDATE goes to the slow path, with the name of its TSIG key.
+    Defer(Name),
+}
+
 #[cold]
 fn triage_update(
     plan: &Plan,
@@ -464,35 +458,41 @@ fn triage_update(
     peer: IpAddr,
     signer: Option<&TsigSigner>,
     is_well_formed: bool,
-) -> Result<UpdateResponse, Name> {
-    if let Some(failures) =
-        worker.auth_failures.as_ref().filter(|_| signer.is_none() && plan.accepts_updates())
+) -> UpdateTriage {
+    if let Some(failures) = &worker.auth_failures
+        && signer.is_none()
+        && plan.accepts_updates()
     {
         failures.record(match is_well_formed {
             true => AuthFailure::unsigned_update(peer),
             false => AuthFailure::malformed_update(peer),
         });
     }
+
     match (worker.update_response.take(), signer) {
-        (Some(response), _) => Ok(response),
-        _ if !plan.accepts_updates() => {
-            Ok(UpdateResponse { rcode: rcode::NOTIMP, error: Some(&UNSUPPORTED_OPCODE_ERROR) })
-        }
-        _ if !is_well_formed => Ok(UpdateResponse { rcode: rcode::FORMERR, error: None }),
-        (None, None) => Ok(UpdateResponse { rcode: rcode::REFUSED, error: Some(&ede::UNSIGNED_UPDATE) }),
-        (None, Some(signer)) => Err(signer.key_name().clone()),
+        (Some(response), _) => UpdateTriage::Respond(response),
+        _ if !plan.accepts_updates() => UpdateTriage::Respond(UpdateResponse {
+            rcode: rcode::NOTIMP,
+            error: Some(&UNSUPPORTED_OPCODE_ERROR),
+        }),
+        _ if !is_well_formed => UpdateTriage::Respond(UpdateResponse { rcode: rcode::FORMERR, error: None }),
+        (None, None) => UpdateTriage::Respond(UpdateResponse {
+            rcode: rcode::REFUSED,
+            error: Some(&ede::UNSIGNED_UPDATE),
+        }),
+        (None, Some(signer)) => UpdateTriage::Defer(signer.key_name().clone()),
     }
 }
 
-/// Builds the error response for a rejected packet. Returns `None` if the packet is to be dropped.
+/// Builds the error response for a rejected packet.
 #[cold]
-fn rejection_response(query: &mut Query, reject: QueryRejection) -> Option<ResponseBody> {
-    let QueryRejection::Respond { rcode, question_end, error } = reject else { return None };
-    (query.qtype, query.question_end) = (0, question_end);
+fn rejection_response(query: &mut Query, rcode: u16, question_end: usize) -> ResponseBody {
+    query.qtype = 0;
+    query.question_end = question_end;
     if let Some(edns) = &mut query.edns {
         edns.subnet = None; // RFC 7871 §7.2.2: a malformed subnet is not echoed
     }
-    Some(ResponseBody { error, ..ResponseBody::from_rcode(query, rcode) })
+    ResponseBody::from_rcode(query, rcode)
 }
 
 /// Returns whether to answer a `_why.<service>` TXT query with an explanation: the service exists, the zone
@@ -517,6 +517,6 @@ pub(crate) fn find_why_route(snapshot: &Snapshot, name: &QueryName) -> Option<Ro
 
 /// Hands the query in the first `len` bytes of `buf` to the slow path.
 #[cold]
-pub(super) fn defer_query(buf: &[u8], len: usize) -> ReplyAction {
+fn defer_query(buf: &[u8], len: usize) -> ReplyAction {
     ReplyAction::Defer(DeferredQuery { query: buf[..len].into(), key: None })
 }

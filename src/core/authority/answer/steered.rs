@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, RecordWriter, ResponseBody};
 use super::ede;
+use super::exchange::{QueryTime, SteeringDecision};
 use super::outage::answer_outage;
-use super::worker::{QueryTime, SteeringDecision};
 use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
@@ -97,7 +97,8 @@ pub(super) fn answer_service_addresses(
             rotation,
         ),
         IpFamily::V6 => {
-            (rr_header.rtype, rr_header.rdata_len) = (rtype::AAAA, 16);
+            rr_header.rtype = rtype::AAAA;
+            rr_header.rdata_len = 16;
             write_address_records::<16>(
                 buf,
                 cursor.offset,

@@ -16,10 +16,10 @@ use std::net::IpAddr;
 use super::acme::answer_acme_challenge;
 use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
-use super::dnskey::answer_dnskey;
+use super::dnssec::dnskey::answer_dnskey;
+use super::exchange::SteeringDecision;
 use super::outage::all_down_response;
 use super::steered::extended_error_for;
-use super::worker::SteeringDecision;
 use super::{alias, dynamic, multi_cluster};
 use crate::authority::plan::services::BindingAnswer;
 use crate::authority::plan::{ClientMapping, ComputedAnswer, ServiceRoute};
@@ -159,10 +159,11 @@ pub(super) fn answer_computed(
     let mut ranked = ResponseClusters { ids: [choice.cluster; CLUSTERS_MAX], len: 1 };
     // SRV also lists the cluster chosen for AAAA, if it differs from the one for A.
     let is_srv = matches!(binding_answer.binding.records, BindingRecords::Srv { .. });
-    each_family()
-        .filter_map(|steering| steering.choice)
-        .filter(|_| is_srv)
-        .for_each(|choice| ranked.push_unique(choice.cluster));
+    if is_srv {
+        each_family()
+            .filter_map(|steering| steering.choice)
+            .for_each(|choice| ranked.push_unique(choice.cluster));
+    }
     let chosen_count = ranked.len;
     if let Some(steering) = each_family().find(|steering| steering.choice.is_some()) {
         for &next in snapshot.current_ranking(steering.route, &steering.mapping).0 {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::body::ResponseBody;
 use super::context::{QueryContext, QueryOptions};
-use super::worker::{ReplyAction, Transport};
+use super::exchange::Transport;
 use super::{dynamic, ede};
 use crate::dns::dynamic::rrset_write::RrsetWrite;
 use crate::dns::wire::compression::{NameCompressor, POINTER_OFFSET_MAX, compressible_name_layout};
@@ -26,13 +26,14 @@ const TARGET_MESSAGE_LEN: usize = POINTER_OFFSET_MAX;
 /// Maximum message size in bytes.
 const MESSAGE_MAX: usize = 65_535;
 
-/// Answers an AXFR or IXFR query of `len` bytes. `Ok` is a single response; `Err` holds the reply that
-/// streams the transfer.
-pub(super) fn answer_transfer(
-    ctx: &QueryContext<'_>,
-    buf: &mut [u8],
-    len: usize,
-) -> Result<ResponseBody, ReplyAction> {
+/// The response to a meta query. Only a zone transfer can need several messages.
+pub(super) enum MetaResponse {
+    Single(ResponseBody),
+    Stream(Box<ZoneTransfer>),
+}
+
+/// Answers an AXFR or IXFR query of `len` bytes.
+pub(super) fn answer_transfer(ctx: &QueryContext<'_>, buf: &mut [u8], len: usize) -> MetaResponse {
     let QueryContext {
         snapshot,
         query,
@@ -45,8 +46,11 @@ pub(super) fn answer_transfer(
     } = *ctx;
     let plan = &*snapshot.plan;
     let Some(zone) = plan.find_zone_by_apex(name) else {
-        return Ok(ResponseBody::from_rcode(query, rcode::NOTAUTH).with_error(&ede::NOT_A_ZONE));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::NOTAUTH).with_error(&ede::NOT_A_ZONE),
+        );
     };
+
     let writer = dynamic::writer_for_key(plan, zone, tsig);
     let is_allowed = writer.is_some()
         || plan.served_zones[zone as usize]
@@ -55,38 +59,53 @@ pub(super) fn answer_transfer(
             .iter()
             .any(|grant| grant.allows_client(transport.acl_address(peer), tsig));
     if !is_allowed {
-        return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::TRANSFER_DENIED));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::TRANSFER_DENIED),
+        );
     }
     if transport == Transport::LegacyTls && plan.served_zones[zone as usize].secondaries.strict_tls {
-        return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::STRICT_TLS_REQUIRED));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::STRICT_TLS_REQUIRED),
+        );
     }
+
     if snapshot.dynamic.is_catching_up && plan.dynamic_config(zone).is_some() {
-        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::CATCHING_UP));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::CATCHING_UP),
+        );
     }
     if writer.is_none() && snapshot.zone_version(zone).is_none() {
         let is_pending =
             plan.dynamic_config(zone).is_some() && plan.served_zones[zone as usize].dnssec.is_none();
-        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(if is_pending {
-            &ede::ZONE_NOT_READY
-        } else {
-            &ede::NO_KEYS
-        }));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(if is_pending {
+                &ede::ZONE_NOT_READY
+            } else {
+                &ede::NO_KEYS
+            }),
+        );
     }
     if writer.is_none()
         && snapshot.is_warming_up
         && plan.served_zones[zone as usize].secondaries.follows_health
     {
-        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::HEALTH_UNKNOWN));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::HEALTH_UNKNOWN),
+        );
     }
+
     // UDP is the only transport without transfers that has a form of IXFR (RFC 1995 §2).
     let is_transport_supported =
         transport.supports_transfers() || query.qtype == rtype::IXFR && transport.is_udp();
     if !is_transport_supported {
-        return Ok(ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::NEEDS_STREAM));
+        return MetaResponse::Single(
+            ResponseBody::from_rcode(query, rcode::REFUSED).with_error(&ede::NEEDS_STREAM),
+        );
     }
+
     let apex_version = writer.as_ref().and_then(|_| dynamic::apex_only_version(snapshot, zone)).map(Arc::new);
     let Some(version) = apex_version.as_ref().or(snapshot.zone_version(zone)) else {
-        return Ok(ResponseBody::from_rcode(query, rcode::SERVFAIL));
+        return MetaResponse::Single(ResponseBody::from_rcode(query, rcode::SERVFAIL));
     };
     let parts = if writer.is_some() && !transport.supports_transfers() {
         vec![soa_part(version)]
@@ -103,11 +122,12 @@ pub(super) fn answer_transfer(
         axfr_parts(version)
     } else {
         let Some(client_serial) = parse_client_serial(&buf[..len], query) else {
-            return Ok(ResponseBody::from_rcode(query, rcode::FORMERR));
+            return MetaResponse::Single(ResponseBody::from_rcode(query, rcode::FORMERR));
         };
         ixfr_parts(version, client_serial)
     };
     let mut records = TransferCursor::new(parts);
+
     // RFC 1995 §2, §4: over UDP, send the whole transfer if it fits in one message; otherwise send only the
     // SOA, which makes the client use TCP. A client with the latest serial gets only the SOA over either
     // transport.
@@ -117,14 +137,15 @@ pub(super) fn answer_transfer(
         let soa_only = || TransferCursor::new(vec![soa_part(version)]).write_single_message(buf, space);
         let Some((end, record_count)) = full_result.or_else(soa_only) else {
             let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_truncated();
-            return Ok(ResponseBody::new_unsteered(query.question_end, header));
+            return MetaResponse::Single(ResponseBody::new_unsteered(query.question_end, header));
         };
         let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(record_count, 0, 0);
-        return Ok(ResponseBody::new_unsteered(end, header));
+        return MetaResponse::Single(ResponseBody::new_unsteered(end, header));
     }
+
     let mut header = [0; HEADER_LEN];
     header.copy_from_slice(&buf[..HEADER_LEN]);
-    Err(ReplyAction::Stream(Box::new(ZoneTransfer {
+    MetaResponse::Stream(Box::new(ZoneTransfer {
         records,
         qtype: query.qtype,
         version: Arc::clone(version),
@@ -133,7 +154,7 @@ pub(super) fn answer_transfer(
         opt: query.edns.as_ref().map(|edns| (plan.settings.payload_max, edns.dnssec_ok)),
         signer: None,
         has_started: false,
-    })))
+    }))
 }
 
 /// Returns the client's serial from the SOA in the authority section of an IXFR query (RFC 1995 §3).
@@ -148,7 +169,7 @@ fn parse_client_serial(message: &[u8], query: &Query) -> Option<u32> {
     let rdata_len = usize::from(u16::from_be_bytes([rr_header[8], rr_header[9]]));
     let is_soa = rr_header[..2] == rtype::SOA.to_be_bytes()
         && Name::from_message(message, &mut qname_offset)? == owner;
-    read_soa_serial(message.get(offset + 10..offset + 10 + rdata_len)?).filter(|_| is_soa)
+    if is_soa { read_soa_serial(message.get(offset + 10..offset + 10 + rdata_len)?) } else { None }
 }
 
 fn soa_part(version: &ZoneVersion) -> TransferPart {
@@ -350,6 +371,7 @@ impl ZoneTransfer {
         if self.records.is_finished() {
             return None;
         }
+
         buf[..HEADER_LEN].copy_from_slice(&self.header);
         self.records.suffixes.clear();
         let mut offset = HEADER_LEN;
@@ -364,6 +386,7 @@ impl ZoneTransfer {
             self.records.suffixes.register_name(&self.question[..self.question.len() - 4], HEADER_LEN);
         }
         self.has_started = true;
+
         let reserved_len = opt.map_or(0, |_| edns::EMPTY_OPT_LEN)
             + self.signer.as_ref().map_or(0, TsigSigner::max_record_len);
         let capacity = buf.len().min(MESSAGE_MAX).saturating_sub(offset + reserved_len);
@@ -374,6 +397,7 @@ impl ZoneTransfer {
             self.records.position = (self.records.parts.len(), 0);
             return None;
         }
+
         let mut end = offset + self.records.body.len();
         buf[offset..end].copy_from_slice(&self.records.body);
         header = header.with_counts(count, 0, 0);

@@ -2,7 +2,7 @@
 
 use super::body::{RECORD_HEADER_LEN, RecordHeader, ResponseBody};
 use super::context::QueryContext;
-use super::worker::WhyExplanation;
+use super::exchange::WhyExplanation;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::precompiled::OwnerPointer;
@@ -33,7 +33,8 @@ pub(super) fn answer_why(
         buf[offset..offset + RECORD_HEADER_LEN].copy_from_slice(&rr_header);
         buf[offset + RECORD_HEADER_LEN] = text.len() as u8;
         buf[offset + RECORD_HEADER_LEN + 1..end].copy_from_slice(text);
-        (offset, line_count) = (end, line_count + 1);
+        offset = end;
+        line_count += 1;
     }
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative().with_counts(line_count, 0, 0);
     let header =

@@ -1,9 +1,10 @@
 //! Signs responses from dynamic zones. Records and proofs come from one Snapshot, so each response is valid
 //! despite concurrent updates.
 
-use super::body::ResponseBody;
-use super::dnssec::{ResponseSigner, SignedRecords, SignedZone, SigningParams, parse_records};
-use super::dnssec_rewrite::ResponseSections;
+use super::rewrite::ResponseSections;
+use super::{ResponseSigner, SignedRecords, SignedZone, parse_records};
+use crate::authority::answer::body::ResponseBody;
+use crate::authority::answer::context::SigningParams;
 use crate::authority::dynamic::zone::{DynamicMatch, DynamicZone};
 use crate::dns::dnssec::signer::{CoveredRrset, MissingSignatureError};
 use crate::dns::wire::name::Name;
@@ -32,6 +33,7 @@ impl ResponseSigner<'_> {
         ) else {
             return Ok((body.end, header));
         };
+
         let DynamicMatch { entry, encloser_offset, next_closer_offset: next_closer } =
             zone.lookup(name.as_wire());
         let closest_encloser = &name.as_wire()[encloser_offset..];
@@ -43,6 +45,7 @@ impl ResponseSigner<'_> {
             Name::from_wire(&wildcard).ok_or(MissingSignatureError)?
         };
         let has_records = entry.is_some_and(|entry| entry.has_records()) || name == *zone.origin();
+
         let mut sections = ResponseSections::default();
         let family_down_nsec = body
             .is_family_down()
@@ -52,15 +55,16 @@ impl ResponseSigner<'_> {
         // exist.
         let mut names_to_prove: Vec<&[u8]> =
             (encloser_offset > 0).then_some(next_closer).into_iter().collect();
+
         if header.answer_count() > 0 {
             let service =
                 body.decision.map(|decision| &self.snapshot.plan.services[decision.service.0 as usize]);
             let zone_ttl_secs = service.map_or(rrset[0].ttl_secs, |service| service.ttl_secs);
             sections.answer = self.append_rrsigs(signed_zone, rrset, &source, zone_ttl_secs)?;
-        } else if let Some(record) =
-            record_for_dnssec_qtype(signed_zone, zone, &source, qtype).filter(|_| has_records)
+        } else if has_records && let Some(record) = record_for_dnssec_qtype(signed_zone, zone, &source, qtype)
         {
-            let (record, zone_ttl_secs) = (Record { owner: name.clone(), ..record.clone() }, record.ttl_secs);
+            let record = Record { owner: name.clone(), ..record };
+            let zone_ttl_secs = record.ttl_secs;
             sections.answer = self.append_rrsigs(signed_zone, vec![record], &source, zone_ttl_secs)?;
             sections.answer.retain(|record| record.rtype == qtype || record.rtype == rtype::RRSIG);
         } else {
@@ -69,15 +73,16 @@ impl ResponseSigner<'_> {
             // RFC 4035 §3.1.3, RFC 5155 §7.2.2 to §7.2.5: prove which types the name or its wildcard has, and
             // for NSEC3 the closest encloser.
             names_to_prove.push(source.as_wire());
-            names_to_prove.extend(
-                (encloser_offset > 0 && signed_zone.denial.rtype() == rtype::NSEC3)
-                    .then_some(closest_encloser),
-            );
+            if encloser_offset > 0 && signed_zone.denial.rtype() == rtype::NSEC3 {
+                names_to_prove.push(closest_encloser);
+            }
         }
-        for nsec in names_to_prove
-            .into_iter()
-            .filter(|_| self.is_dnssec_ok())
-            .filter_map(|name| zone.nsec_record(name, signed_zone.denial.ttl_secs))
+
+        if !self.is_dnssec_ok() {
+            names_to_prove.clear();
+        }
+        for nsec in
+            names_to_prove.into_iter().filter_map(|name| zone.nsec_record(name, signed_zone.denial.ttl_secs))
         {
             let nsec = if family_down_nsec.as_ref() == Some(&nsec) { remove_type(nsec, qtype) } else { nsec };
             if !sections.authority.contains(&nsec) {
@@ -86,6 +91,7 @@ impl ResponseSigner<'_> {
                 sections.authority.extend(self.append_rrsigs(signed_zone, vec![nsec], &owner, ttl_secs)?);
             }
         }
+
         Ok(self.write_sections(buf, start..limit, header, &sections))
     }
 
@@ -104,7 +110,8 @@ impl ResponseSigner<'_> {
         if !needs_rrsigs {
             return Ok(rrset);
         }
-        let (first, SigningParams { unix_secs, may_sign }) = (rrset[0].clone(), self.params);
+        let first = rrset[0].clone();
+        let SigningParams { unix_secs, may_sign } = self.params;
         let rdatas: Vec<&[u8]> = rrset.iter().map(|record| &*record.rdata).collect();
         let covered = CoveredRrset::new(source, first.rtype, zone_ttl_secs);
         let rrsigs = signed_zone.signer.sign_rrset(

@@ -1,8 +1,8 @@
 //! Answers queries for the keys of a signed zone (DNSKEY, CDS, CDNSKEY), and for its NSEC3PARAM.
 
-use super::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
-use super::context::QueryContext;
-use super::ede;
+use crate::authority::answer::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
+use crate::authority::answer::context::QueryContext;
+use crate::authority::answer::ede;
 use crate::dns::dnssec::signer::DNSKEY_TTL_SECS;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
@@ -10,7 +10,7 @@ use crate::dns::wire::response::ResponseHeader;
 /// Writes the zone's DNSKEY, CDS, CDNSKEY or NSEC3PARAM RRset at `cursor`. If it does not fit, returns no
 /// records and sets TC.
 #[cold]
-pub(super) fn answer_dnskey(
+pub(in crate::authority::answer) fn answer_dnskey(
     ctx: &QueryContext<'_>,
     buf: &mut [u8],
     zone: u32,
@@ -40,7 +40,8 @@ pub(super) fn answer_dnskey(
                 .to_bytes();
         buf[offset..offset + RECORD_HEADER_LEN].copy_from_slice(&rr_header);
         buf[offset + RECORD_HEADER_LEN..end].copy_from_slice(&rdata);
-        (offset, answers) = (end, answers + 1);
+        offset = end;
+        answers += 1;
     }
     ResponseBody { zone, ..ResponseBody::new_unsteered(offset, header.with_counts(answers, 0, 0)) }
 }

@@ -3,19 +3,23 @@
 //! ```text
 //! one RRset at the query name   appends its signature, then a proof if a wildcard synthesized it
 //! no records                    appends the SOA's signature and the proofs, cached from the first such response
-//! a dynamic zone                dynamic_signed: its proofs change with each update
-//! everything else               dnssec_rewrite: parses the response and writes it again
+//! a dynamic zone                dynamic: its proofs change with each update
+//! everything else               rewrite: parses the response and writes it again
 //! ```
 //!
 //! Signed responses have no additional records except the glue of referrals.
+
+pub(super) mod dnskey;
+mod dynamic;
+mod rewrite;
 
 use std::sync::Arc;
 
 use arc_swap::Guard;
 
+use self::rewrite::original_ttl;
 use super::body::{RECORD_HEADER_LEN, RecordHeader, RecordWriter, ResponseBody};
-use super::dnssec_rewrite::original_ttl;
-use super::worker::QueryTime;
+use super::context::SigningParams;
 use crate::authority::snapshot::Snapshot;
 use crate::dns::dnssec::key::RngError;
 use crate::dns::dnssec::rrset::{RrsetFingerprint, RrsetHasher};
@@ -31,27 +35,8 @@ use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::denial::{DenialChain, DenialProof, NsecId, PresignedRecord};
 use crate::dns::zone::record::{Record, rtype};
 
-/// Parameters for signing a response.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SigningParams {
-    /// The current Unix time in seconds.
-    pub(super) unix_secs: u64,
-    /// Whether this thread may compute missing signatures.
-    pub(super) may_sign: bool,
-}
-
-impl SigningParams {
-    /// Returns `None` unless the query has the DO bit or asks for RRSIG or NSEC records.
-    #[inline]
-    pub(super) fn for_query(query: &Query, now: QueryTime, may_sign: bool) -> Option<SigningParams> {
-        let dnssec_ok = query.edns.as_ref().is_some_and(|edns| edns.dnssec_ok);
-        let is_dnssec_qtype = matches!(query.qtype, rtype::RRSIG | rtype::NSEC);
-        (dnssec_ok || is_dnssec_qtype).then_some(SigningParams { unix_secs: now.unix_secs, may_sign })
-    }
-}
-
 /// The offset at which the records of a signed response end, and its header.
-pub(super) type SignedRecords = (usize, ResponseHeader);
+type SignedRecords = (usize, ResponseHeader);
 
 /// Signs a response from a signed zone in place, and leaves others unchanged. The records must end by offset
 /// `limit`. Fails if a signature is not cached, and this thread may not compute it.
@@ -93,23 +78,23 @@ pub(super) fn sign_response(
 }
 
 /// Signs the response to one query.
-pub(super) struct ResponseSigner<'q> {
-    pub(super) snapshot: &'q Snapshot,
-    pub(super) query: &'q Query,
-    pub(super) name: &'q QueryName,
-    pub(super) params: SigningParams,
+struct ResponseSigner<'q> {
+    snapshot: &'q Snapshot,
+    query: &'q Query,
+    name: &'q QueryName,
+    params: SigningParams,
 }
 
 /// The signer and the NSEC or NSEC3 chain of a signed zone.
 #[derive(Clone, Copy)]
-pub(super) struct SignedZone<'q> {
-    pub(super) signer: &'q ZoneSigner,
-    pub(super) denial: &'q DenialChain,
+struct SignedZone<'q> {
+    signer: &'q ZoneSigner,
+    denial: &'q DenialChain,
 }
 
 impl SignedZone<'_> {
     /// Returns the NSEC or NSEC3 records that prove an NXDOMAIN or NODATA response for `name`.
-    pub(super) fn denial_proofs(&self, name: &[u8], response_code: u16) -> DenialProof {
+    fn denial_proofs(&self, name: &[u8], response_code: u16) -> DenialProof {
         if response_code == rcode::NXDOMAIN {
             self.denial.prove_nxdomain(name)
         } else {
@@ -122,12 +107,12 @@ impl SignedZone<'_> {
 const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_LEN as u8];
 
 impl<'q> ResponseSigner<'q> {
-    pub(super) fn is_dnssec_ok(&self) -> bool {
+    fn is_dnssec_ok(&self) -> bool {
         self.query.edns.as_ref().is_some_and(|edns| edns.dnssec_ok)
     }
 
     /// Returns the signer and denial chain of a zone, or `None` if it is unsigned or has no usable keys.
-    pub(super) fn signed_zone(&self, zone: u32) -> Option<SignedZone<'q>> {
+    fn signed_zone(&self, zone: u32) -> Option<SignedZone<'q>> {
         let signer = self.snapshot.signing.signer(zone)?;
         Some(SignedZone { signer, denial: self.snapshot.plan.zones.denial_chain(zone)? })
     }
@@ -149,6 +134,7 @@ impl<'q> ResponseSigner<'q> {
         if rtype == rtype::DS {
             return None; // DS belongs to the parent, although the response counts for the child if we serve both zones.
         }
+
         // The TTL in a response may be lower than the service's TTL, which is the one that was signed.
         let service =
             body.decision.as_ref().map(|decision| &snapshot.plan.services[decision.service.0 as usize]);
@@ -159,6 +145,7 @@ impl<'q> ResponseSigner<'q> {
         if (body.header.answer_count() > 1 || !name_exists) && compressible_name_layout(rtype, &[]).1 > 0 {
             return None;
         }
+
         let mut wildcard = None;
         let (hash, labels, proof) = match name_exists {
             true => (name.hash(), name.label_count() - usize::from(name.is_wildcard()), None),
@@ -170,6 +157,7 @@ impl<'q> ResponseSigner<'q> {
                 (source.hash(), source.label_count() - 1, Some(link))
             }
         };
+
         let mut offset = query.question_end;
         let answers = body.header.answer_count();
         let mut fingerprinter = RrsetHasher::new(hash, rtype, ttl_secs);
@@ -184,6 +172,7 @@ impl<'q> ResponseSigner<'q> {
             fingerprinter.add_rdata(record.get(header_bytes.len()..end)?);
             offset += end;
         }
+
         let signing_keys = signer.keys_for_type(rtype);
         let rrsig_len = signer.rrsig_len();
         if offset + signing_keys.len() * (rr_header.len() + rrsig_len) > limit {
@@ -192,6 +181,7 @@ impl<'q> ResponseSigner<'q> {
         rr_header[2..4].copy_from_slice(&rtype::RRSIG.to_be_bytes());
         rr_header[10..].copy_from_slice(&(rrsig_len as u16).to_be_bytes());
         let rrsig_fields = RrsigFields { rtype, labels: labels as u8, ttl_secs };
+
         for signing_key in signing_keys {
             let fingerprint = fingerprinter.finish(signing_key.salt);
             let SigningParams { unix_secs, may_sign } = params;
@@ -212,12 +202,14 @@ impl<'q> ResponseSigner<'q> {
                     }
                 }
             };
+
             let (header_buf, rdata) =
                 buf[offset..offset + rr_header.len() + rrsig_len].split_at_mut(rr_header.len());
             header_buf.copy_from_slice(&rr_header);
             signer.write_rrsig(rdata, signing_key, &rrsig_fields, &signature);
             offset += rr_header.len() + rrsig_len;
         }
+
         let answers = answers + signing_keys.len() as u16;
         let mut out = RecordWriter { buf, offset, limit };
         let mut proof_count = 0;
@@ -230,6 +222,7 @@ impl<'q> ResponseSigner<'q> {
                 Ok(Some(records)) => proof_count = records,
             }
         }
+
         let header = body.header.with_counts(answers, proof_count, 0);
         Some(Ok((out.offset, header)))
     }
@@ -346,12 +339,14 @@ impl<'q> ResponseSigner<'q> {
         if current.as_ref().is_some_and(is_valid) {
             return Ok(current);
         }
+
         let Record { owner, rtype, ttl_secs, rdata } = build_record().ok_or(MissingSignatureError)?;
         let zone_ttl_secs = if link.is_none() { signed_zone.denial.soa_ttl_secs } else { ttl_secs };
         let covered = CoveredRrset::new(&owner, rtype, zone_ttl_secs);
         let SigningParams { unix_secs, may_sign } = self.params;
         let signatures = &self.snapshot.signing.cache;
         let rrsigs = signed_zone.signer.sign_rrset(signatures, &covered, &[&rdata], unix_secs, may_sign)?;
+
         let read_time =
             |rrsig: &[u8], offset: usize| rrsig.get(offset..)?.first_chunk().copied().map(u32::from_be_bytes);
         let expiration = rrsigs.iter().filter_map(|rrsig| read_time(rrsig, 8)).min().unwrap_or_default();
@@ -371,6 +366,7 @@ impl<'q> ResponseSigner<'q> {
             },
             rrsigs: rrsigs.iter().map(|rrsig| encode_without_owner(rtype::RRSIG, ttl_secs, rrsig)).collect(),
         };
+
         let cached = Some(Arc::new(cached));
         cache_slot.store(cached.clone());
         // Do not reload `cache_slot`: another thread may be answering from a Snapshot with a different
@@ -401,13 +397,13 @@ fn encode_without_owner(rtype: u16, ttl_secs: u32, rdata: &[u8]) -> Box<[u8]> {
 }
 
 /// Returns a response with TC and no records, so that the client retries over TCP.
-pub(super) fn truncate_response(query: &Query, header: ResponseHeader) -> SignedRecords {
+fn truncate_response(query: &Query, header: ResponseHeader) -> SignedRecords {
     (query.question_end, header.with_counts(0, 0, 0).with_truncated())
 }
 
 /// Parses `count` records at `offset`, decompresses their RDATA, and advances `offset`. Returns `None` if
 /// they are malformed.
-pub(super) fn parse_records(message: &[u8], offset: &mut usize, count: u16) -> Option<Vec<Record>> {
+fn parse_records(message: &[u8], offset: &mut usize, count: u16) -> Option<Vec<Record>> {
     let parse_record = |_| {
         let owner = Name::from_message(message, offset)?;
         let &[t0, t1, _, _, s0, s1, s2, s3, l0, l1] = message.get(*offset..)?.first_chunk()?;

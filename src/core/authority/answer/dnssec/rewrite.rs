@@ -3,11 +3,10 @@
 
 use std::ops::Range;
 
-use super::body::ResponseBody;
-use super::dnssec::{
-    ResponseSigner, SignedRecords, SignedZone, SigningParams, parse_records, truncate_response,
-};
-use super::transfer::write_compressed_record;
+use super::{ResponseSigner, SignedRecords, SignedZone, parse_records, truncate_response};
+use crate::authority::answer::body::ResponseBody;
+use crate::authority::answer::context::SigningParams;
+use crate::authority::answer::transfer::write_compressed_record;
 use crate::authority::plan::{ComputedAnswer, Plan};
 use crate::dns::dnssec::signer::{CoveredRrset, DNSKEY_TTL_SECS, MissingSignatureError};
 use crate::dns::wire::compression::NameCompressor;
@@ -61,12 +60,14 @@ impl<'q> ResponseSigner<'q> {
         ];
         let [Some(answer), Some(authority), Some(additional)] = sections else { return Ok(unchanged) };
         let Some(qname) = Name::from_wire(&self.name.to_vec()) else { return Ok(unchanged) };
+
         let mut sections = ResponseSections::default();
         let final_name = self.sign_answer_section(&answer, &qname, &mut sections)?;
         let is_signed = self.sign_authority_section(&authority, &final_name, body.rcode(), &mut sections)?;
         if !is_signed && sections.answer.len() == answer.len() {
             return Ok(unchanged);
         }
+
         for (zone, link) in std::mem::take(&mut sections.proofs) {
             let Some(signed_zone) = self.signed_zone(zone) else { continue };
             let mut proof = signed_zone.denial.record(link);
@@ -82,6 +83,7 @@ impl<'q> ResponseSigner<'q> {
             let rrsigs = self.sign_rrset(signed_zone, std::slice::from_ref(&proof), None)?;
             sections.authority.extend([proof].into_iter().chain(rrsigs));
         }
+
         // Only a referral's additional records are needed.
         if authority.first().is_some_and(|record| record.rtype == rtype::NS) {
             sections.additional = additional;
@@ -113,9 +115,14 @@ impl<'q> ResponseSigner<'q> {
             if *rtype == rtype::CNAME && *owner == final_name {
                 final_name = Name::from_wire(rdata).unwrap_or(final_name);
             }
-            dnames.extend((*rtype == rtype::DNAME).then_some(owner));
-            let Some((zone, signed_zone)) = self.find_signed_zone(owner, *rtype).filter(|_| !is_synthesized)
-            else {
+            if *rtype == rtype::DNAME {
+                dnames.push(owner);
+            }
+            if is_synthesized {
+                continue;
+            }
+
+            let Some((zone, signed_zone)) = self.find_signed_zone(owner, *rtype) else {
                 continue;
             };
             let (source, proof) = signed_zone.denial.find_wildcard_source(owner).unzip();
@@ -143,6 +150,7 @@ impl<'q> ResponseSigner<'q> {
             _ => self.snapshot.plan.apexes.get(owner).and_then(|&zone| Some((zone, self.signed_zone(zone)?))),
         };
         let Some((zone, signed_zone)) = zone else { return Ok(false) };
+
         if *rtype == rtype::NS {
             let Some(link) = signed_zone.denial.find_matching(owner.as_wire()) else { return Ok(true) };
             match signed_zone.denial.ds_rrset(link) {
@@ -157,6 +165,7 @@ impl<'q> ResponseSigner<'q> {
             }
             return Ok(true);
         }
+
         if matches!(self.query.qtype, rtype::NSEC | rtype::RRSIG)
             && self.answer_dnssec_qtype(zone, signed_zone, final_name, sections)?
         {
@@ -165,6 +174,7 @@ impl<'q> ResponseSigner<'q> {
         if !self.is_dnssec_ok() {
             return Ok(false);
         }
+
         sections.authority.extend(self.sign_rrset(signed_zone, authority, None)?);
         signed_zone
             .denial_proofs(final_name.as_wire(), response_code)
@@ -199,8 +209,15 @@ impl<'q> ResponseSigner<'q> {
         let record = Record { owner: final_name.clone(), rtype, ttl_secs, rdata };
         let rrsigs = self.sign_rrset(signed_zone, std::slice::from_ref(&record), source.as_ref())?;
         sections.authority.clear();
-        sections.answer.extend((rtype == self.query.qtype).then_some(record).into_iter().chain(rrsigs));
-        proof.into_iter().filter(|_| self.is_dnssec_ok()).for_each(|link| sections.add_proof(zone, link));
+        if rtype == self.query.qtype {
+            sections.answer.push(record);
+        }
+        sections.answer.extend(rrsigs);
+        if self.is_dnssec_ok()
+            && let Some(link) = proof
+        {
+            sections.add_proof(zone, link);
+        }
         Ok(true)
     }
 
