@@ -93,6 +93,7 @@ impl Plan {
                         slots::node_slot_v6((u128::from(v6) >> 64) as u64, scope_entry.scope_len)
                     }
                 };
+
                 let bucket = || slots::share_bucket(client.address, scope_entry.scope_len);
                 let mut list_index = policy_map.list_for_bucket(scope_entry.list, bucket);
                 let mut list = &policy_map.lists[list_index as usize];
@@ -101,6 +102,7 @@ impl Plan {
                         .list_for_bucket(select_located_list(policy_map, scope_entry.list, peer), bucket);
                     list = &policy_map.lists[list_index as usize];
                 }
+
                 ClientMapping {
                     list,
                     list_index,

@@ -161,7 +161,7 @@ impl DynamicZoneConfig {
 
 /// Returns the target of a CNAME write, or `None` for other types.
 pub(crate) fn cname_target(write: &RrsetWrite) -> Option<Name> {
-    Name::from_wire(write.rdatas.first().filter(|_| write.key.rtype == rtype::CNAME)?)
+    if write.key.rtype == rtype::CNAME { Name::from_wire(write.rdatas.first()?) } else { None }
 }
 
 impl Plan {

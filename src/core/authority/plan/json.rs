@@ -210,7 +210,8 @@ fn discovery_to_json(discovery: &NodeDiscovery) -> Value {
 
 /// `has_addresses` is false for the single node that represents an external target.
 fn node_to_json(node: &Node, has_addresses: bool) -> Value {
-    let addresses = node.addresses.iter().filter(|_| has_addresses).map(|address| json!(address.ip));
+    let listed: &[_] = if has_addresses { &node.addresses[..] } else { &[] };
+    let addresses = listed.iter().map(|address| json!(address.ip));
     json!({
         "node": &*node.key,
         "addresses": addresses.collect::<Vec<_>>(),

@@ -280,7 +280,9 @@ impl AddressAssignment {
         let mut assignment = AddressAssignment { node_assignment, addresses: Vec::new(), overrides };
         for (node, address) in cluster.members(family).take(FAMILY_ADDRESSES_MAX) {
             // An external target has one member, which is up or down, but no address.
-            assignment.addresses.extend(cluster.target.is_none().then_some(address.ip));
+            if cluster.target.is_none() {
+                assignment.addresses.push(address.ip);
+            }
             assignment.overrides.push(
                 node.static_override.as_ref().or(cluster.static_override.as_ref()).map(|pinned| pinned.kind),
             );
@@ -304,7 +306,10 @@ impl Plan {
     /// Returns the name that `route` answers: the service's own, or its backup name.
     pub fn route_name(&self, route: &ServiceRoute) -> &Name {
         let service = &self.services[route.service.0 as usize];
-        service.backup.as_ref().filter(|_| route.role == RouteRole::Backup).unwrap_or(&service.owner)
+        match &service.backup {
+            Some(backup) if route.role == RouteRole::Backup => backup,
+            _ => &service.owner,
+        }
     }
 
     pub(crate) fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
@@ -400,6 +405,7 @@ impl UnmappedPlan {
             routes: Vec::new(),
             computed_answers: Vec::new(),
         };
+
         let mut records = Vec::new();
         let mut served = Vec::new();
         let mut apexes = HashMap::new();
@@ -414,6 +420,7 @@ impl UnmappedPlan {
                 .into_iter()
                 .flat_map(|steered| layout.add_service(steered, zone_index, &zone.origin));
             let mut steered: Vec<SteeredName> = names.collect();
+
             let mut dynamic_config = zone.dynamic;
             let dynamic_binding = dynamic_config.as_mut().map(|dynamic_config| {
                 // The zone's services steer the names that clusters write, and have no names of their own.
@@ -425,6 +432,7 @@ impl UnmappedPlan {
                 layout.computed_answers.push(ComputedAnswer::Dynamic(zone_index));
                 BindingId(layout.computed_answers.len() as u32 - 1)
             });
+
             for challenge in zone.challenges {
                 let types =
                     vec![(rtype::TXT, SteeredKind::Binding(BindingId(layout.computed_answers.len() as u32)))];
@@ -436,6 +444,7 @@ impl UnmappedPlan {
                 });
                 layout.computed_answers.push(ComputedAnswer::Challenge(challenge, zone_index));
             }
+
             let denial_method = zone.dnssec.as_ref().map(|policy| policy.denial_method);
             if let Some(denial_method) = denial_method {
                 let keys = SteeredKind::Binding(BindingId(layout.computed_answers.len() as u32));
@@ -450,6 +459,7 @@ impl UnmappedPlan {
                 });
                 layout.computed_answers.push(ComputedAnswer::DnssecKeys(zone_index));
             }
+
             apexes.insert(zone.origin.clone(), zone_index);
             let is_transferable = !zone.secondaries.grants.is_empty();
             // Clients must notice the recovery of an address family within one TTL. The cap applies to all negative
@@ -474,6 +484,7 @@ impl UnmappedPlan {
                 dnssec: zone.dnssec,
                 dynamic: dynamic_config.map(Arc::new),
             });
+
             let has_generated_serial =
                 dynamic_binding.is_some() || served.last().is_some_and(ServedZone::has_generated_serials);
             records.push(ZoneRecords {
@@ -485,6 +496,7 @@ impl UnmappedPlan {
                 dynamic: dynamic_binding,
             });
         }
+
         let ServiceCompiler { route_builder: router, services, routes, computed_answers: computed } = layout;
         let kinds = router.pool_kinds;
         let assignments: Vec<_> = inventory
@@ -492,6 +504,7 @@ impl UnmappedPlan {
             .iter()
             .map(|cluster| IpFamily::ALL.map(|family| AddressAssignment::new(cluster, family, &orders)))
             .collect();
+
         let mut seen = HashSet::new();
         let pairs = routes.iter().flat_map(|route| {
             let policy = services[route.service.0 as usize].policy;
@@ -505,6 +518,7 @@ impl UnmappedPlan {
         });
         let mut targets = build_targets(&inventory, &checks, pairs);
         configure_external_targets(&mut targets, &inventory, &services, &policies, &settings.resolvers);
+
         let plan = Plan {
             zones: Arc::new(CompiledZones::new(records, settings.extras)?),
             zone_versions: vec![None; served.len()],
@@ -594,6 +608,7 @@ fn build_service_groups(
         group.services.push(route.service);
         group.demand += services[route.service.0 as usize].demand;
     }
+
     for route in routes.iter_mut().filter(|route| route.role != RouteRole::Passive) {
         let index = groups.keys().position(|key| *key == (route.map, route.kind));
         route.group = index.and_then(|index| u16::try_from(index).ok()).unwrap_or(NO_GROUP);

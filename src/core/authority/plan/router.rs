@@ -76,6 +76,7 @@ pub fn build_maps(
     let everywhere = PrefixMap::new_zeroed();
     let geofeed_prefixes: Vec<Prefix> =
         input.geofeed_prefixes.iter().copied().filter(overlaps_unroutable).collect();
+
     let fingerprint = |spec: &MapSpec| {
         let map_input = spec.map_input(input);
         (!map_input.is_single_cluster()).then(|| map_input.fingerprint(geo_fingerprint))
@@ -89,6 +90,7 @@ pub fn build_maps(
         is_new.then(|| get_or_compile(fingerprint, spec.map_input(input)))
     });
     let compiled = share_tries(distinct)?;
+
     let mut networks_by_policy: HashMap<PolicyId, LocatedNetworks> = HashMap::new();
     let build_map = |(spec, fingerprint): (&MapSpec, Option<u128>)| {
         let map_input = spec.map_input(input);

@@ -71,6 +71,7 @@ impl Plan {
         if let Some(route) = self.route_for_lookup(lookup) {
             return Ok(self.route(route));
         }
+
         if let Some(zone) = self.dynamic_zone_for_lookup(lookup) {
             let service = self.dynamic_config(zone).map_or(0, |config| config.find_service_index(name));
             let ipv6 = self.dynamic_config(zone).and_then(|config| config.services.get(service)?.ipv6);
@@ -84,6 +85,7 @@ impl Plan {
                 ),
             });
         }
+
         match lookup {
             LookupResult::Alias(_) => Err(format!("`{name}` is an alias whose target is not steered")),
             LookupResult::Template(template) => Err(self.describe_unsteered(name, family, template)),
