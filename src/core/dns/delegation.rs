@@ -381,7 +381,7 @@ fn find_foreign_service(answers: &[SurveyedAnswer]) -> Option<usize> {
     let is_foreign = answers.iter().filter(|answer| is_service(answer)).all(|(query, result)| {
         result.as_ref().is_ok_and(|values| !values.iter().any(|value| query.rule.allows(value)))
     });
-    answers.iter().position(is_service).filter(|_| is_foreign)
+    if is_foreign { answers.iter().position(is_service) } else { None }
 }
 
 fn is_service((query, _): &SurveyedAnswer) -> bool {

@@ -147,6 +147,7 @@ pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
     let [flags, protocol, algorithm, key @ ..] = &tokens[type_index + 1..] else {
         return Err("has a truncated DNSKEY record".into());
     };
+
     let parse_number = |token: &str| {
         token
             .parse::<u16>()
@@ -161,6 +162,7 @@ pub fn parse_public_key_file(text: &str) -> Result<(Name, PublicKey), String> {
         Some((_, algorithm)) => u16::from(algorithm.number()),
         None => parse_number(algorithm)?,
     };
+
     let header =
         [&parse_number(flags)?.to_be_bytes()[..], &[parse_number(protocol)? as u8, algorithm as u8]].concat();
     Ok((owner, PublicKey::from_rdata(&[&header[..], &bytes].concat())?))
@@ -201,6 +203,7 @@ pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKe
             *field = Some(time.timestamp().as_second().max(0).cast_unsigned());
         }
     }
+
     let secret = secret.ok_or("has no `PrivateKey` field")?;
     DnssecKey::from_parts(public, secret)
         .map(|key| (key, times))

@@ -123,18 +123,21 @@ pub fn start_rollover(
         let signs = times.is_active(now) && times.is_active(now.saturating_sub(wait_secs));
         signs && !key.is_ksk() && key.algorithm == algorithm
     });
+
     let new_times = KeyTiming { created: Some(now), ..KeyTiming::default() };
     let mut old_keys = stable_keys_for_role(zone_keys, is_ksk, now)?;
     if !is_ksk {
         let times = schedule_new_zsk(new_times, now);
         for ZoneKey { times: old, .. } in &mut old_keys {
-            (old.inactive, old.delete) = (times.activate, times.activate.map(|active| active + wait_secs));
+            old.inactive = times.activate;
+            old.delete = times.activate.map(|active| active + wait_secs);
         }
         if old_keys.is_empty() && stable_keys_for_role(zone_keys, true, now)?.is_empty() {
             return Err("the zone has no keys".into());
         }
         return Ok(times);
     }
+
     if old_keys.is_empty() {
         return Err("the zone has no key-signing key".into());
     }
@@ -148,6 +151,7 @@ pub fn start_rollover(
             ..new_times
         });
     }
+
     old_keys.iter_mut().for_each(|old| old.times.sync_delete = Some(now + wait_secs));
     Ok(KeyTiming {
         publish: Some(now),
@@ -177,7 +181,8 @@ pub fn retire_zsks(zone_keys: &mut [ZoneKey], ttl_secs: u32, now: u64) -> Result
         );
     }
     for ZoneKey { times, .. } in zsks {
-        (times.inactive, times.delete) = (Some(now), Some(now + cache_expiry_wait_secs(ttl_secs)));
+        times.inactive = Some(now);
+        times.delete = Some(now + cache_expiry_wait_secs(ttl_secs));
     }
     Ok(())
 }
@@ -194,26 +199,31 @@ pub fn retire_zsks(zone_keys: &mut [ZoneKey], ttl_secs: u32, now: u64) -> Result
 pub fn adopt_imported_keys(zone_keys: &mut [ZoneKey], origin: &Name, parent: Option<&ParentDs>, now: u64) {
     for ZoneKey { key, times } in zone_keys.iter_mut() {
         if parent.is_some_and(|parent| parent.has_ds_on_any_server(origin, key.public_key())) {
-            (times.inactive, times.delete) = (None, None);
+            times.inactive = None;
+            times.delete = None;
         }
     }
+
     let end_time = |times: &KeyTiming| [times.inactive, times.delete].into_iter().flatten().min();
     let zsks = zone_keys.iter().filter(|entry| !entry.key.public_key().is_ksk());
     let zsk_periods: Vec<(Option<u64>, Option<u64>)> =
         zsks.map(|entry| (entry.times.activate, end_time(&entry.times))).collect();
     for ZoneKey { key, times } in zone_keys.iter_mut().filter(|entry| !is_deleted(&entry.times, now)) {
         if key.public_key().is_ksk() {
-            (times.inactive, times.delete) = (None, None);
+            times.inactive = None;
+            times.delete = None;
             times.sync_delete = times.sync_delete.filter(|end| *end <= now);
             times.sync_publish.get_or_insert(times.activate.unwrap_or_default().max(now));
             continue;
         }
+
         if let Some(end) = end_time(times).filter(|end| *end > now) {
             let is_successor = |(from, to): &(Option<u64>, Option<u64>)| {
                 from.is_none_or(|from| from <= end) && to.is_none_or(|to| to > end)
             };
             if !zsk_periods.iter().any(is_successor) {
-                (times.inactive, times.delete) = (None, None);
+                times.inactive = None;
+                times.delete = None;
             }
         }
         // Without `Delete`, the key would stay published after it stops signing, and would block every
@@ -222,12 +232,14 @@ pub fn adopt_imported_keys(zone_keys: &mut [ZoneKey], origin: &Name, parent: Opt
             times.delete.get_or_insert(inactive.max(now) + IMPORTED_ZSK_RETIRE_SECS);
         }
     }
+
     let mut ksks = zone_keys.iter().filter(|entry| entry.key.public_key().is_ksk());
     if !ksks.any(|entry| entry.times.sync_delete.is_none())
         && let Some(last) = zone_keys.iter_mut().rfind(|entry| entry.key.public_key().is_ksk())
     {
         last.times.sync_delete = None;
     }
+
     // BIND requests a new key's DS record from the parent a day late.
     let has_cds = |entry: &ZoneKey| entry.key.public_key().is_ksk() && entry.times.is_cds_published(now);
     if !zone_keys.iter().any(has_cds)
@@ -252,6 +264,7 @@ pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &Pare
         return false;
     };
     let (old_keys, [new, ..]) = zone_keys.split_at_mut(new) else { return false };
+
     let next_step = now + u64::from(parent.ttl_secs) + SAFETY_MARGIN_SECS;
     let mut changed = false;
     for ZoneKey { key, times } in old_keys.iter_mut().filter(|old| old.key.public_key().is_ksk()) {
@@ -260,23 +273,29 @@ pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &Pare
         let is_needed = key.public_key().algorithm != new.key.public_key().algorithm
             && parent.has_ds_on_any_server(origin, key.public_key());
         if is_needed && times.sync_delete.is_none() {
-            (times.sync_delete, changed) = (Some(next_step), true);
+            times.sync_delete = Some(next_step);
+            changed = true;
         }
         if times.delete.is_none() && !is_needed {
-            (times.inactive, times.delete, changed) = (Some(next_step), Some(next_step), true);
+            times.inactive = Some(next_step);
+            times.delete = Some(next_step);
+            changed = true;
             // Other servers may see the new DS record up to the parent's TTL later.
             times.sync_delete.get_or_insert(
                 next_step + u64::from(parent.ttl_secs.max(DNSKEY_TTL_SECS)) + SAFETY_MARGIN_SECS,
             );
         }
     }
+
     if new.times.publish == Some(AWAITING_DS) {
         // The parent may have replaced the old DS record instead of adding one. In that case the new key is
         // needed immediately.
         let mut old_ksks = old_keys.iter().map(|old| old.key.public_key()).filter(|key| key.is_ksk());
         let start =
             if old_ksks.any(|key| parent.has_ds_on_any_server(origin, key)) { next_step } else { now };
-        (new.times.publish, new.times.activate, changed) = (Some(start), Some(start), true);
+        new.times.publish = Some(start);
+        new.times.activate = Some(start);
+        changed = true;
     }
     changed
 }

@@ -175,6 +175,7 @@ impl ZoneSigner {
             zone_keys.iter().filter(|entry| predicate(entry)).map(|entry| &entry.key).collect()
         };
         let active = keys_where(&|entry| entry.times.is_active(unix_secs));
+
         // RFC 4035 §2.2: every algorithm must sign everything. If an algorithm has no active key for a role,
         // its keys of the other role sign instead.
         let signers_for_role = |is_ksk: bool| -> Vec<SigningKey> {
@@ -189,11 +190,13 @@ impl ZoneSigner {
         };
         let data_signers = signers_for_role(false);
         let dnskey_signers = signers_for_role(true);
+
         let published = keys_where(&|entry| entry.times.is_published(unix_secs));
         let dnskeys = published.into_iter().map(|key| key.public_key().to_rdata()).collect();
         let cds_keys =
             keys_where(&|entry| entry.key.public_key().is_ksk() && entry.times.is_cds_published(unix_secs));
         let cds_keys = cds_keys.into_iter().map(|key| key.public_key().clone()).collect();
+
         let salt = data_signers
             .iter()
             .fold(data_signers.len() as u64, |salt, signing_key| salt.rotate_left(1) ^ signing_key.salt);

@@ -96,5 +96,5 @@ pub fn dot_ranges(dots: &CausalContext) -> impl Iterator<Item = RangeInclusive<D
 
 /// Returns `None` if `number` is zero or too large.
 fn validate_sequence(number: u64) -> Option<NonZeroU64> {
-    NonZeroU64::new(number).filter(|_| number <= SEQUENCE_MAX)
+    if number <= SEQUENCE_MAX { NonZeroU64::new(number) } else { None }
 }

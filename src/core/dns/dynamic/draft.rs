@@ -189,7 +189,7 @@ fn diff_records(
         (false, false) => *is_replacement || rtype == rtype::CNAME || contains(explicit_rdatas, rdata),
     };
     let new_write = |rdatas: Vec<Box<[u8]>>, ttl_secs| {
-        let lease = result.lease.clone().filter(|_| !rdatas.is_empty());
+        let lease = if rdatas.is_empty() { None } else { result.lease.clone() };
         Arc::new(RrsetWrite {
             key: result.key.clone(),
             ttl_secs,

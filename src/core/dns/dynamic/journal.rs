@@ -196,7 +196,9 @@ impl RecordJournal {
         let deletion =
             || Some(Arc::new(RrsetWrite::new_deletion(before.as_ref()?.key.clone(), &applied.delta.author)));
         let write = after.clone().or_else(deletion)?;
-        applied.changed.extend(write.differs_from(before.as_deref()).then(|| Arc::clone(&write)));
+        if write.differs_from(before.as_deref()) {
+            applied.changed.push(Arc::clone(&write));
+        }
         applied.writes.push(write);
         self.revision += 1;
         self.resolved.insert(self.revision, after?);
@@ -211,9 +213,9 @@ impl RecordJournal {
         let missing = &self.context - context;
         let mut delta = self.delta_for_dots(&missing);
         // With equal contexts, the journals can differ only if one of them was corrupted.
-        match self.log.missed_deletions(&missing).filter(|_| self.context != *context) {
-            Some(deleted) => delta.deleted.union(&deleted),
-            None => delta.deleted = &self.context - &self.index.keys().copied().collect(),
+        match self.log.missed_deletions(&missing) {
+            Some(deleted) if self.context != *context => delta.deleted.union(&deleted),
+            _ => delta.deleted = &self.context - &self.index.keys().copied().collect(),
         }
         delta
     }

@@ -131,12 +131,14 @@ impl ReplicatedRrset {
         if self.entries.len() == 1 {
             return Some(Arc::clone(&latest.write));
         }
+
         let rtype = latest.write.key.rtype;
         let mut entries: Vec<(Dot, &RrsetEntry)> = self.entries().collect();
         entries.sort_by_key(|(dot, entry)| (entry.version(), *dot));
         if rtype == rtype::CNAME {
             entries.reverse();
         }
+
         let mut rdatas = Vec::<Box<[u8]>>::new();
         let mut bytes = 0;
         for rdata in entries.iter().flat_map(|(_, entry)| self.live_records(entry)) {
@@ -148,6 +150,7 @@ impl ReplicatedRrset {
             }
         }
         rdatas.sort_unstable();
+
         let live = || {
             let all = entries.iter().map(|(_, entry)| *entry);
             all.filter(|entry| entry.legacy_origin().is_none() || self.live_records(entry).next().is_some())

@@ -249,7 +249,8 @@ impl SyncSession {
 
     /// Records that a request failed, so the session is no longer synced. A pull resumes where it stopped.
     pub fn mark_interrupted(&mut self) {
-        (self.is_interrupted, self.is_synced) = (true, false);
+        self.is_interrupted = true;
+        self.is_synced = false;
     }
 
     /// Returns the first page, and keeps `transfer` so that the peer can fetch the others.

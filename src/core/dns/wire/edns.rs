@@ -394,6 +394,7 @@ impl ResponseOptions<'_> {
             }
             offset
         };
+
         let mut end = len;
         if !self.nsid.is_empty() {
             end = write_option(NSID, [self.nsid, &[]]);
@@ -414,6 +415,7 @@ impl ResponseOptions<'_> {
                 end = write_option(EXTENDED_ERROR, [&code.to_be_bytes(), text.as_bytes()]);
             }
         }
+
         let rdata_len = ((end - EMPTY_OPT_LEN) as u16).to_be_bytes();
         out[EMPTY_OPT_LEN - 2..EMPTY_OPT_LEN].copy_from_slice(&rdata_len);
         end

@@ -53,7 +53,7 @@ impl Name {
     pub fn parse(text: &str, origin: Option<&Name>) -> Result<Name, NameError> {
         let origin = origin.map(Name::as_wire);
         // The exact length of a name without escapes.
-        let origin_len = origin.filter(|_| !text.ends_with('.')).map_or(0, <[u8]>::len);
+        let origin_len = if text.ends_with('.') { 0 } else { origin.map_or(0, <[u8]>::len) };
         let mut bytes = Vec::with_capacity(text.len() + 1 + origin_len);
         encode_name(text.as_bytes(), origin, &mut bytes)?;
         bytes.make_ascii_lowercase();
@@ -155,7 +155,10 @@ pub fn decompress_name(message: &[u8], offset: &mut usize) -> Option<Vec<u8>> {
             0xc0.. => {
                 let target = usize::from(u16::from_be_bytes([byte & 0x3f, *message.get(pos + 1)?]));
                 end.get_or_insert(pos + 2);
-                pos = Some(target).filter(|target| *target < pos)?;
+                if target >= pos {
+                    return None;
+                }
+                pos = target;
             }
             _ => return None,
         }
@@ -226,6 +229,7 @@ fn encode_labels(
         }
         _ => {}
     }
+
     let mut label_start = out.len();
     out.push(0);
     let mut rest = text;
@@ -253,6 +257,7 @@ fn encode_labels(
         }
         out.push(literal);
     }
+
     if !absolute {
         finish_label(out, label_start)?;
         out.extend(origin.ok_or(NameError::Relative)?);

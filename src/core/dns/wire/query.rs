@@ -105,6 +105,7 @@ pub fn parse_query_into(
     if prefix[2] & 0x78 != 0 {
         return Err(reject_other_opcode(buf, prefix, len, name, query));
     }
+
     let formerr = QueryRejection::Respond { rcode: rcode::FORMERR, question_end: HEADER_LEN, error: None };
     let [_, _, _, _, counts @ ..] =
         prefix.first_chunk::<HEADER_LEN>().expect("the query prefix is longer than a DNS header");
@@ -112,6 +113,7 @@ pub fn parse_query_into(
     if counts >> 48 != 1 {
         return Err(reject_bad_question_count(buf, len, query));
     }
+
     let Some(name_end) = name.parse_from_query(prefix) else { return Err(formerr) };
     let question_end = name_end + 4;
     let Some(&[type_high, type_low, class_high, class_low]) = prefix[name_end..].first_chunk() else {
@@ -126,6 +128,7 @@ pub fn parse_query_into(
     if counts == ONE_QUESTION && question_end == len {
         return Ok(());
     }
+
     let record =
         if counts == ONE_QUESTION_AND_OPT { edns::sole_opt_record(&buf[question_end..len]) } else { None };
     let record = match record {
@@ -135,6 +138,7 @@ pub fn parse_query_into(
             None => return Ok(()),
         },
     };
+
     let edns = query.edns.insert(Edns::default());
     match edns.parse_record(record) {
         Ok(()) if edns.version == 0 => Ok(()),
@@ -169,6 +173,7 @@ fn scan_records_for_opt<'b>(
     if records > max_records {
         return Err(formerr);
     }
+
     let mut offset = query.question_end;
     let mut opt = None;
     for record in 0..records {
@@ -180,6 +185,7 @@ fn scan_records_for_opt<'b>(
         if next > len {
             return Err(formerr);
         }
+
         match rtype {
             // RFC 6891 §6.1.1: at most one, at the root, in the additional section.
             edns::OPT if opt.is_some() || !is_root || record < before_additional => return Err(formerr),
@@ -196,6 +202,7 @@ fn scan_records_for_opt<'b>(
         }
         offset = next;
     }
+
     if offset != len {
         return Err(formerr);
     }

@@ -52,7 +52,8 @@ pub(crate) fn is_same_rdata(rtype: u16, a: &[u8], b: &[u8]) -> bool {
 /// Returns the decompressed RDATA at `span` in a message, or `None` if it contains a malformed name. Empty
 /// RDATA stays empty, since it has a special meaning in an UPDATE.
 pub(crate) fn decompress_rdata(message: &[u8], rtype: u16, span: Range<usize>) -> Option<Box<[u8]>> {
-    let (message, raw) = (message.get(..span.end)?, message.get(span.clone())?);
+    let message = message.get(..span.end)?;
+    let raw = message.get(span.clone())?;
     if raw.is_empty() {
         return Some(Box::default());
     }

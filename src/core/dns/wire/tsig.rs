@@ -284,6 +284,7 @@ pub(crate) fn verify_query(
             signer,
         }))
     };
+
     let is_requested_key = |key: &&Arc<TsigKey>| {
         key.name == record.key && key.algorithm.wire_name() == record.algorithm.as_wire()
     };
@@ -292,6 +293,7 @@ pub(crate) fn verify_query(
     if !((full_len / 2).max(MAC_LEN_MIN)..=full_len).contains(&record.mac.len()) {
         return Err(TsigError::Malformed); // RFC 8945 §5.2.2.1
     }
+
     let mut hmac = key.keyed_hmac.clone();
     let [_, _, flags_and_counts @ .., ar_high, ar_low] =
         message.first_chunk::<HEADER_LEN>().ok_or(TsigError::Malformed)?;
@@ -305,6 +307,7 @@ pub(crate) fn verify_query(
     if !hmac.verify_prefix(record.mac) {
         return Err(reject(error::BADSIG, None, None));
     }
+
     let signer = TsigSigner {
         key: Arc::clone(key),
         id: record.original_id,
@@ -378,6 +381,7 @@ impl TsigSigner {
         let Some([_, _, flags_and_counts @ .., ar_high, ar_low]) = message.first_chunk::<HEADER_LEN>() else {
             return false;
         };
+
         let mut hmac = keyed_hmac.clone();
         hmac.update(&(self.previous_mac.len as u16).to_be_bytes());
         hmac.update(self.previous_mac.as_bytes());
@@ -398,6 +402,7 @@ impl TsigSigner {
             record.error,
             record.other_data,
         );
+
         record.key == *name
             && record.algorithm.as_wire() == algorithm.wire_name()
             && record.mac.len() == algorithm.mac_len()

@@ -129,6 +129,7 @@ impl ChallengeStore {
                 }
             }
         };
+
         if tokens.is_empty() {
             self.0.remove(owner);
         }

@@ -54,12 +54,14 @@ impl CompiledZones {
         let count = tree.nodes().map(estimate_template_count).sum::<usize>() + 2 * tree.zones.len() + 1;
         let mut templates = TemplateStore::with_capacity(count);
         let mut buffers = TemplateBuffers::default();
+
         let root = &[0];
         let mut any_builder =
             TemplateBuilder::new(&mut templates, &mut buffers, NO_ZONE, root, TemplateScope::Exact);
         any_builder.add_record(root, rtype::HINFO, ANY_TTL_SECS, ANY_RDATA);
         let any_template =
             any_builder.finish(0, true, false).expect("a single HINFO record fits in a message");
+
         let mut compiler = ZoneCompiler {
             tree: &tree,
             additional,
@@ -71,6 +73,7 @@ impl CompiledZones {
         };
         compiler.zones.nodes.reserve_exact(tree.nodes().len());
         compiler.compile_all()?;
+
         let members = if tree.zones.iter().any(|zone| zone.denial_method.is_some()) {
             chain_members_by_zone(&tree)
         } else {
@@ -82,6 +85,7 @@ impl CompiledZones {
                 Some(DenialChain::new(&tree, zone_index, zone.denial_method?, &members[zone_index as usize]))
             })
             .collect();
+
         let ZoneCompiler { mut zones, negative, .. } = compiler;
         zones.negative = negative;
         // The rest of the tree is freed first, to lower the peak.
@@ -95,7 +99,8 @@ impl CompiledZones {
         self.name_words.reserve_exact(names.iter().map(|name| name.len().div_ceil(8)).sum());
         for (node, name) in self.nodes.iter_mut().zip(names.iter()) {
             // There are fewer words than bytes, whose number the tree limits.
-            (node.name_offset, node.name_len) = (self.name_words.len() as u32, name.len() as u8);
+            node.name_offset = self.name_words.len() as u32;
+            node.name_len = name.len() as u8;
             self.name_words.extend(name.chunks(8).map(|chunk| {
                 let mut word = [0; 8];
                 word[..chunk.len()].copy_from_slice(chunk);
@@ -267,6 +272,7 @@ impl<'t> ZoneCompiler<'t> {
             self.add_answer(rtype::NSEC, nodata);
             return Ok((NodeAnswer::from_steered(alias), AnyAnswer::Fallback));
         }
+
         for set in node.rrsets.iter() {
             if set.rtype == rtype::DS && node.parent_ds.is_some() {
                 continue; // RFC 4035 §2.4: a zone has no DS at its own apex; the parent zone's DS answers.
@@ -279,6 +285,7 @@ impl<'t> ZoneCompiler<'t> {
                 self.add_answer(rtype, NodeAnswer::from_steered(steered_kind));
             }
         }
+
         if let Some((parent, ds)) = node.parent_ds {
             let answer = match (self.tree.find_occlusion_above(node.name), ds) {
                 (Some(NameOcclusion::Delegation(cut)), _) => {
@@ -292,6 +299,7 @@ impl<'t> ZoneCompiler<'t> {
             };
             self.add_answer(rtype::DS, answer);
         }
+
         Ok((nodata, if node.is_empty() { AnyAnswer::Fallback } else { AnyAnswer::Hinfo }))
     }
 
@@ -368,6 +376,7 @@ impl<'t> ZoneCompiler<'t> {
         let first = builder.finish(0, true, false)?;
         self.add_answer(rtype::CNAME, NodeAnswer::Template(first));
         self.compile_cname_ds(node, &links, first, &end)?;
+
         let mut builder = self.start_template(node);
         add_cnames(&mut builder, &links);
         let (code, soa_zone) = match end {
@@ -412,11 +421,13 @@ impl<'t> ZoneCompiler<'t> {
                         self.add_answer(rtype, NodeAnswer::Alias(alias));
                     }
                 }
+
                 builder = self.start_template(node);
                 add_cnames(&mut builder, &links);
                 (rcode::NOERROR, end.zone)
             }
         };
+
         add_negative_soa(&mut builder, &tree.zones[soa_zone as usize], soa_zone);
         Ok(NodeAnswer::Template(builder.finish(code as u8, true, false)?))
     }
@@ -440,6 +451,7 @@ impl<'t> ZoneCompiler<'t> {
             ChainEnd::Node(TreeNode { parent_ds: Some((zone, ds)), .. }, owner) => (*zone, *ds, owner),
             _ => return Ok(()),
         };
+
         let occlusion =
             if let ChainEnd::Node(end, _) = end { tree.find_occlusion_above(end.name) } else { None };
         if let Some(NameOcclusion::Dname(dname)) = occlusion {
@@ -449,6 +461,7 @@ impl<'t> ZoneCompiler<'t> {
             }
             return Ok(());
         }
+
         let mut builder = self.start_template(node);
         add_cnames(&mut builder, links);
         let mut has_glue = false;

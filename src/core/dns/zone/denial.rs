@@ -196,6 +196,7 @@ impl DenialChain {
             DenialMethod::Nsec => ChainKind::Nsec(NsecChain::new(names)),
             DenialMethod::Nsec3 => ChainKind::Nsec3(Nsec3Chain::new(zone.origin.clone(), names)),
         };
+
         let own_ttls = nodes().filter(|node| node.zone == zone_index).flat_map(|node| {
             let steered = node.steered.map(|steered| steered.ttl_secs);
             node.rrsets.iter().map(|set| set.ttl_secs).chain(steered)
@@ -207,6 +208,7 @@ impl DenialChain {
         });
         let ttls = own_ttls.chain(ds_ttls).chain(zone.dynamic.map(|_| DYNAMIC_TTL_S_MAX));
         let max_ttl_secs = ttls.max().unwrap_or_default();
+
         let mut denial = DenialChain {
             ttl_secs: zone.negative_ttl_secs,
             soa_ttl_secs: zone.soa_ttl_secs,
@@ -366,7 +368,9 @@ fn add_dnssec_types(mut types: BTreeSet<u16>, method: DenialMethod) -> BTreeSet<
     if !types.is_empty() {
         types.insert(rtype::RRSIG);
     }
-    types.extend((method == DenialMethod::Nsec).then_some(rtype::NSEC));
+    if method == DenialMethod::Nsec {
+        types.insert(rtype::NSEC);
+    }
     types
 }
 
@@ -392,8 +396,12 @@ fn chain_name_for_delegation<'t>(
     let mut types = BTreeSet::from([rtype::NS]);
     types.extend(ds.map(|_| rtype::DS));
     // Only NSEC and DS records are signed at a delegation; NSEC3 records have their own owner names.
-    types.extend((ds.is_some() || method == DenialMethod::Nsec).then_some(rtype::RRSIG));
-    types.extend((method == DenialMethod::Nsec).then_some(rtype::NSEC));
+    if ds.is_some() || method == DenialMethod::Nsec {
+        types.insert(rtype::RRSIG);
+    }
+    if method == DenialMethod::Nsec {
+        types.insert(rtype::NSEC);
+    }
     ChainName { name, types, ds }
 }
 

@@ -302,7 +302,8 @@ impl CompiledZones {
     #[inline]
     pub(crate) fn prefetch_node(&self, hint: &mut PrefetchHint, qtype: u16) {
         if let Some(node) = self.nodes.get(hint.node as usize) {
-            (hint.name_offset, hint.result) = (node.name_offset, self.answer_for_type(node, qtype));
+            hint.name_offset = node.name_offset;
+            hint.result = self.answer_for_type(node, qtype);
         }
     }
 

@@ -22,7 +22,9 @@ impl CanonicalKey {
         let mut count = 0;
         let mut offset = 0;
         while let Some(&len) = name.get(offset).filter(|len| **len > 0) {
-            (starts[count], count, offset) = (offset as u8, count + 1, offset + 1 + usize::from(len));
+            starts[count] = offset as u8;
+            count += 1;
+            offset += 1 + usize::from(len);
         }
         let mut key = CanonicalKey { bytes: [0; SORT_KEY_LEN_MAX], len: 0 };
         for start in starts[..count].iter().rev().map(|start| usize::from(*start)) {

@@ -270,11 +270,13 @@ impl<'t> TemplateBuilder<'t> {
         if self.body.len() > BODY_LEN_MAX {
             return Err(AnswerTooLargeError);
         }
+
         let [answers, authorities, additionals] = self.counts;
         let header = ResponseHeader::new(rcode.into()).with_counts(answers, authorities, additionals);
         let header = if authoritative { header.with_authoritative() } else { header };
         let id = TemplateId(u32::try_from(self.store.templates.len())?);
         let (flags, counts) = header.to_parts();
+
         let mut inline_body = [0; INLINE_LEN];
         let inline_slice = inline_body.get_mut(..self.body.len());
         let is_inline = inline_slice.map(|bytes| bytes.copy_from_slice(self.body)).is_some();
@@ -292,6 +294,7 @@ impl<'t> TemplateBuilder<'t> {
             name_len: self.name.len() as u8,
             has_required_glue,
         });
+
         if !is_inline {
             self.store.bodies.extend_from_slice(self.body);
         }
@@ -343,7 +346,9 @@ impl<'t> TemplateBuilder<'t> {
         let body_offset = QNAME_OFFSET + self.name.len() + QUESTION_FIXED_LEN;
         self.prepare_compressor();
         let pointer = self.compressor.write_name(name, self.body, body_offset, POINTER_MAX);
-        if let Some(offset) = pointer.filter(|_| self.scope != TemplateScope::Exact) {
+        if let Some(offset) = pointer
+            && self.scope != TemplateScope::Exact
+        {
             self.fixups.push(offset as u16);
         }
     }

@@ -174,7 +174,9 @@ fn cmp_canonical(a: WireRecord<'_>, b: WireRecord<'_>) -> Ordering {
 
 /// Returns the labels of a wire-format name from right to left.
 fn reversed_labels(owner: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let (mut starts, mut count, mut offset) = ([0; NAME_LEN_MAX / 2], 0, 0);
+    let mut starts = [0; NAME_LEN_MAX / 2];
+    let mut count = 0;
+    let mut offset = 0;
     while owner[offset] != 0 {
         starts[count] = offset as u8;
         count += 1;

@@ -51,9 +51,8 @@ impl TransferLog {
         let is_recent = |transfer: &LastTransfer| cutoff.is_none_or(|cutoff| transfer.time >= cutoff);
         transfers
             .iter()
-            .filter_map(|(peer, transfer)| {
-                Some((*peer, transfer.noncompliant_tls_since.filter(|_| is_recent(transfer))?))
-            })
+            .filter(|(_, transfer)| is_recent(transfer))
+            .filter_map(|(peer, transfer)| Some((*peer, transfer.noncompliant_tls_since?)))
             .collect()
     }
 }

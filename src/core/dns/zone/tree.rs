@@ -246,6 +246,7 @@ impl NameTree {
                 dynamic: zone.dynamic,
             });
         }
+
         let mut child_records = ChildZoneRecords::default();
         for (zone, index) in zones.into_iter().zip(0..) {
             tree.insert_zone(index, zone, &mut child_records)?;
@@ -260,6 +261,7 @@ impl NameTree {
             let list = tree.add_rrsets(records.iter())?;
             tree.glue.insert(host, list);
         }
+
         tree.compute_occlusion();
         Ok(tree)
     }
@@ -372,6 +374,7 @@ impl NameTree {
         if let Some(parent) = self.find_parent_zone(&origin) {
             self.extras_mut(apex).parent_ds = Some((parent, RrSetListId::default()));
         }
+
         // The node and position of each of the zone's own records.
         let mut own: Vec<(u32, u32)> = Vec::with_capacity(data.records.len());
         for (record, position) in data.records.iter().zip(0..) {
@@ -404,11 +407,13 @@ impl NameTree {
                 }
             }
         }
+
         own.sort_unstable();
         for same_owner in own.chunk_by(|a, b| a.0 == b.0) {
             let records = same_owner.iter().map(|(_, position)| &data.records[*position as usize]);
             self.nodes[same_owner[0].0 as usize].rrsets = self.add_rrsets(records)?;
         }
+
         for steered in data.steered {
             let owner = steered.owner.as_wire();
             if self.find_zone(owner) == Some(zone) {

@@ -131,6 +131,7 @@ impl ZoneVersion {
             new_soa: transfer_data::encode_record(&soa).into(),
             added,
         };
+
         let mut diffs = self.diffs.clone();
         let mut tainted_serial = self.tainted_serial;
         if !is_newer_serial(serial, self.serial) {
@@ -141,6 +142,7 @@ impl ZoneVersion {
         } else if tainted_serial.is_none_or(|tainted_serial| is_newer_serial(self.serial, tainted_serial)) {
             diffs.push(Arc::new(diff));
         }
+
         let mut total_bytes = 0;
         let fitting = diffs.iter().rev().take(DIFFS_MAX).take_while(|diff| {
             total_bytes += diff.removed.byte_len() + diff.added.byte_len();
@@ -148,6 +150,7 @@ impl ZoneVersion {
         });
         let retained = fitting.count();
         diffs.drain(..diffs.len() - retained);
+
         ZoneVersion {
             serial,
             soa,

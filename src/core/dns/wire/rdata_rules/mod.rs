@@ -10,79 +10,106 @@ pub mod svcb;
 
 use super::name::wire_len;
 
-/// RESINFO (RFC 9606).
+const WKS: u16 = 11;
+const X25: u16 = 19;
+const NSAP_PTR: u16 = 23;
+const KEY: u16 = 25;
+const LOC: u16 = 29;
+const EID: u16 = 31;
+const NIMLOC: u16 = 32;
+const ATMA: u16 = 34;
+const NAPTR: u16 = 35;
+const A6: u16 = 38;
+const SINK: u16 = 40;
+const APL: u16 = 42;
+const SSHFP: u16 = 44;
+const IPSECKEY: u16 = 45;
+const HIP: u16 = 55;
+const RKEY: u16 = 57;
+const TALINK: u16 = 58;
+const CSYNC: u16 = 62;
+const ZONEMD: u16 = 63;
+const SVCB: u16 = 64;
+const HTTPS: u16 = 65;
+const DSYNC: u16 = 66;
+const HHIT: u16 = 67;
+const BRID: u16 = 68;
+const CAA: u16 = 257;
+const DOA: u16 = 259;
+const AMTRELAY: u16 = 260;
 const RESINFO: u16 = 261;
+const CLA: u16 = 263;
+const IPN: u16 = 264;
+const TA: u16 = 32768;
+const DLV: u16 = 32769;
 
 /// Returns whether uncompressed RDATA follows the rules of its type. Unassigned and private-use types have
 /// none (RFC 3597).
 pub fn follows_type_rules(rtype: u16, rdata: &[u8]) -> bool {
     match (rtype, rdata) {
-        // WKS: the port bitmap has no trailing zero byte.
-        (11, [_, _, _, _, _, ports @ ..]) => ports.len() <= 8192 && ports.last() != Some(&0),
-        // X25 (RFC 1183 §3.1).
-        (19, [_, digits @ ..]) => digits.len() >= 4 && digits.iter().all(u8::is_ascii_digit),
-        // NSAP-PTR.
-        (23, _) => count_names(rdata) == Some(1),
-        // KEY: the flags do not say "no key" (RFC 2535 §3.1.2).
-        (25, [flags, _, _, algorithm, key @ ..]) => flags >> 6 != 3 && is_valid_key(*algorithm, key),
-        (29, [0, sizes_and_position @ ..]) => is_valid_location(sizes_and_position),
-        // EID, NIMLOC, HHIT, BRID.
-        (31 | 32 | 67 | 68, _) => !rdata.is_empty(),
-        // ATMA: format 1 is an E.164 number.
-        (34, [format, address @ ..]) => {
+        // The port bitmap has no trailing zero byte.
+        (WKS, [_, _, _, _, _, ports @ ..]) => ports.len() <= 8192 && ports.last() != Some(&0),
+        // RFC 1183 §3.1.
+        (X25, [_, digits @ ..]) => digits.len() >= 4 && digits.iter().all(u8::is_ascii_digit),
+        (NSAP_PTR, _) => count_names(rdata) == Some(1),
+        // The flags do not say "no key" (RFC 2535 §3.1.2).
+        (KEY, [flags, _, _, algorithm, key @ ..]) => flags >> 6 != 3 && is_valid_key(*algorithm, key),
+        (LOC, [0, sizes_and_position @ ..]) => is_valid_location(sizes_and_position),
+        (EID | NIMLOC | HHIT | BRID, _) => !rdata.is_empty(),
+        // Format 1 is an E.164 number.
+        (ATMA, [format, address @ ..]) => {
             !address.is_empty() && (*format != 1 || address.iter().all(u8::is_ascii_digit))
         }
-        (35, _) => naptr::has_valid_regexp(rdata),
-        (38, [prefix_len @ 0..=128, rest @ ..]) => is_valid_a6(*prefix_len, rest),
-        // SINK.
-        (40, _) => rdata.len() >= 3,
-        (42, _) => is_valid_apl(rdata),
-        // SSHFP with SHA-1 or SHA-256.
-        (44, [_, 1, digest @ ..]) => digest.len() == 20,
-        (44, [_, 2, digest @ ..]) => digest.len() == 32,
-        // IPSECKEY: BIND requires a key, although RFC 4025 §2.6 does not.
-        (45, [_, gateway_type, _, rest @ ..]) => {
+        (NAPTR, _) => naptr::has_valid_regexp(rdata),
+        (A6, [prefix_len @ 0..=128, rest @ ..]) => is_valid_a6(*prefix_len, rest),
+        (SINK, _) => rdata.len() >= 3,
+        (APL, _) => is_valid_apl(rdata),
+        // SHA-1 or SHA-256.
+        (SSHFP, [_, 1, digest @ ..]) => digest.len() == 20,
+        (SSHFP, [_, 2, digest @ ..]) => digest.len() == 32,
+        // BIND requires a key, although RFC 4025 §2.6 does not.
+        (IPSECKEY, [_, gateway_type, _, rest @ ..]) => {
             gateway_len(*gateway_type, rest).is_some_and(|len| len < rest.len())
         }
-        // HIP: host identity tag, public key, rendezvous servers (RFC 8005 §5).
-        (55, [tag_len @ 1..=255, _, high, low, rest @ ..]) => {
+        // Host identity tag, public key, rendezvous servers (RFC 8005 §5).
+        (HIP, [tag_len @ 1..=255, _, high, low, rest @ ..]) => {
             let key_len = usize::from(u16::from_be_bytes([*high, *low]));
             key_len > 0 && rest.get(usize::from(*tag_len) + key_len..).and_then(count_names).is_some()
         }
-        // RKEY: no flags are defined.
-        (57, [0, 0, _, algorithm, key @ ..]) => is_valid_key(*algorithm, key),
-        // TALINK.
-        (58, _) => count_names(rdata) == Some(2),
-        // CSYNC.
-        (62, [_, _, _, _, _, _, bitmap @ ..]) => is_minimal_type_bitmap(bitmap),
-        // ZONEMD with SHA-384, SHA-512 or another algorithm (RFC 8976 §2.2.4).
-        (63, [_, _, _, _, _, 1, digest @ ..]) => digest.len() == 48,
-        (63, [_, _, _, _, _, 2, digest @ ..]) => digest.len() == 64,
-        (63, [_, _, _, _, _, _, digest @ ..]) => digest.len() >= 12,
-        (64 | 65, _) => svcb::is_self_consistent(rdata),
-        // DSYNC: type, scheme, port, target.
-        (66, [_, _, _, _, _, target @ ..]) => count_names(target) == Some(1),
-        // CAA: the tag is not empty (RFC 8659 §4.1).
-        (257, [_, tag_len, ..]) => *tag_len > 0,
-        // DOA: enterprise, type, location, media type, data.
-        (259, _) => rdata.get(9..).and_then(split_string).is_some(),
-        // AMTRELAY: relays of unknown types are opaque (RFC 8777 §4.2.3).
-        (260, [_, relay_type, relay @ ..]) => {
+        // No flags are defined.
+        (RKEY, [0, 0, _, algorithm, key @ ..]) => is_valid_key(*algorithm, key),
+        (TALINK, _) => count_names(rdata) == Some(2),
+        (CSYNC, [_, _, _, _, _, _, bitmap @ ..]) => is_minimal_type_bitmap(bitmap),
+        // SHA-384, SHA-512 or another algorithm (RFC 8976 §2.2.4).
+        (ZONEMD, [_, _, _, _, _, 1, digest @ ..]) => digest.len() == 48,
+        (ZONEMD, [_, _, _, _, _, 2, digest @ ..]) => digest.len() == 64,
+        (ZONEMD, [_, _, _, _, _, _, digest @ ..]) => digest.len() >= 12,
+        (SVCB | HTTPS, _) => svcb::is_self_consistent(rdata),
+        // Type, scheme, port, target.
+        (DSYNC, [_, _, _, _, _, target @ ..]) => count_names(target) == Some(1),
+        // The tag is not empty (RFC 8659 §4.1).
+        (CAA, [_, tag_len, ..]) => *tag_len > 0,
+        // Enterprise, type, location, media type, data.
+        (DOA, _) => rdata.get(9..).and_then(split_string).is_some(),
+        // Relays of unknown types are opaque (RFC 8777 §4.2.3).
+        (AMTRELAY, [_, relay_type, relay @ ..]) => {
             relay_type & 0x7f > 3 || gateway_len(relay_type & 0x7f, relay) == Some(relay.len())
         }
-        // CLA.
-        (263, _) => is_string_sequence(rdata),
-        // IPN.
-        (264, _) => rdata.len() == 8,
-        // TA and DLV, which have the digests of DS.
-        (32768 | 32769, [_, _, _, digest_type, digest @ ..]) => match digest_type {
+        (CLA, _) => is_string_sequence(rdata),
+        (IPN, _) => rdata.len() == 8,
+        // These have the digests of DS.
+        (TA | DLV, [_, _, _, digest_type, digest @ ..]) => match digest_type {
             1 => digest.len() == 20,
             2 | 3 | 5 | 6 => digest.len() == 32,
             4 => digest.len() == 48,
             _ => !digest.is_empty(),
         },
         // Too short for the patterns above, or with an invalid value in them.
-        (11 | 19 | 25 | 34 | 38 | 45 | 55 | 57 | 62 | 63 | 66 | 257 | 260 | 32768 | 32769, _) => false,
+        (
+            WKS | X25 | KEY | ATMA | A6 | IPSECKEY | HIP | RKEY | CSYNC | ZONEMD | DSYNC | CAA | AMTRELAY
+            | TA | DLV,
+            _,
+        ) => false,
         _ => true,
     }
 }
@@ -175,8 +202,10 @@ fn is_valid_apl(mut wire: &[u8]) -> bool {
             2 => *prefix_len <= 128 && address_len <= 16,
             _ => true,
         };
-        let Some(rest) = rest.get(usize::from(address_len)..).filter(|_| fits) else { return false };
-        wire = rest;
+        match rest.get(usize::from(address_len)..) {
+            Some(rest) if fits => wire = rest,
+            _ => return false,
+        }
     }
     wire.is_empty()
 }

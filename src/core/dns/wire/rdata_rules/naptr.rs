@@ -77,6 +77,7 @@ fn count_groups(mut text: &[u8]) -> Option<u8> {
     let mut groups = 0u8;
     let mut open = 0u8;
     let mut previous = Nothing;
+
     while let Some((&byte, mut rest)) = text.split_first() {
         previous = match byte {
             b'\\' => {
@@ -89,7 +90,8 @@ fn count_groups(mut text: &[u8]) -> Option<u8> {
                 Atom
             }
             b'(' => {
-                (groups, open) = (groups.checked_add(1)?, open.checked_add(1)?);
+                groups = groups.checked_add(1)?;
+                open = open.checked_add(1)?;
                 GroupStart
             }
             b')' => {
@@ -107,6 +109,7 @@ fn count_groups(mut text: &[u8]) -> Option<u8> {
         };
         text = rest;
     }
+
     (open == 0 && previous != Nothing).then_some(groups)
 }
 
