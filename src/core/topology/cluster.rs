@@ -421,7 +421,10 @@ impl Cluster {
     /// other address is another node. DNS records do not say which addresses belong together, and neither
     /// does a list without names.
     pub(crate) fn unpaired_family(&self, node: &Node) -> Option<IpFamily> {
-        let source = &self.discovery.as_ref().filter(|_| node.origin.is_discovered())?.source;
+        if !node.origin.is_discovered() {
+            return None;
+        }
+        let source = &self.discovery.as_ref()?.source;
         let [address] = &node.addresses[..] else { return None };
         let is_from_dns = matches!(source, DiscoverySource::DnsAddresses(_) | DiscoverySource::DnsSrv(_));
         (is_from_dns || *node.key == key_for_address(address.ip)).then(|| IpFamily::from_address(address.ip))

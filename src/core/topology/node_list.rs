@@ -114,11 +114,13 @@ impl NodeList {
         let discovery = cluster.discovery.as_deref().ok_or(NodeListError::NoInventory)?;
         let configured: BTreeSet<IpAddr> =
             cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip).collect();
+
         let mut nodes: BTreeMap<String, ListedNode> = BTreeMap::new();
         let mut keys: BTreeMap<IpAddr, String> = BTreeMap::new();
         let mut ports = BTreeSet::new();
         let mut rejected = BTreeSet::new();
         let mut skipped = Vec::new();
+
         let mut add_entry = |entry: &InventoryEntry, ip: IpAddr| {
             let key = entry.node_key()?;
             let weight = entry.node_weight()?;
@@ -130,11 +132,13 @@ impl NodeList {
             {
                 return Err(NodeListError::NameInUse(key));
             }
+
             let empty = ListedNode { key: key.clone(), addresses: BTreeMap::new(), weight };
             let node = nodes.entry(key.clone()).or_insert(empty);
             if node.weight != weight {
                 return Err(NodeListError::ConflictingWeights(key));
             }
+
             keys.insert(ip, key);
             let port = entry.port.filter(|port| *port != 0);
             ports.extend(port.map(|port| (ip, port)));
@@ -142,6 +146,7 @@ impl NodeList {
             *lowest = [*lowest, port].into_iter().flatten().min();
             Ok(())
         };
+
         for entry in BTreeSet::from_iter(entries) {
             let ip = entry.ip.to_canonical();
             if discovery.is_address_allowed(ip) {
@@ -150,10 +155,15 @@ impl NodeList {
                 rejected.insert(ip);
             }
         }
-        if let Some(first) = skipped.first().filter(|_| nodes.is_empty()) {
+
+        if nodes.is_empty()
+            && let Some(first) = skipped.first()
+        {
             return Err(first.clone());
         }
-        if let Some(first) = rejected.first().filter(|_| nodes.is_empty()) {
+        if nodes.is_empty()
+            && let Some(first) = rejected.first()
+        {
             return Err(NodeListError::OutsideNetworks(*first));
         }
         if nodes.len() > discovery.nodes_max {
@@ -165,6 +175,7 @@ impl NodeList {
                 return Err(NodeListError::TooManyAddresses(family));
             }
         }
+
         let nodes = nodes.into_values().collect();
         let rejected = rejected.into_iter().collect();
         Ok(NodeList { nodes, ports, rejected, skipped })

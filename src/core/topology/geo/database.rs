@@ -250,6 +250,7 @@ impl<'f> DatabaseReader<'f> {
     ) -> io::Result<Vec<LocationRange<A>>> {
         let DatabaseReader { tree, location_ids, interner, info, .. } = self;
         let has_locations = if prefix.address().is_ipv4() { &mut info.has_ipv4 } else { &mut info.has_ipv6 };
+
         let mut run_start = 0;
         let mut run_id = 0;
         let mut convert_runs = |runs: &mut Vec<(u128, Option<u32>)>| -> io::Result<()> {
@@ -259,15 +260,18 @@ impl<'f> DatabaseReader<'f> {
             new.dedup();
             let ids = resolve(&new)?.into_iter().map(|location| interner.intern(location));
             location_ids.extend(new.into_iter().zip(ids));
+
             for (first, offset) in runs.drain(..) {
                 if first > 0 {
                     builder.assign_range(run_start, first - 1, run_id);
                 }
-                (run_start, run_id) = (first, offset.map_or(0, |offset| location_ids[&offset]));
+                run_start = first;
+                run_id = offset.map_or(0, |offset| location_ids[&offset]);
                 *has_locations |= run_id != 0;
             }
             Ok(())
         };
+
         let mut runs = Vec::with_capacity(BATCH_LEN);
         let mut last_offset = None;
         tree.walk(prefix, |first, offset| {
@@ -278,6 +282,7 @@ impl<'f> DatabaseReader<'f> {
             }
             if runs.len() == BATCH_LEN { convert_runs(&mut runs) } else { Ok(()) }
         })?;
+
         convert_runs(&mut runs)?;
         builder.assign_range(run_start, u128::MAX, run_id);
         Ok(builder.finish())

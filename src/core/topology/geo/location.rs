@@ -243,7 +243,10 @@ impl Prefix {
             return Some(Prefix::new_masked(address, u8::MAX));
         };
         let is_digits = !prefix_len.is_empty() && prefix_len.bytes().all(|byte| byte.is_ascii_digit());
-        Prefix::new(address.parse().ok()?, prefix_len.parse().ok().filter(|_| is_digits)?)
+        if !is_digits {
+            return None;
+        }
+        Prefix::new(address.parse().ok()?, prefix_len.parse().ok()?)
     }
 
     pub fn address(&self) -> IpAddr {

@@ -219,11 +219,13 @@ fn merge_ranges<A: Copy + Ord>(
 ) -> Vec<LocationRange<A>> {
     let is_base_longer = base.len() >= overlay.len();
     let (mut long, short) = if is_base_longer { (base, overlay) } else { (overlay, base) };
+
     // The result is written from the front. With this much space there, it never overtakes the unread ranges.
     let long_len = long.len();
     long.reserve_exact(short.len());
     long.extend_from_slice(&short);
     long.copy_within(..long_len, short.len());
+
     let mut long_index = short.len();
     let mut short_index = 0;
     let mut len = 0;
@@ -236,13 +238,17 @@ fn merge_ranges<A: Copy + Ord>(
             [Some(only), None] | [None, Some(only)] => only.start,
             [None, None] => break,
         };
+
         let [next_long, next_short] = next.map(|range| range.filter(|range| start == { range.start }));
         if let Some(range) = next_long {
-            (long_id, long_index) = (range.location_id, long_index + 1);
+            long_id = range.location_id;
+            long_index += 1;
         }
         if let Some(range) = next_short {
-            (short_id, short_index) = (range.location_id, short_index + 1);
+            short_id = range.location_id;
+            short_index += 1;
         }
+
         let location_id =
             if is_base_longer { combine(long_id, short_id) } else { combine(short_id, long_id) };
         if len == 0 || long[len - 1].location_id != location_id {
@@ -250,6 +256,7 @@ fn merge_ranges<A: Copy + Ord>(
             len += 1;
         }
     }
+
     long.truncate(len);
     long.shrink_to_fit();
     long

@@ -196,7 +196,7 @@ impl<'a> ScalarValue<'a> {
             }
             _ => return None,
         };
-        Some(number).filter(|number| *number != 0)
+        (number != 0).then_some(number)
     }
 }
 

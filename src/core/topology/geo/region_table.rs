@@ -123,9 +123,11 @@ fn decode_ranges<A: TryFrom<u64>>(
         if !ranges.push(unit << HOST_BITS, location_id)? {
             return ranges.finish();
         }
-        (second_last, last) = (last, location_id);
+        second_last = last;
+        last = location_id;
     }
-    ranges.finish().filter(|_| starts.is_empty() && regions.len() == 0)
+    let is_fully_read = starts.is_empty() && regions.len() == 0;
+    if is_fully_read { ranges.finish() } else { None }
 }
 
 /// Decodes the start of the next address range from `starts`, given the start of the `previous` one, and

@@ -93,7 +93,10 @@ fn match_city(words: &[String], is_ignorable: fn(&str) -> bool) -> PlaceMatch {
         let name = words[span.clone()].concat();
         // `fr-a` is not `fra`.
         let is_split_code = span.len() > 1 && name.len() <= CODE_LEN;
-        let Some(named) = CITIES_BY_NAME.get(&name).filter(|_| !is_split_code) else { continue };
+        if is_split_code {
+            continue;
+        }
+        let Some(named) = CITIES_BY_NAME.get(&name) else { continue };
         let is_ignorable = if is_ordinary_word(&name) { is_numbering } else { is_ignorable };
         let fits = |city: &&'static DataCenterCity| {
             [&words[..span.start], &words[span.end..]]
@@ -120,7 +123,10 @@ fn split_country_prefix(word: String) -> Vec<String> {
     };
     let split = word.char_indices().map(|(offset, _)| word.split_at(offset)).find(is_country_and_city);
     let parts = split.map(|(country, name)| vec![country.to_owned(), name.to_owned()]);
-    parts.filter(|_| !CITIES_BY_NAME.contains_key(&word)).unwrap_or_else(|| vec![word])
+    match parts {
+        Some(parts) if !CITIES_BY_NAME.contains_key(&word) => parts,
+        _ => vec![word],
+    }
 }
 
 /// Returns whether `words` consist only of names of `city`, names of its state, country or continent, and

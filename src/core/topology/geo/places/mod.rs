@@ -104,6 +104,7 @@ fn match_region(words: &[String], provider: Option<CloudProvider>) -> Option<Pla
         let similar = cloud_regions::find_similar(words);
         return (!similar.is_empty()).then_some(PlaceMatch::Unknown(similar));
     };
+
     let rest = [&words[..span.start], &words[span.end..]].concat();
     if words::split_at_digits(&rest).iter().all(|word| city_names::is_neutral_word(word)) {
         // `australia-southeast-1` is Azure's region with a number, or Google's with an extra hyphen.
@@ -116,6 +117,7 @@ fn match_region(words: &[String], provider: Option<CloudProvider>) -> Option<Pla
             _ => PlaceMatch::Ambiguous(cities),
         });
     }
+
     let named = city_names::match_city_in_label(&rest);
     // An AWS local zone, such as `us-east-1-bue-1`, can be far from its region.
     let is_local_zone = matches!(

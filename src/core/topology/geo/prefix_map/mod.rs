@@ -300,8 +300,10 @@ impl PrefixMap {
             let (numbers, _) = reader.read_bytes(count.checked_mul(N)?)?.as_chunks();
             Some(numbers.iter().map(|bytes| convert(*bytes)).collect())
         }
+
         let prefix_count = usize::try_from(reader.read_u64()?).ok()?;
         let root = read_table(reader, 1 << ROOT_BITS, |bytes| RootEntry(u32::from_le_bytes(bytes)))?;
+
         let count = reader.read_u32()?;
         let mut node = || {
             let first_run = reader.read_u32()?;
@@ -316,6 +318,7 @@ impl PrefixMap {
             })
         };
         let nodes = (0..count).map(|_| node()).collect::<Option<_>>()?;
+
         let width = usize::from(reader.read_u8()?);
         let count = reader.read_u32()? as usize;
         let entries = match width {
@@ -501,7 +504,8 @@ impl PrefixMapBuilder {
         let node = TrieNode { first_run, first_child, runs_before, run_starts };
         full.runs.drain(..).for_each(|run| self.runs.push(run));
         self.nodes.append(&mut full.nodes);
-        (full.run_starts, full.filled) = ([0; BITMAP_WORDS], 0);
+        full.run_starts = [0; BITMAP_WORDS];
+        full.filled = 0;
         self.spare.push(full);
         match self.open.last_mut() {
             Some(partial) => {

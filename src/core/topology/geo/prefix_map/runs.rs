@@ -67,7 +67,8 @@ pub(crate) fn overlay_runs<'m>(
         let mut last = u64::MAX;
         for side in 0..2 {
             if let Some((_, value)) = following[side].filter(|run| run.0 == start) {
-                (values[side], following[side]) = (value, runs[side].next());
+                values[side] = value;
+                following[side] = runs[side].next();
             }
             last = following[side].map_or(last, |run| last.min(run.0 - 1));
         }
@@ -117,6 +118,7 @@ impl RunIter<'_> {
                 self.enter_node(index, key);
                 continue;
             };
+
             if cursor.word == 0 {
                 cursor.word_index += 1;
                 match cursor.word_index {
@@ -125,11 +127,13 @@ impl RunIter<'_> {
                 }
                 continue;
             }
+
             let network = cursor.word_index as u64 * 64 + u64::from(cursor.word.trailing_zeros());
             let key = cursor.key | network << host_bits;
             let entry = self.map.entries.get_entry(cursor.entry);
             cursor.word &= cursor.word - 1;
             cursor.entry += 1;
+
             match entry {
                 RunEntry::Value(value) => return Some((key, value)),
                 RunEntry::Node(child) => {

@@ -40,7 +40,8 @@ impl SharedTrie {
                 let mut word = node.bitmap_word(word_index);
                 while word != 0 {
                     entry_starts[entry] = (word_index * 64) as u8 + word.trailing_zeros() as u8;
-                    (entry, word) = (entry + 1, word & (word - 1));
+                    entry += 1;
+                    word &= word - 1;
                 }
             }
         }
@@ -65,6 +66,7 @@ impl TrieView {
         let end = shared.entry_starts.len() - 1;
         let mut boundaries = vec![0_u64; end / 64 + 1].into_boxed_slice();
         boundaries[end / 64] = 1 << (end % 64);
+
         // Children precede their parents.
         let mut node_values: Vec<u32> = Vec::with_capacity(trie.nodes.len());
         for node in trie.nodes.iter() {
@@ -77,10 +79,12 @@ impl TrieView {
                 };
                 let is_boundary = u64::from(value != previous || value == MIXED);
                 boundaries[entry / 64] |= is_boundary << (entry % 64);
-                (previous, boundary_count) = (value, boundary_count + is_boundary);
+                previous = value;
+                boundary_count += is_boundary;
             }
             node_values.push(if boundary_count == 1 { previous } else { MIXED });
         }
+
         let mut root_boundaries = vec![0_u64; 1 << ROOT_WORD_BITS].into_boxed_slice();
         let mut previous = MIXED;
         for (index, entry) in trie.root.iter().enumerate() {
@@ -91,6 +95,7 @@ impl TrieView {
             root_boundaries[index / 64] |= u64::from(value != previous || value == MIXED) << (index % 64);
             previous = value;
         }
+
         let mut root_word_lens = vec![0; root_boundaries.len()].into_boxed_slice();
         fill_word_lens(&root_boundaries, &mut root_word_lens, 0);
         TrieView { shared, values, boundaries, root_boundaries, root_word_lens }
@@ -104,7 +109,8 @@ impl TrieView {
             return (self.values[(root_entry.0 >> 8) as usize], self.root_prefix_len(key));
         };
         let network_at = |depth: usize| u32::from((key >> (40 - 8 * depth)) as u8);
-        let (mut path, mut depth) = ([0; DEPTH_MAX], 0);
+        let mut path = [0; DEPTH_MAX];
+        let mut depth = 0;
         let value = loop {
             let node = &trie.nodes[node_index];
             path[depth] = node.first_run + node.find_run(network_at(depth)).0;
