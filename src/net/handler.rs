@@ -127,11 +127,13 @@ impl HandlerContext {
             counters.counts[QueryEvent::Dropped].increment();
             return QueryAction::Discard;
         };
+
         let is_tapped = worker.tap.as_mut().is_some_and(|tap| tap.capture_query(&buf[..len]));
         // Only a program on this machine can exclude its queries from the counters.
         let is_drill = endpoints.transport == Transport::Tcp
             && buf[..len].ends_with(DRILL_OPTION)
             && endpoints.peer.ip().to_canonical() == endpoints.local.ip().to_canonical();
+
         let _guard = HandlerPanicGuard::enter();
         // The worker holds only counters and scratch space, so it is valid even after a panic.
         let respond = AssertUnwindSafe(|| {
@@ -172,7 +174,8 @@ impl HandlerContext {
                 (QueryAction::Respond(write_servfail(saved.header, &mut buf[..len])), QueryOutcome::Panicked)
             }
         };
-        if let Some(tap) = worker.tap.as_mut().filter(|_| is_tapped) {
+
+        if is_tapped && let Some(tap) = &mut worker.tap {
             let response = if let QueryAction::Respond(len) = action { &buf[..len] } else { &[] };
             tap.submit(endpoints, now.instant, Instant::now(), outcome, response);
         }

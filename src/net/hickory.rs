@@ -95,6 +95,7 @@ impl HickoryAdapter {
                 QueryAction::Defer(deferred) => deferred,
             }
         };
+
         let (sender, receiver) = oneshot::channel();
         let send_response = move |message: &[u8]| {
             // An error means that the response came too late.

@@ -82,6 +82,7 @@ fn try_bind_sockets(
         distinct_udp: udp_count,
         surplus_udp: Vec::new(),
     };
+
     for kind in [Type::DGRAM, Type::STREAM] {
         let count = if kind == Type::DGRAM { udp_count } else { tcp_count };
         if count > 0 && address.port() != 0 && !options.joins_port {
@@ -89,6 +90,7 @@ fn try_bind_sockets(
             // queries. This trial bind without it fails if another process has the port.
             create_socket(address, kind, options)?.bind(&address.into())?;
         }
+
         for _ in 0..count {
             let socket = create_socket(address, kind, options)?;
             if count > 1 || options.joins_port {
@@ -107,6 +109,7 @@ fn try_bind_sockets(
             }
         }
     }
+
     listeners.address = address;
     Ok(listeners)
 }

@@ -167,7 +167,8 @@ fn find_client_hop(hops: impl Iterator<Item = Option<IpAddr>>, proxies: &[Prefix
 /// `[2001:db8::1]`, ignoring any port.
 fn parse_hop_address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.split_once(']')).map(|(address, _)| address);
-    let bare = bare.or_else(|| text.split(':').next().filter(|_| text.matches(':').count() == 1));
+    let is_ipv4_with_port = bare.is_none() && text.matches(':').count() == 1;
+    let bare = if is_ipv4_with_port { text.split(':').next() } else { bare };
     Some(bare.unwrap_or(text).parse::<IpAddr>().ok()?.to_canonical())
 }
 

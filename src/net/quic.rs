@@ -92,6 +92,7 @@ pub fn serve(
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let config = build_quic_config(config, &limits).map_err(io::Error::other)?;
+
     LocalSet::new().block_on(&runtime, async {
         let responder = Rc::new(RefCell::new(ThreadResponder::new(handler.clone(), worker)));
         let mut endpoints = Vec::new();
@@ -112,6 +113,7 @@ pub fn serve(
             spawn_local(accept_connections(endpoint.clone(), Rc::clone(&state)));
             endpoints.push((endpoint, state));
         }
+
         handler.wait_for_stop().await;
         for (endpoint, state) in &endpoints {
             endpoint.set_server_config(None);
@@ -125,6 +127,7 @@ pub fn serve(
             }
         };
         let _ = timeout(limits.drain_timeout, drained).await;
+
         for (endpoint, _) in endpoints {
             endpoint.close(NO_ERROR, b"");
             let _ = timeout(limits.drain_timeout, endpoint.wait_idle()).await;
@@ -203,8 +206,9 @@ impl Drop for QuicConnectionSlot {
 async fn serve_connection(incoming: Incoming, slot: QuicConnectionSlot) {
     let idle = slot.state.limits.idle_timeout;
     let Ok(Ok(connection)) = timeout(HANDSHAKE_TIMEOUT.min(idle), incoming).await else { return };
-    while let Ok(Ok((send, receive))) = timeout(idle, connection.accept_bi()).await {
-        let (connection, state, mut send) = (connection.clone(), Rc::clone(&slot.state), send);
+    while let Ok(Ok((mut send, receive))) = timeout(idle, connection.accept_bi()).await {
+        let connection = connection.clone();
+        let state = Rc::clone(&slot.state);
         if state.is_draining.get() {
             let _ = send.reset(EXCESSIVE_LOAD);
             continue;

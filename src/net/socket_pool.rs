@@ -202,9 +202,10 @@ impl PoolEntry {
     /// Fails unless `socket` is a UDP or TCP socket.
     fn new(socket: Socket, usage: SocketUsage) -> io::Result<PoolEntry> {
         let kind = socket.r#type()?;
-        let address =
-            socket.local_addr()?.as_socket().filter(|_| kind == Type::DGRAM || kind == Type::STREAM);
-        let address = address.ok_or_else(|| io::Error::other("not a UDP or TCP socket"))?;
+        let address = match socket.local_addr()?.as_socket() {
+            Some(address) if kind == Type::DGRAM || kind == Type::STREAM => address,
+            _ => return Err(io::Error::other("not a UDP or TCP socket")),
+        };
         Ok(PoolEntry { id: read_socket_id(&socket)?, socket, kind, address, usage })
     }
 
@@ -240,6 +241,7 @@ fn gather_sockets(
     if count == 0 {
         return Ok(sockets);
     }
+
     let is_available =
         |entry: &&PoolEntry| matches!(entry.usage, SocketUsage::Unused | SocketUsage::Reserved);
     let available = || entries.iter().filter(is_available).filter(|entry| entry.kind == kind);
@@ -247,10 +249,12 @@ fn gather_sockets(
         listen::configure_inherited(&entry.socket, address, kind)?;
         sockets.push(entry.socket.try_clone()?);
     }
+
     let missing = count.saturating_sub(sockets.len());
     if missing == 0 || (!sockets.is_empty() && !cfg!(target_os = "linux")) {
         return Ok(sockets);
     }
+
     // Another process may still hold the inherited sockets on this port, even those that are about to be
     // closed. New sockets can be bound next to them if all have SO_REUSEPORT and the same owner.
     let neighbors: Vec<&PoolEntry> = available()
@@ -258,6 +262,7 @@ fn gather_sockets(
         .collect();
     options.joins_port =
         !neighbors.is_empty() && neighbors.iter().all(|entry| entry.socket.set_reuse_port(true).is_ok());
+
     let (udp_count, tcp_count) = if kind == Type::DGRAM { (missing, 0) } else { (0, missing) };
     match bind_even_if_unassigned(address, udp_count, tcp_count, options) {
         Ok(bound) => {

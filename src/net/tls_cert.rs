@@ -115,7 +115,7 @@ fn parse_certified_key(
     for (path, bytes) in [certificate, key].into_iter().zip(contents) {
         // The PEM parser skips any text around the data.
         let has_pem_data = bytes.windows(PEM_START.len()).any(|window| window == PEM_START);
-        if let Some(kind) = FileKind::detect(bytes).filter(|_| !has_pem_data) {
+        if !has_pem_data && let Some(kind) = FileKind::detect(bytes) {
             return Err(format!("`{}` {}", path.display(), kind.error_message()));
         }
     }

@@ -36,6 +36,7 @@ pub fn serve(
     let mut buffer = [0; BUFFER_LEN + 1];
     let mut clock = CachedClock::start();
     let local = socket.local_addr()?;
+
     while !handler.is_stopping() {
         let (len, peer) = match socket.recv_from(&mut buffer) {
             Ok(received) => received,
@@ -52,6 +53,7 @@ pub fn serve(
             counters.counts[QueryEvent::Dropped].increment();
             continue;
         }
+
         let now = clock.now();
         let snapshot = handler.snapshot_cell.load();
         let buf = &mut buffer[..BUFFER_LEN];
@@ -61,6 +63,7 @@ pub fn serve(
             counters.counts[QueryEvent::Dropped].increment();
             continue;
         };
+
         match handler.handle_query(&snapshot, &mut worker, counters, now, buf, len, endpoints) {
             QueryAction::Discard | QueryAction::Transfer(_) => {} // UDP carries no zone transfers
             QueryAction::Respond(len) => {

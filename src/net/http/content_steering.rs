@@ -79,6 +79,7 @@ pub(super) async fn handle_get(
         }
         sleep(WARMUP_POLL_INTERVAL).await;
     }
+
     let now = CachedClock::start().now();
     let snapshot = snapshot_cell.load();
     let inventory = &snapshot.plan.inventory;
@@ -86,6 +87,7 @@ pub(super) async fn handle_get(
     let assumed_last_request = now.unix_secs.saturating_sub(2 * u64::from(context.config.max_ttl_secs));
     let PlayerReport { base, used, current, is_starting_on_base } =
         parse_player_report(request, inventory, assumed_last_request);
+
     let subnet = select_client_subnet(
         request.non_empty_param("edns_client_subnet"),
         request.client.endpoints.peer.ip(),
@@ -96,6 +98,7 @@ pub(super) async fn handle_get(
             "invalid `edns_client_subnet`: expected an IP address or CIDR prefix",
         );
     }
+
     let network = subnet.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
     let player =
         SteeredPlayer { address: request.client.endpoints.peer.ip(), network, current_pathway: current };
@@ -117,6 +120,7 @@ pub(super) async fn handle_get(
             return text_response(StatusCode::NOT_FOUND, message);
         }
     };
+
     let player_ip = network.and_then(|network| network.address()).unwrap_or(player.address);
     for (pathway, throughput) in used {
         context.config.player_stats.record_report(
@@ -126,6 +130,7 @@ pub(super) async fn handle_get(
             now.unix_secs,
         );
     }
+
     let ttl_secs = apply_polling_backoff(ttl_secs, parse_time_param(request, "due"), now.unix_secs);
     let ttl_secs = if is_starting_on_base { ttl_secs.max(STARTUP_TTL_SECS) } else { ttl_secs };
     let (mut priority, clones) = build_priority_and_clones(inventory, &pathway_set, base);
@@ -141,6 +146,7 @@ pub(super) async fn handle_get(
     if !clones.is_empty() {
         manifest["PATHWAY-CLONES"] = clones.into();
     }
+
     let mut response = privately_cacheable_response(MANIFEST_TYPE, 0, manifest.to_string().into());
     let exposed = HeaderValue::from_static("Retry-After");
     response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
@@ -187,7 +193,7 @@ fn parse_player_report<'a>(
         .filter_map(|(key, throughput)| Some((Pathway::parse(inventory, key)?, throughput)))
         .collect();
     let last_request = parse_time_param(request, "asked").unwrap_or_default().max(assumed_last_request);
-    let current = used.last().filter(|_| is_playing).map(|(pathway, _)| (*pathway, last_request));
+    let current = if is_playing { used.last().map(|(pathway, _)| (*pathway, last_request)) } else { None };
     PlayerReport { base, used, current, is_starting_on_base }
 }
 

@@ -51,12 +51,14 @@ pub(super) async fn handle_post(
             "Content-Type must be application/dns-message",
         );
     }
+
     let too_large =
         || text_response(StatusCode::PAYLOAD_TOO_LARGE, "query too large (the maximum is 4,096 bytes)");
     let mut body = request.into_body();
     if body.size_hint().lower() > MAX_QUERY_LEN as u64 {
         return too_large();
     }
+
     let mut query = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
@@ -69,6 +71,7 @@ pub(super) async fn handle_post(
         }
         query.extend_from_slice(&chunk);
     }
+
     build_doh_response(context, client, &query).await
 }
 

@@ -22,6 +22,7 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
     let forbidden = |code: &str| {
         build_response(StatusCode::FORBIDDEN, JSON_TYPE, json!({ "code": code }).to_string().into())
     };
+
     let host = request.param("host").unwrap_or_default();
     let Ok(owner) = parse_domain_name(host) else { return forbidden("InvalidHost") };
     let Some(client) =
@@ -33,12 +34,14 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
     if !families.split(',').any(|part| matches!(part.trim(), "4" | "6")) {
         return forbidden("InvalidQuery");
     }
+
     let mut body = json!({ "host": host });
     let mut ttl_secs = u32::MAX;
     for (digit, key, family) in [("4", "ips", IpFamily::V4), ("6", "ipsv6", IpFamily::V6)] {
         if !families.split(',').any(|part| part.trim() == digit) {
             continue;
         }
+
         let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
         let question =
             HttpDnsQuestion { name: owner.clone(), qtype, dnssec_ok: false, client_subnet: client };
@@ -55,6 +58,7 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
             ResponseCode::Refused => return forbidden("InvalidHost"),
             _ => return unavailable(),
         }
+
         let address = |record: Record| match record.data {
             RData::A(v4) => Some(v4.0.to_string()),
             RData::AAAA(v6) => Some(v6.0.to_string()),
@@ -63,6 +67,8 @@ pub(super) async fn handle_get(context: &HttpConnectionContext, request: &HttpRe
         body[key] = message.answers.into_iter().filter_map(address).collect();
         ttl_secs = ttl_secs.min(answer_ttl_secs);
     }
-    (body["ttl"], body["origin_ttl"]) = (ttl_secs.into(), ttl_secs.into());
+
+    body["ttl"] = ttl_secs.into();
+    body["origin_ttl"] = ttl_secs.into();
     privately_cacheable_response(JSON_TYPE, ttl_secs, body.to_string().into())
 }

@@ -98,6 +98,7 @@ fn response_to_json(question: Value, client_subnet: Option<&str>, message: &Mess
         };
         records.iter().map(record).collect()
     };
+
     let metadata = &message.metadata;
     let code = message.metadata.response_code;
     let mut body = json!({
@@ -109,6 +110,7 @@ fn response_to_json(question: Value, client_subnet: Option<&str>, message: &Mess
         "CD": false,
         "Question": question,
     });
+
     for (key, section) in [("Answer", &message.answers), ("Authority", &message.authorities)] {
         if !section.is_empty() {
             body[key] = records(section).into();

@@ -118,6 +118,7 @@ pub(crate) async fn serve_http_connection(
     builder.http1().timer(TokioTimer::new()).header_read_timeout(idle_timeout).max_buf_size(MAX_HEADER_BYTES);
     let mut http2 = builder.http2();
     http2.max_header_list_size(MAX_HEADER_BYTES as u32).max_concurrent_streams(MAX_CONCURRENT_STREAMS);
+
     let service_context = Rc::clone(&context);
     let service = service_fn(move |request| {
         let context = Rc::clone(&service_context);
@@ -133,6 +134,7 @@ pub(crate) async fn serve_http_connection(
             Ok::<_, Infallible>(response)
         }
     });
+
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut close_deadline = None;
     loop {
@@ -168,6 +170,7 @@ impl HttpConnectionContext {
                 "an HTTP/1.1 request must have exactly one valid Host header",
             );
         }
+
         let origin = headers.get(header::ORIGIN).filter(|origin| origin.len() <= MAX_ORIGIN_LEN).cloned();
         if method == Method::POST && request.uri().path().trim_matches('/') == "dns-query" {
             let client = RequestClient::from_headers(self, headers);
@@ -176,6 +179,7 @@ impl HttpConnectionContext {
             add_cors_headers(response.headers_mut(), origin, None);
             return response;
         }
+
         let requested_headers = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
         let info = self.parse_request_info(&request);
         let path = request.uri().path().trim_matches('/').to_owned();
@@ -185,6 +189,7 @@ impl HttpConnectionContext {
         if *parts != ["healthz"] {
             info.client.warn_if_unidentified(&self.config);
         }
+
         let mut response = match *parts {
             _ if method == Method::OPTIONS => allowed_methods_response(StatusCode::NO_CONTENT, ""),
             _ if !is_get_or_head => allowed_methods_response(
@@ -202,6 +207,7 @@ impl HttpConnectionContext {
                  /steering/<service>, /healthz",
             ),
         };
+
         add_cors_headers(response.headers_mut(), origin, requested_headers);
         if method == Method::HEAD {
             // Over HTTP/2, hyper would send the body.
@@ -225,7 +231,7 @@ impl HttpConnectionContext {
             && ![header::VIA, header::FORWARDED, X_FORWARDED_FOR]
                 .iter()
                 .any(|name| headers.contains_key(name));
-        let url = host.filter(|_| is_direct).map(|host| format!("https://{host}{}", uri.path()));
+        let url = if is_direct { host.map(|host| format!("https://{host}{}", uri.path())) } else { None };
         HttpRequestInfo {
             query_string: query,
             params,

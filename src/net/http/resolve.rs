@@ -30,7 +30,8 @@ pub(super) struct HttpDnsQuestion {
 impl HttpDnsQuestion {
     pub(super) fn to_wire_query(&self) -> Vec<u8> {
         let mut query = vec![0; HEADER_LEN];
-        (query[5], query[11]) = (1, 1); // one question, and an OPT record
+        query[5] = 1; // one question
+        query[11] = 1; // an OPT record
         query.extend(self.name.as_wire());
         query.extend([self.qtype, CLASS_IN].map(u16::to_be_bytes).as_flattened());
         let subnet = encode_ecs_option(self.client_subnet);

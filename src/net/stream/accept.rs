@@ -67,6 +67,7 @@ pub(super) async fn serve_connection(
     let limits = &state.limits;
     let draining = state.draining.clone();
     let deadline = slot.last_active.get() + HANDSHAKE_TIMEOUT.min(limits.idle_timeout);
+
     let mut client = None;
     if is_proxy {
         match timeout_at(deadline, read_proxy_header(&mut socket)).await {
@@ -77,6 +78,7 @@ pub(super) async fn serve_connection(
     }
     endpoints.peer = client.unwrap_or(endpoints.peer);
     let is_client_known = !is_proxy || client.is_some();
+
     let handshake = async |config: Arc<ServerConfig>, socket| {
         let accepted = timeout_at(deadline, TlsAcceptor::from(config).accept(socket)).await;
         accepted.map_err(|_| CloseReason::Idle)?.map_err(|_: io::Error| CloseReason::HandshakeFailed)

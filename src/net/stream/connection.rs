@@ -111,8 +111,8 @@ impl ActiveTransfer {
     /// Logs the transfer, and records which SOA serial the secondary at `peer` now has.
     #[cold]
     fn record_completion(&self, ExchangeEndpoints { peer, transport, .. }: ExchangeEndpoints) {
-        let (peer, ActiveTransfer { transfer, messages_sent: messages, bytes_sent: octets, .. }) =
-            (peer.ip(), self);
+        let peer = peer.ip();
+        let ActiveTransfer { transfer, messages_sent: messages, bytes_sent: octets, .. } = self;
         let zone = transfer.zone_version().origin();
         let serial = transfer.zone_version().serial();
         let is_old_tls = transport == Transport::LegacyTls;
@@ -253,6 +253,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
                     Err(_) => return Ok(CloseReason::Stalled),
                 }
             }
+
             // Do this before the next read, which fails if the client reset the connection after the last
             // message.
             if let Some(active) = self.transfers.front().filter(|active| active.transfer.is_finished()) {
@@ -263,6 +264,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
             if self.is_eof && !has_pending {
                 return Ok(CloseReason::ClientClosed);
             }
+
             let is_draining = *draining.borrow();
             let event = tokio::select! {
                 biased;
@@ -280,6 +282,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
                     continue;
                 }
             };
+
             match event {
                 IoEvent::InputProcessed { made_progress, has_more } => {
                     if made_progress {
@@ -338,7 +341,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
             if read == 0 {
                 return Poll::Ready(Ok(IoEvent::Eof));
             }
-            (input_len, filled_chunk) = (input_len + read, read == READ_CHUNK_LEN);
+            input_len += read;
+            filled_chunk = read == READ_CHUNK_LEN;
         }
         let deferred_before = self.deferred_count;
         let (consumed, written) = self.answer_buffered_queries(responder, input_len)?;
@@ -361,6 +365,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         let ThreadResponder { handler, worker, clock, input, output, transfer_permits } = responder;
         let now = clock.now();
         let snapshot = handler.snapshot_cell.load();
+
         let mut consumed = 0;
         let mut written = 0;
         while let Some(query) = first_complete_message(&input[consumed..input_len])
@@ -372,6 +377,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
                 // Whatever follows an invalid message is unlikely to be DNS.
                 return Err(io::ErrorKind::InvalidData.into());
             }
+
             consumed += PREFIX_LEN + len;
             let (prefix, buf) = output[written..].split_at_mut(PREFIX_LEN);
             let buf = &mut buf[..MAX_MESSAGE_LEN];
@@ -393,6 +399,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
                         self.queue_transfer(transfer, transfer_permits, query, buf)
                     }
                 };
+
             if let Some(len) = response_len {
                 let len = u16::try_from(len).expect("a response is at most 65,535 bytes");
                 prefix.copy_from_slice(&len.to_be_bytes());

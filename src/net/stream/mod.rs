@@ -178,6 +178,7 @@ pub fn serve(
             counters: connection_counters,
             draining,
         });
+
         let mut accept_tasks = Vec::new();
         for (listener, query_counters, protocol) in listeners {
             let listener = tokio::net::TcpListener::from_std(listener)?;
@@ -188,6 +189,7 @@ pub fn serve(
                 Rc::clone(&state),
             )));
         }
+
         handler.wait_for_stop().await;
         for task in accept_tasks {
             task.abort();
@@ -196,6 +198,7 @@ pub fn serve(
         if ConnectionCounters::count_open(std::slice::from_ref(&state.counters)) > 0 {
             sleep(FIRST_QUERY_GRACE).await;
         }
+
         drain.send_replace(true);
         let connections = state.connections.borrow_mut().take_all_tasks();
         let closed = async {
@@ -223,6 +226,7 @@ async fn accept_connections(
         StreamProtocol::Tls(..) => Transport::Tls,
         StreamProtocol::Http(..) => Transport::Https,
     };
+
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -242,6 +246,7 @@ async fn accept_connections(
         };
         // Responses are written in one piece, so Nagle's algorithm would only add delay.
         let _ = socket.set_nodelay(true);
+
         let mut limits = state.limits;
         let is_proxy = protocol.is_trusted_proxy(peer.ip(), state.responder.borrow().handler_context());
         if is_proxy {
@@ -250,6 +255,7 @@ async fn accept_connections(
         }
         let victim = table.borrow_mut().evict_to_admit(peer.ip(), &limits);
         evict_connection(victim, connection_counters).await;
+
         // Read once per connection. This fails only if the connection is already gone.
         let endpoints = ExchangeEndpoints { peer, local: socket.local_addr().unwrap_or(peer), transport };
         let query_counters = Arc::clone(&query_counters);

@@ -86,6 +86,7 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
         let peer_len =
             if is_ipv4 { size_of::<sockaddr_in>() } else { size_of::<sockaddr_in6>() } as socklen_t;
         let control_len = if local.ip().is_unspecified() { CONTROL_LEN } else { 0 };
+
         // SAFETY: `memory` is a single allocation of a `BatchMemory`, whose fields are plain data that may be
         // all zeros. The pointers derived from it stay within it.
         unsafe {
@@ -105,6 +106,7 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
                 }
             }
         }
+
         MmsgBatch {
             memory,
             is_ipv4,
@@ -129,7 +131,8 @@ impl<const BUFFER: usize> MmsgBatch<BUFFER> {
                 (*(*header).msg_hdr.msg_iov).iov_len = BUFFER;
             }
         }
-        (self.received, self.response_count) = (0, 0);
+        self.received = 0;
+        self.response_count = 0;
         // SAFETY: we own the headers and everything they point to, and the buffers are as large as the
         // headers declare.
         let received = unsafe {

@@ -89,6 +89,7 @@ fn run_batch_loop<const BUFFER: usize>(
         |snapshot: &Snapshot| BUFFER < LARGE_BUFFER_LEN && !snapshot.plan.settings.keys.is_empty();
     let mut clock = CachedClock::start();
     let mut prefetch = BatchPrefetcher::new(BATCH_SIZE);
+
     while !handler.is_stopping() {
         let received = match batch.receive(socket) {
             Ok(received) => received,
@@ -103,6 +104,7 @@ fn run_batch_loop<const BUFFER: usize>(
                 continue;
             }
         };
+
         let snapshot = handler.snapshot_cell.load();
         answer_batch(
             &mut batch,
@@ -197,6 +199,7 @@ fn answer_batch_untapped(
     if catch_unwind(prefetch_all).is_err() {
         prefetch.discard_parsed(); // the query panics again when it is answered, and is handled there
     }
+
     let mut index = 0;
     let mut saved = SavedPacket::EMPTY;
     while index < received {
@@ -214,6 +217,7 @@ fn answer_batch_untapped(
                     index += 1;
                     continue;
                 };
+
                 saved = packet;
                 prefetch.hand_to_worker(index, worker);
                 match (handler.respond)(snapshot, worker, now, buf, len, peer, Transport::Udp) {
@@ -235,6 +239,7 @@ fn answer_batch_untapped(
                 index += 1;
             }
         });
+
         if catch_unwind(answer_remaining).is_err() {
             counters.record_panic();
             if let Some((_, len, buf)) = batch.query_mut(index) {

@@ -123,9 +123,10 @@ impl UdpFrame {
         swap_halves(&mut frame[..12]);
         let (header, udp) = frame[self.payload_offset - UDP_HEADER_LEN - ip_len..end].split_at_mut(ip_len);
         let [udp_high, udp_low] = (udp.len() as u16).to_be_bytes();
+
         if self.local.is_ipv4() {
-            let ([high, low], [id_high, id_low]) =
-                (((IPV4_HEADER_LEN + udp.len()) as u16).to_be_bytes(), id.to_be_bytes());
+            let [high, low] = ((IPV4_HEADER_LEN + udp.len()) as u16).to_be_bytes();
+            let [id_high, id_low] = id.to_be_bytes();
             // DF is not set, as with the sockets (`udp::options`).
             header[..12].copy_from_slice(&[
                 IPV4_VERSION_IHL,
@@ -148,12 +149,14 @@ impl UdpFrame {
             header[..8].copy_from_slice(&[0x60, 0, 0, 0, udp_high, udp_low, UDP_PROTOCOL, HOP_LIMIT]);
             swap_halves(&mut header[8..]);
         }
+
         swap_halves(&mut udp[..4]);
         udp[4..UDP_HEADER_LEN].copy_from_slice(&[udp_high, udp_low, 0, 0]);
         let checksum = !fold_checksum(pseudo_header_sum(header, udp) + ones_complement_sum(udp));
         // Zero means "no checksum" (RFC 768).
         udp[6..UDP_HEADER_LEN]
             .copy_from_slice(&if checksum == 0 { u16::MAX } else { checksum }.to_ne_bytes());
+
         if end < MIN_FRAME_LEN {
             frame[end..MIN_FRAME_LEN].fill(0);
         }

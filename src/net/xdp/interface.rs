@@ -47,8 +47,8 @@ impl XdpInterface {
         }
         let index = device.ifindex().map_err(to_xdp_error)?;
         let mtu = device.mtu().map_err(to_xdp_error)?;
-        let ((rx_queue_count, tx_queue_count), is_running) =
-            (device.queue_counts(), device.is_running().map_err(to_xdp_error)?);
+        let (rx_queue_count, tx_queue_count) = device.queue_counts();
+        let is_running = device.is_running().map_err(to_xdp_error)?;
         let queue_count = rx_queue_count.min(tx_queue_count);
         Ok(XdpInterface { name: name.into(), queue_count, rx_queue_count, is_running, index, mac, mtu })
     }

@@ -141,6 +141,7 @@ impl XdpQueue {
         // When the ring became empty, if it still is, and how long it stayed empty the last time.
         let mut empty_since = None;
         let mut last_gap = Duration::ZERO;
+
         while !handler.is_stopping() {
             let is_detached = self.link_state.is_detached.load(Ordering::Acquire);
             let now = clock.now();
@@ -148,6 +149,7 @@ impl XdpQueue {
                 last_check = now.instant;
                 self.check_socket(now.instant)?;
             }
+
             self.socket.receive_frames(BATCH_SIZE, &mut frames);
             if frames.is_empty() {
                 if is_detached {
@@ -168,6 +170,7 @@ impl XdpQueue {
                 frames_since_wait += frames.len();
                 self.counters.received.add(frames.len() as u64);
                 frames.drain(..).for_each(|frame| self.add_to_batch(frame, &listeners));
+
                 self.queries.sort_unstable_by_key(|query| query.listener_index);
                 while let Some(last) = self.queries.last() {
                     let XdpListener { socket, worker, counters, .. } = &mut listeners[last.listener_index];
@@ -189,6 +192,7 @@ impl XdpQueue {
                     self.send_responses(first, socket, counters);
                 }
             }
+
             // The kernel does not report which listener's responses the interface dropped.
             listeners[0].counters.counts[QueryEvent::SendFailed].add(self.socket.flush());
         }

@@ -92,7 +92,7 @@ fn threads_with_capabilities(capabilities: u64) -> io::Result<Vec<pid_t>> {
     };
     let holder = |thread: fs::DirEntry| {
         let status = fs::read_to_string(thread.path().join("status")).ok()?;
-        thread.file_name().to_str()?.parse().ok().filter(|_| status.lines().any(has_capability))
+        if status.lines().any(has_capability) { thread.file_name().to_str()?.parse().ok() } else { None }
     };
     Ok(fs::read_dir("/proc/self/task")?.flatten().filter_map(holder).collect())
 }

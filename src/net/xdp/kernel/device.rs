@@ -88,7 +88,8 @@ impl NetDevice {
         // SAFETY: an ifreq may be all zeros; the caller guarantees the rest.
         unsafe {
             let mut ifr: ifreq = mem::zeroed();
-            (ifr.ifr_name, ifr.ifr_ifru.ifru_data) = (self.name, data.as_mut_ptr().cast());
+            ifr.ifr_name = self.name;
+            ifr.ifr_ifru.ifru_data = data.as_mut_ptr().cast();
             check_syscall(libc::ioctl(self.socket.as_raw_fd(), request as _, &raw mut ifr))?;
             Ok(ifr)
         }

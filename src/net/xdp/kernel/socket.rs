@@ -74,15 +74,19 @@ impl XdpSocket {
         let socket = Socket::new(Domain::from(libc::AF_XDP), Type::RAW, None)?;
         // In copy mode, this limits the responses that the NIC has not sent yet.
         let _ = socket.set_send_buffer_size(UMEM_SIZE);
+
         let umem = MmapRegion::new_anonymous(UMEM_SIZE)?;
         // SAFETY: the struct contains only integers. The kernel pins the pages, so they outlive its use of
         // them whatever we unmap. The whole struct is zeroed, since older kernels have padding where newer
         // ones have a field.
         unsafe {
             let mut area: libc::xdp_umem_reg = mem::zeroed();
-            (area.addr, area.len, area.chunk_size) = (umem.start as u64, UMEM_SIZE as u64, chunk_size as u32);
+            area.addr = umem.start as u64;
+            area.len = UMEM_SIZE as u64;
+            area.chunk_size = chunk_size as u32;
             set_xdp_option(&socket, libc::XDP_UMEM_REG, &area)?;
         }
+
         for ring in
             [libc::XDP_UMEM_FILL_RING, libc::XDP_RX_RING, libc::XDP_TX_RING, libc::XDP_UMEM_COMPLETION_RING]
         {
@@ -107,6 +111,7 @@ impl XdpSocket {
         };
         (0..UMEM_SIZE as u64).step_by(chunk_size).for_each(|chunk| bound.fill.push(chunk));
         bound.fill.publish();
+
         let address = libc::sockaddr_xdp {
             sxdp_family: libc::AF_XDP as u16,
             sxdp_flags: libc::XDP_USE_NEED_WAKEUP | transfer_flag,

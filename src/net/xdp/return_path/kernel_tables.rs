@@ -181,6 +181,7 @@ fn read_prefixes(client: &mut NetlinkClient, family: u8) -> io::Result<RoutePref
     };
     let range_starts = special.iter().filter_map(|address| address.parse().ok()).map(address_key).collect();
     let mut prefixes = RoutePrefixes { range_starts, source_prefixes: BTreeSet::new() };
+
     let mut count = 0;
     let mut header = [0; HEADER_LEN];
     header[0] = family;
@@ -194,9 +195,12 @@ fn read_prefixes(client: &mut NetlinkClient, family: u8) -> io::Result<RoutePref
             {
                 return Ok(());
             }
+
             if let Some((first, last)) = parse_prefix(attributes, libc::RTA_DST, header[1]) {
                 prefixes.range_starts.insert(first);
-                prefixes.range_starts.extend((last < last_key).then(|| last + 1));
+                if last < last_key {
+                    prefixes.range_starts.insert(last + 1);
+                }
             }
             prefixes.source_prefixes.extend(parse_prefix(attributes, libc::RTA_SRC, header[2]));
             count += 1;
