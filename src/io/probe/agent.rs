@@ -114,7 +114,8 @@ fn parse_weight(token: &str) -> Option<AgentWeight> {
     let value = token.strip_prefix("weight:").unwrap_or(token);
     match value.strip_suffix('%') {
         Some(percent) => parse_digits(Some(percent)).map(AgentWeight::Percent),
-        None => parse_digits(Some(value)).filter(|_| value != token).map(AgentWeight::Absolute),
+        None if value == token => None,
+        None => parse_digits(Some(value)).map(AgentWeight::Absolute),
     }
 }
 

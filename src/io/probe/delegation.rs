@@ -50,12 +50,14 @@ pub async fn survey_delegation(
             .await;
     let unix_secs = crate::clock::unix_now().as_secs() as u32;
     let mut survey = DelegationSurvey { parents, unix_secs, ..DelegationSurvey::default() };
+
     let mut hosts = configured.clone();
     for (host, glue) in survey.referrals().flat_map(|referral| &referral.nameservers) {
         hosts.entry(host.clone()).or_default().extend(glue);
     }
     survey.aliased_hosts = resolve_missing_addresses(&resolver, &mut hosts).await;
     survey.hosts = hosts;
+
     let has_ds = survey.referrals().any(|referral| !referral.ds.is_empty());
     survey.servers = query_each(list_addresses(&survey.hosts), |ip| {
         let server = SocketAddr::new(ip, port);
@@ -72,6 +74,7 @@ pub async fn survey_delegation(
         }
     })
     .await;
+
     let expected = [services.to_vec(), expected_nameserver_answers(origin, configured)].concat();
     let servers = list_authoritative_servers(&survey);
     survey.answers =

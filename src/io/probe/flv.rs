@@ -28,6 +28,7 @@ pub(super) async fn probe_flv(
     if !status.is_success() {
         return Err(ProbeError::http_status(status, format!("for `{}`", check.resource.path)));
     }
+
     let mut body = response.into_body();
     let mut counter = FlvTagCounter::new();
     while counter.media_count() < check.min_tags {

@@ -48,6 +48,7 @@ pub(super) async fn probe_grpc(
 ) -> Result<(), ProbeError> {
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http2)?;
     let mut connection = origin.connect(&probe.deadline, details).await?;
+
     let grpc_headers = [("content-type", "application/grpc"), ("te", "trailers")];
     let grpc_headers = grpc_headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     let headers: Vec<_> = grpc_headers.chain(check.resource.headers.iter().cloned()).collect();
@@ -57,10 +58,12 @@ pub(super) async fn probe_grpc(
     if response.status() != 200 {
         return Err(ProbeError::http_status(response.status(), format!("for `{}`", check.resource.path)));
     }
+
     // A response without a message carries its status in the headers instead of the trailers.
     if let Some(status) = parse_grpc_status(response.headers()) {
         validate_grpc_status(status, response.headers(), check)?;
     }
+
     let read_body = async {
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         body.map_err(|error| ProbeError::at_layer("body", error.to_string()))
@@ -71,6 +74,7 @@ pub(super) async fn probe_grpc(
         ProbeError::at_layer(LAYER, "response has no `grpc-status`; check that this is a gRPC server")
     })?;
     validate_grpc_status(status, &trailers, check)?;
+
     match parse_serving_status(&collected.to_bytes()) {
         Some(1) => Ok(()),
         Some(0) => Err(ProbeError::at_layer(LAYER, format!("{} reported UNKNOWN", describe_service(check)))),

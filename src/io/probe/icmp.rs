@@ -63,12 +63,14 @@ pub(super) async fn probe_icmp(
     let token = super::random_bytes()?;
     let mut pending_reply = icmp_socket.register_echo(token, address.ip());
     let destination = SocketAddr::new(address.ip(), 0);
+
     // All targets of a check share the socket, so a full buffer is not a failure of this target.
     let request = build_echo_request(address.ip(), token);
     let send_result = deadline.wait(icmp_socket.socket.send_to(&request, destination)).await;
     let send_result =
         send_result.ok_or_else(|| ProbeError::Local("ICMP socket send buffer is full".into()))?;
     send_result.map_err(|error| tcp::classify_socket_error(&error, destination))?;
+
     let mut sent = target_state.track_echo(check);
     let wait_for_reply = async {
         // The sender is dropped if the socket fails, which is a local error.
@@ -85,6 +87,7 @@ pub(super) async fn probe_icmp(
         Err(error) => return Err(error),
     }
     drop(sent);
+
     match (&check.loss, target_state.echo_loss_ratio(check)) {
         (Some(loss), Some(loss_ratio)) if loss_ratio > loss.max => {
             let percent = (loss_ratio * 100.0).round();
@@ -218,7 +221,7 @@ fn parse_reply_token(from: IpAddr, bytes: &[u8]) -> Option<EchoToken> {
     };
     let check = bytes.get(ip_header_len..)?;
     let is_reply = check.first() == Some(&reply_type) && check.get(1) == Some(&0);
-    check.get(HEADER_LEN..)?.first_chunk().copied().filter(|_| is_reply)
+    if is_reply { check.get(HEADER_LEN..)?.first_chunk().copied() } else { None }
 }
 
 #[cfg(test)]

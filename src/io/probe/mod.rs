@@ -112,6 +112,7 @@ pub async fn run_probe(
     let mut details = Vec::new();
     let resolved_spec;
     let mut probe = ProbeContext { spec, check_state, target_state, deadline };
+
     let result = match &spec.named_host {
         None => dispatch_probe(&probe, &mut details).await,
         Some(hostname) => {
@@ -131,6 +132,7 @@ pub async fn run_probe(
             }
         }
     };
+
     let has_count = details.iter().any(|detail| matches!(detail, ProbeDetail::Clients(_)));
     if spec.check.kind.counts_clients() && !has_count {
         // An outdated count could end a drain too early, or keep it from ending.
@@ -141,6 +143,7 @@ pub async fn run_probe(
         // The target's `Date` was compared with a local time read after the stall.
         details.retain(|detail| !matches!(detail, ProbeDetail::Clock { .. }));
     }
+
     let probe_result = match result {
         Ok(elapsed) if stalled.is_zero() => ProbeResult::Succeeded(elapsed),
         // Subtracting the stall would also be wrong, because the response may have been in flight during it.

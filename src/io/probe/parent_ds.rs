@@ -26,6 +26,7 @@ pub async fn lookup_parent_ds(
     let mut is_first = true;
     let server_groups: Vec<&[SocketAddr]> =
         if nameservers.is_empty() { vec![resolvers] } else { nameservers.chunks(1).collect() };
+
     for servers in server_groups {
         let resolver =
             build_resolver(servers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
@@ -54,6 +55,7 @@ pub async fn lookup_parent_ds(
             }
             Err(error) => return Err(format!("cannot look up the DS records of {zone}: {error}")),
         }
+
         match std::mem::take(&mut is_first) {
             true => parent.on_all_servers.clone_from(&ds_records),
             false => parent.on_all_servers.retain(|ds| ds_records.contains(ds)),
@@ -61,6 +63,7 @@ pub async fn lookup_parent_ds(
         ds_records.retain(|ds| !parent.on_any_server.contains(ds));
         parent.on_any_server.append(&mut ds_records);
     }
+
     if nameservers.is_empty() {
         parent.ttl_secs = parent.ttl_secs.max(DEFAULT_DS_TTL_SECS);
     }

@@ -68,7 +68,8 @@ fn parse_utilization(fields: &str) -> Option<f64> {
         "%" => 100.0,
         _ => parse_finite_number(fields.nth(3)?).filter(|max| *max > 0.0)?,
     };
-    Some(value / full_scale).filter(|ratio| ratio.is_finite() && *ratio >= 0.0)
+    let ratio = value / full_scale;
+    (ratio.is_finite() && ratio >= 0.0).then_some(ratio)
 }
 
 /// Parses a floating-point number. Returns `None` if it is invalid, infinite or NaN.

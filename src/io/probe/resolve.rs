@@ -103,6 +103,7 @@ impl TargetResolver {
                 .clone()
                 .filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
         };
+
         let shared = self.clone();
         let host = hostname.clone();
         let cache = Arc::clone(&target_state.last_lookup);
@@ -116,6 +117,7 @@ impl TargetResolver {
             }
             result
         });
+
         let lookup_result = match last_lookup() {
             Some(CachedLookup { answer: Ok(_), .. }) => {
                 tokio::time::timeout(REFRESH_TIMEOUT.min(deadline.remaining() / 2), lookup).await.ok()
@@ -129,6 +131,7 @@ impl TargetResolver {
             };
             return Err(ProbeError::Local(format!("cannot resolve `{}`: {reason}", hostname.name).into()));
         };
+
         let addresses = cached.answer.map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
         let cursor = target_state.address_cursor.fetch_add(1, Relaxed) as usize;
         Ok(addresses[cursor % addresses.len()])
@@ -157,10 +160,14 @@ async fn refresh_lookup(
             Err(error) => failure = Some(error),
         }
     }
+
     let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) = ips.iter().partition(|ip| hostname.may_probe(**ip));
-    if let Some(error) = failure.filter(|_| !allowed.iter().any(|ip| tcp::has_route(*ip))) {
+    if let Some(error) = failure
+        && !allowed.iter().any(|ip| tcp::has_route(*ip))
+    {
         return Err(error);
     }
+
     let answer = match (&allowed[..], denied.first()) {
         ([], None) if rcode == ResponseCode::NoError => {
             Err(format!("`{name}` has no A or AAAA records").into())

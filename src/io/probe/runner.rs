@@ -90,6 +90,7 @@ pub async fn run_prober(
         last_heartbeat: now,
         total_stalled: Duration::ZERO,
     };
+
     let first = lists.borrow_and_update().clone();
     let mut work = prober.load_targets(&first);
     loop {
@@ -99,6 +100,7 @@ pub async fn run_prober(
         if prober.in_flight.is_empty() {
             prober.clock.suspend();
         }
+
         let wakeup = prober.next_wakeup();
         work = tokio::select! {
             changed = lists.changed() => match changed {
@@ -337,7 +339,8 @@ impl ProbeRunner {
         timeout: Duration,
         actions: &mut Vec<SchedulerAction>,
     ) {
-        let (drilled, now) = (self.drill.borrow().clone(), self.last_heartbeat);
+        let drilled = self.drill.borrow().clone();
+        let now = self.last_heartbeat;
         if let Some(drilled) = drilled.filter(|drilled| drilled.affects_target(&spec.key, now)) {
             return self.scheduler.complete_probe(probe, drilled.probe_result(), now, actions);
         }

@@ -20,13 +20,15 @@ pub(super) struct StallClockReading {
 
 impl StallClock {
     pub(super) fn read(&self) -> StallClockReading {
-        let (mut stalls, time) = (lock_ignore_poison(&self.0), Instant::now());
+        let mut stalls = lock_ignore_poison(&self.0);
+        let time = Instant::now();
         StallClockReading { time, total_stalled: stalls.total_stall_time(time) }
     }
 
     /// A long gap between heartbeats counts as a stall.
     pub(super) fn record_heartbeat(&self) -> StallClockReading {
-        let (mut stalls, time) = (lock_ignore_poison(&self.0), Instant::now());
+        let mut stalls = lock_ignore_poison(&self.0);
+        let time = Instant::now();
         stalls.record_heartbeat(time);
         StallClockReading { time, total_stalled: stalls.total_stall_time(time) }
     }

@@ -70,10 +70,12 @@ pub(super) async fn check_segments(
             SegmentOutcome::Skipped(reason) => warning = Some(reason),
         }
     }
+
     let started = Instant::now();
     let selected = lock_ignore_poison(&probe.target_state.segment_cursor).select(text, media, started);
     let Some((uri, sequence, first_requested)) = selected else { return Ok(warning) };
     let result = request_segment(probe, check, client, session, uri, (text, path)).await;
+
     let mut cursor = lock_ignore_poison(&probe.target_state.segment_cursor);
     cursor.is_working |= result.is_ok();
     // An overlapping probe may have advanced the cursor.
@@ -86,6 +88,7 @@ pub(super) async fn check_segments(
         }
         cursor.deliveries.push(SegmentDelivery { sequence, started, ended: Instant::now() });
     }
+
     // A cache makes requests wait while it fetches a new segment, which players do not need yet. It streams the segment
     // to the first request, so only the success of a later one shows that this request hung.
     let was_overtaken = cursor.deliveries.iter().any(|other| {

@@ -51,6 +51,7 @@ pub(super) async fn probe_hls(
     if session.started.elapsed() >= MAX_SESSION_AGE {
         session.restart(Instant::now());
     }
+
     loop {
         let has_state = session.has_state();
         let result = play(probe, check, &mut client, &mut session, details).await;
@@ -66,6 +67,7 @@ pub(super) async fn probe_hls(
             session.restart(Instant::now());
         }
         *lock_ignore_poison(&probe.target_state.hls_session) = Some(session.clone());
+
         // The end of a session is not a failure of the node if a new viewer can play.
         if !(is_over && has_state)
             || failure == Some(HlsFailure::Node)
@@ -124,12 +126,14 @@ async fn play(
         }
     };
     session.record_media_path(&fetched.path, &check.resource.path);
+
     let unplayable = |error: ProbeError| (HlsFailure::Stream, error.after_response());
     {
         let mut positions = lock_ignore_poison(&probe.target_state.playlist_positions);
         positions.discount_stall(probe.deadline.stall_time());
         validate_playlist(check, &media, fetched.age, &mut positions, Instant::now()).map_err(unplayable)?;
     }
+
     let warning = if check.segments {
         let playlist = (&fetched.text[..], &fetched.path[..], &media);
         Box::pin(check_segments(probe, check, client, session, playlist)).await.map_err(unplayable)?
@@ -209,6 +213,7 @@ fn validate_playlist(
             format!("stream ended (EXT-X-ENDLIST) before segment {}", media.next_sequence()),
         ));
     }
+
     let max_age = check.max_age.unwrap_or(media.target_duration.saturating_mul(MAX_STALE_TARGET_DURATIONS));
     let is_first = positions.is_unobserved();
     let unchanged_since = positions.observe((media.next_sequence(), media.parts), age, max_age, now);
@@ -220,6 +225,7 @@ fn validate_playlist(
         let reason = format!("playlist is {} old; waiting for it to advance", format_seconds(stale_for));
         return Err(ProbeError::Local(reason.into()));
     }
+
     let mut stale_sequences: Vec<u64> =
         positions.stale_positions(max_age, now).map(|(next, _)| next).collect();
     stale_sequences.dedup();
@@ -232,6 +238,7 @@ fn validate_playlist(
         );
         return Err(ProbeError::at_layer(LAYER, reason));
     }
+
     let parts = match media.parts {
         0 => String::new(),
         1 => " (1 part so far)".to_owned(),

@@ -43,6 +43,7 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     if lines.next() != Some(b"#EXTM3U") {
         return Err("not an HLS playlist (first line is not #EXTM3U)");
     }
+
     let mut media =
         MediaPlaylist { sequence: 0, segments: 0, parts: 0, target_duration: Duration::ZERO, ended: false };
     let mut target_duration = None;
@@ -59,6 +60,7 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
             }
             continue;
         }
+
         let line = String::from_utf8_lossy(line);
         let (tag, value) = line.split_once(':').unwrap_or((&line, ""));
         match tag {
@@ -77,6 +79,7 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
             _ => {}
         }
     }
+
     if expects_variant {
         return Err("master playlist has no variants");
     }

@@ -83,7 +83,8 @@ impl PositionTracker {
         has_advanced: bool,
         unchanged_since: Instant,
     ) -> Instant {
-        (self.newest, self.has_advanced_since_rewind) = (Some((position, unchanged_since)), has_advanced);
+        self.newest = Some((position, unchanged_since));
+        self.has_advanced_since_rewind = has_advanced;
         unchanged_since
     }
 

@@ -55,7 +55,10 @@ impl HlsSession {
     }
 
     pub(super) fn playlist_path<'s>(&'s self, configured: &'s str) -> &'s str {
-        self.media_path.as_deref().filter(|_| self.is_path_personal).unwrap_or(configured)
+        match self.media_path.as_deref() {
+            Some(path) if self.is_path_personal => path,
+            _ => configured,
+        }
     }
 
     /// Returns whether a new session would send different requests.
@@ -88,8 +91,9 @@ impl HlsSession {
             let (response, connection) = client.get(&path, headers, &probe.deadline, details).await?;
             self.store_cookies(response.headers());
             let status = response.status();
-            let Some(location) = response.headers().get(header::LOCATION).filter(|_| status.is_redirection())
-            else {
+            let location =
+                if status.is_redirection() { response.headers().get(header::LOCATION) } else { None };
+            let Some(location) = location else {
                 return Ok(FetchOutcome::Received(HlsResponse { response, path, connection }));
             };
             path = match client.origin.resolve_uri(location.as_bytes(), &path) {

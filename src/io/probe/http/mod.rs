@@ -102,7 +102,8 @@ fn measure_clock_skew(headers: &HeaderMap, target_state: &TargetProbeState) -> O
     let date = headers.get(header::DATE)?.to_str().ok()?;
     let server_time = httpdate::parse_http_date(date).ok()?.duration_since(UNIX_EPOCH).ok()?;
     let ahead_secs = server_time.as_secs() as i64 - unix_now().as_secs() as i64;
-    let (mut last, now) = (lock_ignore_poison(&target_state.last_clock_skew), Instant::now());
+    let mut last = lock_ignore_poison(&target_state.last_clock_skew);
+    let now = Instant::now();
     let is_reported = |(reported_secs, reported_at): &(i64, Instant)| {
         reported_secs.abs_diff(ahead_secs) < SKEW_CHANGE_THRESHOLD_SECS
             && now.saturating_duration_since(*reported_at) < SKEW_REPORT_INTERVAL

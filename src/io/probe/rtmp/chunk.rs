@@ -107,6 +107,7 @@ impl ChunkDecoder {
             (0 | 1, _) => return Ok(None),
             (id, _) => (u32::from(id), 1),
         };
+
         let header_format = first >> 6;
         let fields_len = [11, 7, 3, 0][usize::from(header_format)];
         let Some(rest) = bytes.get(basic_len..basic_len + fields_len) else { return Ok(None) };
@@ -118,11 +119,13 @@ impl ChunkDecoder {
             [_, _, _, a, b, c, kind, ..] => Some((u32::from_be_bytes([0, *a, *b, *c]) as usize, *kind)),
             _ => None,
         };
+
         let too_long =
             |(length, kind)| length > MAX_MESSAGE_BYTES && !matches!(kind, AUDIO | VIDEO | AGGREGATE);
         if message.is_some_and(too_long) {
             return Err("RTMP message exceeds 64 KiB");
         }
+
         let size_bytes = basic_len + fields_len + if has_extended_timestamp { 4 } else { 0 };
         Ok((bytes.len() >= size_bytes).then_some(ChunkHeader {
             stream_id,

@@ -43,8 +43,8 @@ impl WrappingKey {
 
     /// Generates a random stream key, and wraps it with this key (RFC 3394).
     pub(crate) fn generate_stream_key(&self) -> Result<StreamKey, ProbeError> {
-        let (mut salt, key): ([u8; 16], [u8; 16]) =
-            (crate::probe::random_bytes()?, crate::probe::random_bytes()?);
+        let key: [u8; 16] = crate::probe::random_bytes()?;
+        let mut salt: [u8; 16] = crate::probe::random_bytes()?;
         salt[8..].copy_from_slice(&self.salt);
         let mut wrapped = [0; 24];
         let wrapping = KwAes128::new(&self.key.into());

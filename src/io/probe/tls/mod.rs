@@ -53,7 +53,8 @@ pub(super) fn build_config(
     config.alpn_protocols = protocols;
     // Disable resumption, because a resumed session presents no certificate.
     config.resumption = Resumption::disabled();
-    let chains = ChainVerifier::new(tls_check.roots.as_deref().filter(|_| tls_check.verify))?;
+    let roots = if tls_check.verify { tls_check.roots.as_deref() } else { None };
+    let chains = ChainVerifier::new(roots)?;
     Ok(Arc::new(ProbeTlsConfig {
         client: Arc::new(config),
         chains,

@@ -101,6 +101,7 @@ fn validate_response(
     if head[4..8] != MAGIC_COOKIE || head[8..] != nonces.transaction_id || length != rest.len() {
         return None;
     }
+
     let mut error_code = None;
     while let Some((attribute, remainder)) = rest.split_first_chunk::<4>() {
         let [a, b, c, d] = *attribute;
@@ -122,6 +123,7 @@ fn validate_response(
         }
         rest = remainder.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
+
     match (kind, error_code) {
         (BINDING_SUCCESS, _) => Some(Err("response has no MESSAGE-INTEGRITY".into())),
         (BINDING_ERROR, Some(([_, _, class, number], reason))) => {

@@ -74,6 +74,7 @@ async fn probe_session(
         password: random_bytes::<16>().map(encode_hex)?,
     };
     let offer = sdp::build_offer(&local_credentials, &random_bytes()?);
+
     let mut connection = origin.connect(deadline, details).await?;
     let content_type = ("Content-Type".to_owned(), "application/sdp".to_owned());
     let post_headers: Vec<_> = headers.iter().cloned().chain([content_type]).collect();
@@ -86,6 +87,7 @@ async fn probe_session(
             format!("for `{}` (expected 201)", check.resource.path),
         ));
     }
+
     let location = response.headers().get(LOCATION);
     let location = location.ok_or_else(|| {
         ProbeError::at_layer("header", "missing `Location`, which is required to end the session")
@@ -96,11 +98,13 @@ async fn probe_session(
             format!("cannot use `Location` value `{}`: {reason}", uri::encode_target(location)),
         )
     })?;
+
     // From here on, the session is always ended.
     let _session = WhipSessionGuard { origin: origin.clone(), path, headers };
     let mut body = BodyReader::new(response.into_body(), MAX_BODY_BYTES);
     let answer = sdp::parse_answer(deadline.run_step("body", body.read_to_end()).await?);
     let answer = answer.map_err(|reason| ProbeError::at_layer("body", reason))?;
+
     let address = select_candidate(&answer.candidates, [probe.spec.probe_addr.ip(), probe.spec.key.address])?;
     let nonces = IceNonces { transaction_id: random_bytes()?, tie_breaker: random_bytes()? };
     ice::check_connectivity(address, &local_credentials, &answer.credentials, &nonces, deadline).await
