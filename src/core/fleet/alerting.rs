@@ -117,6 +117,7 @@ impl AlertCoordinator {
     ) -> AlertActions {
         self.update_conditions(snapshot, server_conditions, active, time);
         let due = self.manager.tick(time.unix_time);
+
         if self.last_shared.is_none() {
             let has_been_member = fleet.with_member(|member, _| !member.is_new_member()).unwrap_or(false);
             // Earlier releases did not store which groups were reported outside a fleet.
@@ -124,6 +125,7 @@ impl AlertCoordinator {
                 self.stored.reported.iter().map(|alert| &alert.group.name).filter(|_| !has_been_member);
             self.dedup.restore_standalone_groups(self.stored.standalone.iter().chain(reported));
         }
+
         let reports = fleet.with_member(|member, time| member.notification_reports(time.instant));
         let is_in_fleet = reports.is_some();
         if is_in_fleet {
@@ -138,6 +140,7 @@ impl AlertCoordinator {
                     .for_each(|(key, value)| member.publish(key, value, GossipPriority::Immediate, time));
             });
         }
+
         let current = (self.manager.revision(), is_in_fleet);
         let firing = (self.last_shared.replace(current) != Some(current)).then(|| {
             active.set_stages(self.manager.stages());

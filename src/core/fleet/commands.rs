@@ -216,8 +216,8 @@ impl CommandEnvelope {
     /// this returns the smallest possible age.
     pub fn age(&self, now_ms: u64, clock_offset_ms: i64) -> Duration {
         let by_author_clock = now_ms.saturating_add_signed(clock_offset_ms).checked_sub(self.at_ms);
-        let by_local_clock =
-            now_ms.checked_sub(self.at_ms).filter(|_| clock_offset_ms.unsigned_abs() > MAX_NORMAL_SKEW_MS);
+        let is_clock_wrong = clock_offset_ms.unsigned_abs() > MAX_NORMAL_SKEW_MS;
+        let by_local_clock = if is_clock_wrong { now_ms.checked_sub(self.at_ms) } else { None };
         Duration::from_millis([by_author_clock, by_local_clock].into_iter().flatten().min().unwrap_or(0))
     }
 
@@ -307,8 +307,11 @@ impl SignedCommand {
         now: Duration,
     ) -> Option<SignedCommand> {
         let wire: WireCommand = serde_json::from_str(text).ok()?;
-        let envelope: CommandEnvelope =
-            serde_json::from_str(&wire.text).ok().filter(|_| wire.text.len() <= MAX_COMMAND_LEN)?;
+        if wire.text.len() > MAX_COMMAND_LEN {
+            return None;
+        }
+
+        let envelope: CommandEnvelope = serde_json::from_str(&wire.text).ok()?;
         let ahead = Duration::from_micros(envelope.clock).saturating_sub(now);
         let author = verifier.identify(&wire.certificate)?;
         let is_authentic = author.name == envelope.author

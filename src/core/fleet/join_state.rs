@@ -99,7 +99,8 @@ impl JoinState {
             if status.is_null() {
                 status = json!({ "server": &*self.server, "differ": [], "servers": [] });
             }
-            (status["alone"], status["outside"]) = (true.into(), reason.as_str().into());
+            status["alone"] = true.into();
+            status["outside"] = reason.as_str().into();
             status["outside_since"] = format_rfc3339(*since).into();
         }
         status

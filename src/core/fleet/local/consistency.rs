@@ -172,14 +172,18 @@ impl LocalMember {
         let differing = self.differing_records(digests, now);
         let row = |name: &str, region: &str, summary: &MemberSummary| {
             let mut json = json!(summary);
-            (json["server"], json["region"]) = (name.into(), region.into());
+            json["server"] = name.into();
+            json["region"] = region.into();
             json
         };
+
         let mut local_row = row(&self.settings.name, &self.settings.region, &self.summary);
-        (local_row["heard"], local_row["lacks"], local_row["clock_ahead_s"]) =
-            (true.into(), 0.into(), 0.0.into());
+        local_row["heard"] = true.into();
+        local_row["lacks"] = 0.into();
+        local_row["clock_ahead_s"] = 0.0.into();
         local_row["records"] = records.clone().into();
         let mut servers = vec![local_row];
+
         let unknown = self.never_seen_addresses();
         let never_seen = FleetMember::default();
         let current_commands = self
@@ -187,9 +191,11 @@ impl LocalMember {
             .commands()
             .filter(|signed| !self.commands.has_long_ended(&signed.envelope, self.pruned_at.unix_time));
         for (name, peer) in self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen))) {
-            let newest = Some(&peer.unconfirmed_state().summary).filter(|summary| !summary.files.is_empty());
+            let newest = &peer.unconfirmed_state().summary;
+            let summary = if newest.files.is_empty() { &peer.state().summary } else { newest };
             let region = peer.raw_value(REGION_KEY).map_or("", |region| region);
-            let mut json = row(name, region, newest.unwrap_or(&peer.state().summary));
+            let mut json = row(name, region, summary);
+
             let is_reachable = self.is_reachable(name, peer, now);
             if is_reachable {
                 json["records"] = differing.get(name).unwrap_or(&records).clone().into();
@@ -203,6 +209,7 @@ impl LocalMember {
             json["clock_ahead_s"] = ((peer.clock_offset_ms as f64 / 100.0).round() / 10.0).into();
             servers.push(json);
         }
+
         let differ =
             self.divergence.aspects.keys().copied().chain((!differing.is_empty()).then_some("records"));
         json!({
@@ -241,6 +248,7 @@ impl LocalMember {
                 time.unix_time.saturating_sub(age),
             ));
         };
+
         let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let silence =
             |peer: &FleetMember| now.saturating_duration_since(peer.last_seen.unwrap_or(self.started_at));
@@ -258,6 +266,7 @@ impl LocalMember {
                 report(AlertKind::NameserverSilent, server(name), silence(peer), summary);
             }
         }
+
         for (aspect, subject, values) in ASPECTS {
             // With different configurations, the verdicts are for different nodes.
             let is_comparable = aspect != "verdicts" || !self.divergence.aspects.contains_key("files");
@@ -267,6 +276,7 @@ impl LocalMember {
                 self.divergence.aspects.remove(aspect);
                 continue;
             }
+
             let age = now.saturating_duration_since(*self.divergence.aspects.entry(aspect).or_insert(now));
             let grace_period = match aspect {
                 "verdicts" => VERDICT_GRACE_PERIOD,
@@ -278,6 +288,7 @@ impl LocalMember {
                 report(AlertKind::FleetDiffers, (AlertLabel::Difference, aspect.into()), age, summary);
             }
         }
+
         if let Some((names, age)) = self.find_stale_peers(digests, now) {
             let names = format_list(&names, "and");
             let summary = format!("the dynamic records on {names} differ from those on this nameserver");
@@ -310,7 +321,9 @@ impl LocalMember {
         for (name, digest) in differing.into_iter().filter(|(_, digest)| !digest.is_empty()) {
             let (_, since) = self.divergence.records.entry(Arc::clone(&name)).or_insert((digest, now));
             let age = now.saturating_duration_since(*since);
-            stale.extend((age >= ROLLOUT_GRACE_PERIOD).then_some((name, age)));
+            if age >= ROLLOUT_GRACE_PERIOD {
+                stale.push((name, age));
+            }
         }
         let longest = stale.iter().map(|(_, age)| *age).max()?;
         Some((stale.into_iter().map(|(name, _)| name).collect(), longest))

@@ -74,9 +74,13 @@ impl LocalMember {
                 None => is_same_fleet = false,
             }
         }
-        for runtime in snapshot.overrides.iter().chain(&snapshot.scheduled).filter(|_| is_same_fleet) {
-            let issuer = CommandIssuer { who: &runtime.operator, reason: &runtime.reason, signer, verifier };
-            self.reissue_if_lost(runtime, issuer, time);
+
+        if is_same_fleet {
+            for runtime in snapshot.overrides.iter().chain(&snapshot.scheduled) {
+                let issuer =
+                    CommandIssuer { who: &runtime.operator, reason: &runtime.reason, signer, verifier };
+                self.reissue_if_lost(runtime, issuer, time);
+            }
         }
         self.prune_stored_commands(time);
         self.publish_coverage(snapshot, time);
@@ -207,6 +211,7 @@ impl LocalMember {
                 None => OverrideChange::Clear(target, ClearScope::Fleet(start.map(|start| start.unix_ms))),
             }))
         };
+
         match &envelope.command {
             FleetCommand::Override { target, verdict, until_ms, .. } => {
                 change(target, verdict, None, until_ms.map(|until_ms| time.instant + remaining(until_ms)))

@@ -63,8 +63,10 @@ impl LocalMember {
         value: &str,
         time: CurrentTime,
     ) -> Option<FleetAction> {
-        let ((cluster, node), (used, reported_ms)) = (node.split_once('/')?, value.split_once(' ')?);
-        let (used, reported_ms): (f64, u64) = (used.parse().ok()?, reported_ms.parse().ok()?);
+        let (cluster, node) = node.split_once('/')?;
+        let (used, reported_ms) = value.split_once(' ')?;
+        let used: f64 = used.parse().ok()?;
+        let reported_ms: u64 = reported_ms.parse().ok()?;
         let owner_ms = time.unix_ms().saturating_add_signed(self.peers.get(owner)?.clock_offset_ms);
         let reported_at =
             time.instant.checked_sub(Duration::from_millis(owner_ms.saturating_sub(reported_ms)))?;

@@ -119,6 +119,7 @@ impl LocalMember {
             unless_removed_ms,
             client,
         };
+
         let published = self.commands.commands().filter_map(|signed| match &signed.envelope.command {
             FleetCommand::AcmeChallenge { name: published_name, rdata, until_ms, .. }
                 if *published_name == name =>
@@ -127,7 +128,9 @@ impl LocalMember {
             }
             _ => None,
         });
-        let (mut expiries, mut changed): (BTreeMap<Base64Bytes, u64>, _) = (published.collect(), Vec::new());
+        let mut expiries: BTreeMap<Base64Bytes, u64> = published.collect();
+
+        let mut changed = Vec::new();
         for ChallengeToken { rdata, expires_at, client } in tokens {
             let rdata = Base64Bytes(rdata.to_vec());
             let until_ms =
@@ -140,6 +143,7 @@ impl LocalMember {
         changed.extend(
             expiries.into_iter().map(|(rdata, until_ms)| challenge(rdata, None, Some(until_ms), None)),
         );
+
         changed.into_iter().map(|command| self.issue_command(command, issuer, time)).collect()
     }
 

@@ -107,7 +107,9 @@ impl LocalMember {
                 voter.cluster_votes = peer.runs.votes(now);
                 voter.cluster_details = Arc::clone(&peer.state().details);
                 voter.failbacks = Arc::clone(&peer.state().failbacks);
-                region_probers.extend((voter.region == region).then(|| Arc::clone(name)));
+                if voter.region == region {
+                    region_probers.push(Arc::clone(name));
+                }
             }
             peers.push(voter);
         }
@@ -184,6 +186,7 @@ impl LocalMember {
                 time,
             );
         }
+
         let quorum = &self.quorum;
         let region_paths = |region: &Arc<str>| -> Vec<PathQualityByFamily> {
             let voters = quorum.peers.iter().filter(|voter| voter.region == *region);
@@ -194,12 +197,13 @@ impl LocalMember {
                     let remote = members
                         .iter()
                         .filter_map(|member| member.state().latency_increases_ms.get(&*cluster.key)?[family]);
-                    let local = local_paths
-                        .get(index)
-                        .filter(|_| is_local_region)
-                        .and_then(|paths| paths[family])
-                        .map(|path| path.rise_ms);
-                    let mut rises: Vec<f32> = remote.chain(local).collect();
+                    let mut rises: Vec<f32> = remote.collect();
+                    if is_local_region
+                        && let Some(path) = local_paths.get(index).and_then(|paths| paths[family])
+                    {
+                        rises.push(path.rise_ms);
+                    }
+
                     rises.sort_by(f32::total_cmp);
                     // Take the median, or the lower of two, because a path that one vantage point finds good
                     // may well be good.
@@ -209,6 +213,7 @@ impl LocalMember {
             };
             plan.inventory.clusters.iter().enumerate().map(cluster_paths).collect()
         };
+
         match quorum.peers.is_empty() {
             true => Vec::new(),
             false => plan.settings.vantages.iter().map(region_paths).collect(),
