@@ -95,7 +95,8 @@ impl HandoverTracker {
                 let outcome = format!("cannot replace the server: {obstacle}; restart the server instead");
                 (outcome.clone(), Ok(ReplaceStatus { state: ReplaceState::Unsupported, outcome, pid }))
             } else {
-                (progress.state, progress.outcome) = (ReplaceState::Running, String::new());
+                progress.state = ReplaceState::Running;
+                progress.outcome = String::new();
                 progress.job = Some(HandoverJob { audit, timeout });
                 self.job_queued.notify_one();
                 return Ok(ReplaceStatus { state: ReplaceState::Running, outcome: String::new(), pid });
@@ -136,7 +137,8 @@ impl HandoverTracker {
         };
         self.audit_log.record(AUDIT_ACTION, audit.actor, audit.params, result).await;
         let mut progress = self.lock();
-        (progress.state, progress.outcome) = (state, outcome);
+        progress.state = state;
+        progress.outcome = outcome;
     }
 
     /// Keeps a duplicate of `listener` for a later handover, which fails if it cannot be duplicated.

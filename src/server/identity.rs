@@ -50,7 +50,10 @@ pub(crate) fn load_credentials(state_dir: &Path, settings: &FleetConfig) -> Resu
 
 /// Returns a message if the stored credentials are for another name, so that the server cannot join its fleet.
 pub fn find_name_mismatch(state_dir: &Path, settings: &FleetConfig) -> Option<String> {
-    let credentials = read_credentials(state_dir).ok().filter(|_| settings.ca_key_file.is_none())?;
+    if settings.ca_key_file.is_some() {
+        return None;
+    }
+    let credentials = read_credentials(state_dir).ok()?;
     require_name(credentials, &member_name(settings)).err()
 }
 

@@ -146,12 +146,14 @@ impl RemovalGuard {
         let is_example =
             config.admin.as_ref().is_some_and(|admin| placeholder_port == Some(admin.listen.port()));
         let served = if is_example { Arc::default() } else { served };
+
         let must_hold = config.reload.removal_policy == RemovalPolicy::Hold
             || confirmation == OperatorConfirmation::LastGood;
-        let unconfirmed =
-            removals.destructive_summary().filter(|_| confirmation == OperatorConfirmation::Unconfirmed);
+        let is_confirmed = confirmation != OperatorConfirmation::Unconfirmed;
+        let unconfirmed = if is_confirmed { None } else { removals.destructive_summary() };
         let since = unconfirmed.as_ref().map(|_| self.baseline.reduced_since.unwrap_or(now));
         let served = if unconfirmed.is_some() { Arc::clone(&self.baseline.baseline) } else { served };
+
         let StoredRemovalBaseline {
             baseline: previous,
             reduced_since: previous_since,
@@ -170,6 +172,7 @@ impl RemovalGuard {
             };
             self.state_writer.enqueue(REMOVAL_BASELINE_FILE, write);
         }
+
         Some(LargeRemoval {
             since: since?,
             description: unconfirmed?.into(),
@@ -184,7 +187,7 @@ impl RemovalGuard {
 fn find_placeholder_port(plan: &Plan) -> Option<u16> {
     let placeholder_port = |address: &NodeAddress| {
         let is_documentation = matches!(address.ip, IpAddr::V4(ip) if ip.is_documentation());
-        address.probe_port.filter(|_| is_documentation && address.probe_ip.is_loopback())
+        if is_documentation && address.probe_ip.is_loopback() { address.probe_port } else { None }
     };
     let clusters = &plan.inventory.clusters;
     if plan.has_dynamic_zone()

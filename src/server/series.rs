@@ -26,12 +26,14 @@ pub(crate) async fn record_series(context: ServerContext) {
     if let Some(warning) = warning {
         tracing::warn!(target: "steerdns::server::keeping", "{warning}");
     }
+
     let mut sampler = stats.resume_series(store);
     let saver = Arc::new(SeriesSaver {
         file: Mutex::new(file),
         stats: Arc::clone(&stats),
         is_failing: AtomicBool::new(false),
     });
+
     let mut tick = tokio::time::interval(SAMPLE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut saved_at = Instant::now();
@@ -48,6 +50,7 @@ pub(crate) async fn record_series(context: ServerContext) {
         if is_last {
             break;
         }
+
         // On its own thread, a large write delays neither samples nor the files that commands wait for.
         if saved_at.elapsed() >= SAVE_INTERVAL && saving.as_ref().is_none_or(JoinHandle::is_finished) {
             let saver = Arc::clone(&saver);
@@ -56,6 +59,7 @@ pub(crate) async fn record_series(context: ServerContext) {
             saved_at = Instant::now();
         }
     }
+
     // A handover has revoked the permit by now, but waits for the state writer before the new process starts.
     state_writer.enqueue(SERIES_FILE, move || saver.save());
 }

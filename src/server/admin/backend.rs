@@ -326,12 +326,10 @@ fn find_reporting_node<'p>(
     reporter: &LoadReporter,
     inventory: &'p Inventory,
 ) -> Result<(&'p Cluster, &'p Node), AdminError> {
-    let all_nodes = || {
-        inventory.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)))
-    };
     let find_by_key =
-        |cluster: &str, node: &str| all_nodes().find(|(c, n)| *c.key == *cluster && *n.key == *node);
+        |cluster: &str, node: &str| inventory.nodes().find(|(c, n)| *c.key == *cluster && *n.key == *node);
     let unknown = || AdminError::not_found("no node matches the name or address in the load report");
+
     let (device, ip) = match reporter {
         LoadReporter::Node { cluster, node } => return find_by_key(cluster, node).ok_or_else(unknown),
         LoadReporter::SrsDevice(device, ip) => (device, ip),
@@ -339,12 +337,14 @@ fn find_reporting_node<'p>(
     if let Some((cluster, node)) = device.split_once('/') {
         return find_by_key(cluster, node).ok_or_else(unknown);
     }
-    let by_key: Vec<_> = all_nodes().filter(|(_, node)| *node.key == **device).collect();
+
+    let by_key: Vec<_> = inventory.nodes().filter(|(_, node)| *node.key == **device).collect();
     let ip: Option<IpAddr> = ip.parse().ok();
     let has_ip = |node: &Node| {
         node.addresses.iter().any(|address| Some(address.ip) == ip || Some(address.probe_ip) == ip)
     };
-    let by_address: Vec<_> = all_nodes().filter(|(_, node)| has_ip(node)).collect();
+    let by_address: Vec<_> = inventory.nodes().filter(|(_, node)| has_ip(node)).collect();
+
     match (&by_key[..], &by_address[..]) {
         ([one], _) | ([], [one]) => Ok(*one),
         ([], []) => Err(unknown()),

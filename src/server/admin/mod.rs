@@ -92,6 +92,7 @@ pub(crate) fn start_control_socket(
     let ServerContext { stats, shutdown, .. } = &handle.context;
     let path = control::socket_path(&config.state);
     let handover = Arc::clone(&handle.handover);
+
     let opened = runtime.block_on(async {
         match inherited {
             Some(listener) => tokio::net::UnixListener::from_std(listener.into()).map_err(|error| {
@@ -113,6 +114,7 @@ pub(crate) fn start_control_socket(
             None
         }
     };
+
     let mut shutdown = shutdown.clone();
     let backend = backend.clone();
     let stats = Arc::clone(stats);
@@ -131,6 +133,7 @@ pub(crate) fn start_control_socket(
         if stats.state.write_errors.record_success(SOCKET_FILE, Instant::now()) {
             tracing::info!(target: "steerdns::server::desks", "the control socket `{}` is now available", path.display());
         }
+
         handover.keep_control_listener(listener.as_fd());
         let events = Arc::clone(backend.events());
         let stopped = async move {

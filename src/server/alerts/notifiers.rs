@@ -55,6 +55,7 @@ impl NotifierSet {
         let receivers = inputs.config.receivers.values();
         self.active_alerts
             .set_receiver_names(receivers.clone().map(|receiver| Arc::clone(&receiver.name)).collect());
+
         let wanted =
             receivers.flat_map(|receiver| NotifyDestination::for_receiver(receiver, &inputs.server_name));
         let wanted: BTreeMap<_, _> = wanted.map(|notifier| (notifier.name(), notifier)).collect();
@@ -65,6 +66,7 @@ impl NotifierSet {
             }
             is_wanted
         });
+
         for (name, notifier) in wanted {
             let queue = match self.notifiers.get(&name) {
                 Some(running) if running.notifier == notifier && !running.task.is_finished() => continue,
@@ -74,12 +76,14 @@ impl NotifierSet {
                 }
                 None => Arc::default(),
             };
+
             let counters = self.active_alerts.receiver_counters(&notifier.receiver.name);
             let failures: Arc<Mutex<ReceiverFailureMonitor>> = Arc::default();
             let delivery_log = track_failures(
                 Arc::clone(&failures),
                 deliveries::delivery_callback(&self.history_writer, &notifier),
             );
+
             let task = match &notifier.receiver.delivery {
                 DeliveryMethod::Alertmanager(hook) => {
                     let firing = self.firing.subscribe();

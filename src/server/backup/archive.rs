@@ -115,6 +115,7 @@ pub(super) fn write_archive(
     manifest.files = files.iter().zip(0..).map(describe_file).collect();
     let mut manifest_json = serde_json::to_string_pretty(&manifest)?;
     manifest_json.push('\n');
+
     let total_bytes: u64 = manifest.files.iter().map(|manifest_entry| manifest_entry.size_bytes).sum();
     if total_bytes > MAX_TOTAL_BYTES || manifest_json.len() as u64 > MAX_MANIFEST_BYTES {
         // `verify_archive` would reject the archive.
@@ -125,6 +126,7 @@ pub(super) fn write_archive(
         );
         return Err(io::Error::other(message));
     }
+
     let mut builder = Builder::new(writer);
     let mut append = |name: &str, mode: u32, bytes: &[u8]| {
         let mut header = Header::new_ustar();
@@ -135,6 +137,7 @@ pub(super) fn write_archive(
         header.set_cksum();
         builder.append(&header, bytes)
     };
+
     append(MANIFEST_FILE, 0o600, manifest_json.as_bytes())?;
     append(CHECKSUM_FILE, 0o600, checksum_line(manifest_json.as_bytes()).as_bytes())?;
     for ((_, owner, bytes), manifest_entry) in files.iter().zip(&manifest.files) {
@@ -210,12 +213,14 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     let mut entries = archive.entries().map_err(|error| error.to_string())?.raw(true);
     let not_a_backup = || "not a steerdns backup".to_owned();
     let corrupt = |error: io::Error| format!("corrupt archive ({error})");
+
     let mut first = entries.next().ok_or_else(not_a_backup)?.map_err(|_| not_a_backup())?;
     if &*first.path_bytes() != MANIFEST_FILE.as_bytes() || first.size() > MAX_MANIFEST_BYTES {
         return Err(not_a_backup());
     }
     let mut manifest_json = Vec::new();
     first.read_to_end(&mut manifest_json).map_err(corrupt)?;
+
     let mut checksum = String::new();
     let second = entries.next().ok_or_else(not_a_backup)?.map_err(corrupt)?;
     let is_checksum = &*second.path_bytes() == CHECKSUM_FILE.as_bytes();
@@ -223,6 +228,7 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     if !is_checksum || checksum != checksum_line(&manifest_json) {
         return Err("corrupt archive (manifest checksum mismatch)".into());
     }
+
     let manifest: serde_json::Value = serde_json::from_slice(&manifest_json).map_err(|_| not_a_backup())?;
     match manifest["steerdns_backup"].as_u64() {
         Some(version) if version == u64::from(FORMAT_VERSION) => {}
@@ -233,6 +239,7 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     }
     let manifest: BackupManifest = serde_json::from_value(manifest)
         .map_err(|error| format!("corrupt archive (invalid manifest: {error})"))?;
+
     let mut files = Vec::new();
     let mut total_bytes = 0;
     for (manifest_entry, index) in manifest.files.iter().zip(0..) {
@@ -245,6 +252,7 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
             .next()
             .ok_or_else(|| format!("corrupt archive (`{name}` is missing)"))?
             .map_err(corrupt)?;
+
         total_bytes = manifest_entry.size_bytes.saturating_add(total_bytes);
         if manifest_entry.size_bytes > MAX_FILE_BYTES || total_bytes > MAX_TOTAL_BYTES {
             return Err(format!(
@@ -262,6 +270,7 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
         }
         files.push((entry_path, entry.raw_file_position()));
     }
+
     if entries.next().is_some() {
         return Err("corrupt archive (contains files that are not in the manifest)".into());
     }

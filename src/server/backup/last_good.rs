@@ -52,9 +52,11 @@ pub(crate) fn save_last_good(
         Some(changed) => Err(format!("`{}` has changed since it was loaded", changed.display())),
         None => Ok(()),
     };
+
     // Check before reading, so that a retry does not read everything for nothing. Check again afterward,
     // because files may change in between.
     ensure_unchanged()?;
+
     // The last good version of an unusable file is being served, and only the old archive has it.
     let unusable = unusable.iter().map(|fault| Path::new(&*fault.file));
     let mut unusable = unusable.filter(|path| is_archived(path)).peekable();
@@ -68,12 +70,15 @@ pub(crate) fn save_last_good(
             collector.add_content(path, bytes)?;
         }
     }
+
     for path in seen.readable_files().filter(|path| is_archived(path)) {
         collector.add_file(path)?;
     }
     ensure_unchanged()?;
+
     write_backup(collector, commit, Some(&path))
         .map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
+
     // If the state directory has moved, the next start must not find the archive in the old one.
     let stale = candidate_state_dirs(&config, String::new()).map(|state| state.join(LAST_GOOD_FILE));
     for stale in stale.iter().filter(|stale| normalize_path(stale) != normalize_path(&path)) {
@@ -202,6 +207,7 @@ pub(crate) fn with_last_good_data<T>(
     if unusable.is_empty() || diagnostics.iter().any(is_operator_error) {
         return None;
     }
+
     let last_good = find_last_good(loader.config_path).ok()??;
     let has_bad_database = unusable.iter().any(|path| is_geoip_database(&last_good.server, path));
     let mut files = BTreeMap::new();
@@ -215,12 +221,14 @@ pub(crate) fn with_last_good_data<T>(
     if files.is_empty() && !has_bad_database {
         return None;
     }
+
     if has_bad_database {
         // Compiled maps were built from the databases and geofeeds together, so the old geofeeds must be used
         // too.
         let feeds = last_good.server.geoip.geofeeds.iter().map(|feed| &feed.value);
         files.extend(feeds.filter_map(|feed| Some((feed.clone(), last_good.read_file(feed)?))));
     }
+
     let file = |path: &Path| files.get(path).map_or_else(|| read_file(path), |bytes| Ok(bytes.clone()));
     let disk = FileSystem { read_file: &file, ..loader.file_system };
     Some(read(ConfigLoader { file_system: disk, assume_databases_unchanged: has_bad_database, ..loader }))

@@ -113,12 +113,14 @@ fn resolve_destinations(
 ) -> Result<(Vec<PathBuf>, bool), String> {
     let default_dirs = [&*roots.config_dir, Path::new(PACKAGED_STATE_DIR)];
     let allowed_dirs: Vec<PathBuf> = allowed_dirs.iter().map(|directory| normalize_path(directory)).collect();
+
     let mut paths = Vec::new();
     let mut is_certificate_outside = false;
     for (entry_path, _) in &archive.files {
         let path = roots.local_path(entry_path).ok_or_else(|| {
             format!("`{entry_path}` belongs to a Git repository that is not configured in steerdns.toml")
         })?;
+
         // A working copy may contain hidden files, because it has its own directory.
         let allow_hidden = matches!(entry_path, EntryPath::Config | EntryPath::WorkingCopy(..));
         let is_permitted = |relative: &Path| allow_hidden || !is_hidden(relative);
@@ -126,12 +128,14 @@ fn resolve_destinations(
         let is_allowed = is_allowed
             || allowed_dirs.iter().any(|root| path.starts_with(root))
             || is_mounted_copy(archive, paths.len(), &path);
+
         if !is_allowed && tls_paths.contains(&path) {
             is_certificate_outside = true;
         } else if !is_allowed && is_unwritable(&path) && is_readable_file(&path) {
             return Err(describe_unwritable(&path, "differs from the backup"));
         } else if !is_allowed {
-            let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
+            let directory = path.parent().unwrap_or(Path::new("/")).display();
+            let path = path.display();
             return Err(format!(
                 "`{path}` is hidden or outside the allowed directories; to restore this file, add \
                  `--into {directory}`"
@@ -139,6 +143,7 @@ fn resolve_destinations(
         }
         paths.push(path);
     }
+
     if paths.iter().collect::<BTreeSet<_>>().len() < paths.len() {
         return Err("two files in the archive have the same destination".into());
     }
@@ -189,6 +194,7 @@ fn load_and_validate(
     let file = |path: &Path| archive_fs.read_file(path);
     let names = |directory: &Path| archive_fs.list_dir(directory);
     let disk = FileSystem { read_file: &file, list_dir: &names };
+
     let referenced =
         ConfigLoader { working_copy: tree, ..ConfigLoader::from_file_system(disk, &roots.config) }
             .read_referenced_files();
@@ -206,6 +212,7 @@ fn load_and_validate(
         };
         format!("the archived configuration is invalid:\n{diagnostics}{hint}")
     })?;
+
     let databases = server.geoip.databases.iter().map(|path| normalize_path(&path.value));
     let referenced: BTreeSet<PathBuf> =
         files.keys().map(|path| normalize_path(path)).chain(databases).collect();
@@ -245,7 +252,7 @@ impl RestorePlan {
         let archived = || self.paths.iter().filter(|path| tls_paths.contains(path));
         let skip =
             self.is_certificate_outside || !replace && archived().any(|path| path.symlink_metadata().is_ok());
-        archived().filter(|_| skip).map(|path| &**path).collect()
+        if skip { archived().map(|path| &**path).collect() } else { Default::default() }
     }
 
     /// Returns the paths that the restore neither writes nor moves aside.
@@ -304,6 +311,7 @@ impl RestorePlan {
                 "`{link}` is a symlink and could point to another user's files; remove it first"
             ));
         }
+
         let conflicts =
             self.find_conflicts(replace).map_err(|error| format!("cannot list existing files: {error}"))?;
         if let Some(path) = conflicts.iter().find(|path| is_unwritable(path)) {
@@ -322,11 +330,13 @@ impl RestorePlan {
                  `*{DISPLACED_SUFFIX}` and continue"
             ));
         }
+
         let mut created = CreatedPaths::default();
         if let Err(reason) = self.write_temp_files(replace, audit_entry, &mut created) {
             created.remove_all();
             return Err(format!("{reason}; nothing was changed"));
         }
+
         let displaced_suffix = unused_suffix(&conflicts);
         let move_into_place = || -> io::Result<()> {
             for path in &conflicts {

@@ -52,6 +52,7 @@ pub fn create_backup(
     if let Some(output) = output.filter(|output| output.symlink_metadata().is_ok()) {
         return Err(format!("`{}` already exists; choose a new file name for the backup", output.display()));
     }
+
     // Another server could not start with unusable GeoIP files, so back up their last good versions, which
     // this server is using.
     let loader = ConfigLoader::new(config);
@@ -65,6 +66,7 @@ pub fn create_backup(
         let diagnostics = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);
         format!("cannot back up an invalid configuration:\n{diagnostics}")
     })?;
+
     let server = &named.server;
     let dirs = ServerDirs::new(config, server);
     let mut collector = FileCollector { dirs, files: BTreeMap::new() };
@@ -74,6 +76,7 @@ pub fn create_backup(
     for (path, bytes) in named.files {
         collector.add_content(&path, bytes)?;
     }
+
     let databases = server.geoip.databases.iter().map(|path| &*path.value);
     let (databases, omitted_databases) =
         if with_databases { (databases.collect(), 0) } else { (Vec::new(), databases.count()) };
@@ -82,10 +85,12 @@ pub fn create_backup(
             return Err(format!("GeoIP database `{}` not found", path.display()));
         }
     }
+
     if let Some(tree) = collector.dirs.working_copy.clone() {
         // Save all of it, because an existing working copy is assumed to be complete.
         collector.add_directory(&tree)?;
     }
+
     for name in state::persistent_files() {
         collector.add_file(&server.state.join(name))?;
     }
@@ -95,6 +100,7 @@ pub fn create_backup(
         EntryPath::StateDir(name) => !name.starts_with(state::KEYS_DIR) || state::is_key_path(name),
         _ => true,
     });
+
     let state_files =
         collector.files.keys().filter(|entry_path| matches!(entry_path, EntryPath::StateDir(_))).count();
     let summary = BackupSummary {

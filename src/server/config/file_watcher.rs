@@ -64,12 +64,14 @@ fn watch_files(
             Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
             Err(std_mpsc::RecvTimeoutError::Timeout) => {}
         }
+
         let on_disk = watched.file_versions.rescan();
         if !debouncer.has_settled(&watched.file_versions, &on_disk, settle, Instant::now())
             || on_disk.is_git_busy(SystemTime::now())
         {
             continue;
         }
+
         let Some(path) = on_disk.first_changed_path(&watched.file_versions) else {
             // Only the commit has changed. That is irrelevant for rejected files, because an earlier
             // configuration is serving.
@@ -81,9 +83,11 @@ fn watch_files(
                 Some(Err(error)) => tracing::warn!(target: "steerdns::server::watching", "{error}"),
                 None => {}
             }
-            (watched.file_versions, debouncer) = (on_disk, ChangeDebouncer::default());
+            watched.file_versions = on_disk;
+            debouncer = ChangeDebouncer::default();
             continue;
         };
+
         let path = path.display();
         tracing::info!(
             target: "steerdns::server::watching",

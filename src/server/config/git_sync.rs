@@ -125,6 +125,7 @@ impl GitSync {
             pin: stored.pin,
             ..GitSyncState::default()
         };
+
         let state_dir = config.state.clone();
         let interrupt = Arc::default();
         let poll_pending = Arc::default();
@@ -165,6 +166,7 @@ impl GitSync {
         } else if !self.state_dir.join(COMMITS_FILE).exists() {
             let _ = self.persist_commits();
         }
+
         let interval = self.mirror.settings().interval;
         let mut next_poll = Instant::now();
         // Start time of the last fetch that a reload requested.
@@ -205,6 +207,7 @@ impl GitSync {
                 Err(std_mpsc::RecvTimeoutError::Timeout) => self.poll_repository(false),
                 Ok(GitSyncCommand::Shutdown) | Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
             }
+
             self.publish_status();
             next_poll = Instant::now() + interval;
         }
@@ -274,6 +277,7 @@ impl GitSync {
         if !matches!(fetched, Err(GitError::Canceled)) {
             self.stats.metrics.record_fetch(fetched.is_ok());
         }
+
         match fetched {
             Ok(newest) => {
                 if self.status.fetch_failure.take().is_some() {
@@ -283,8 +287,8 @@ impl GitSync {
                     );
                 }
                 let newest: Arc<str> = newest.into();
-                (self.status.newest_commit, self.status.fetched_at) =
-                    (Some(newest.clone()), Some(unix_now()));
+                self.status.newest_commit = Some(newest.clone());
+                self.status.fetched_at = Some(unix_now());
                 Some(newest)
             }
             Err(GitError::Canceled) => None,
@@ -334,6 +338,7 @@ impl GitSync {
                     self.stats.events().publish(unix_now(), &payload);
                     self.audit_commit(newest, Err(message.clone()));
                 }
+
                 let reply = format!("commit {} was rejected: {message}", short_commit_id(newest));
                 self.status.rejected = Some(RejectedCommit {
                     id: newest.clone(),

@@ -74,11 +74,13 @@ fn diagnostics_to_error(diagnostics: &[Diagnostic]) -> StartError {
 pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<InitialConfig, StartError> {
     tune_allocator();
     ensure_git_checkout(config_path, loader)?;
+
     let mut load_result = loader(None);
     load_result.result = load_result
         .result
         .and_then(|loaded| reject_emptied_files(config_path, loaded))
         .and_then(check_stored_record_limits);
+
     let (rejection_errors, pending_removals, usable) = match load_result.result {
         Err(rejection_errors) => (rejection_errors, None, None),
         Ok(loaded) => {
@@ -90,6 +92,7 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
             }
         }
     };
+
     let reason = if pending_removals.is_some() {
         "the configuration contains an unconfirmed destructive change"
     } else {
@@ -108,12 +111,14 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
             pending_removals,
         });
     }
+
     if let Some(loaded) = usable {
         // Unsigned responses still work for non-validating resolvers, and some responses are better than
         // none.
         tracing::error!(target: "steerdns::server::first", "{}", diagnostics_to_error(&rejection_errors).0.trim_end());
         return InitialConfig::from_load(TrackedLoad { result: Ok(loaded), ..load_result });
     }
+
     match fall_back_to_other_commit(config_path, loader) {
         true => InitialConfig::from_load(loader(None)),
         false => {
@@ -279,6 +284,7 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     if pin.is_some() {
         return false;
     }
+
     let active = mirror.active_commit();
     tracing::error!(
         target: "steerdns::server::first",
@@ -289,6 +295,7 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     if result.inspect_err(|message| tracing::error!(target: "steerdns::server::first", "{message}")).is_ok() {
         return true;
     }
+
     // Stale responses are better than none. The running server will retry the newest commit and raise the
     // alert.
     let mut earlier = good.iter().filter(|id| active.as_deref() != Some(&***id));

@@ -39,8 +39,8 @@ pub(crate) fn spawn_post_load_work(
     audit_log: Arc<AuditLog>,
 ) {
     // A demo persists neither maps nor state.
-    if let Some(LastGoodSource { config, file_versions, commit, unusable_sources }) =
-        source.filter(|_| work.is_some())
+    if work.is_some()
+        && let Some(LastGoodSource { config, file_versions, commit, unusable_sources }) = source
     {
         let permit = Arc::clone(&last_good_writer.permit);
         last_good_writer.enqueue(last_good::LAST_GOOD_FILE, move || {

@@ -177,6 +177,7 @@ impl ConfigReloader {
         // already chosen the configuration.
         let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
             && reload.expectation_mode == ExpectationMode::Enforce;
+
         move || {
             let Ok(reload) = request_rx.recv() else { return };
             let mut stale_serials = Vec::new();
@@ -188,6 +189,7 @@ impl ConfigReloader {
                         loader(tree.as_deref())
                     }
                 };
+
                 if reload.expectation_mode == ExpectationMode::Enforce {
                     load_result.result = load_result.result.and_then(LoadedConfig::require_expectations_met);
                 }
@@ -198,6 +200,7 @@ impl ConfigReloader {
                 }
                 load_result.result =
                     load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
+
                 if let Ok(loaded) = &load_result.result {
                     removal_check = RemovalCheck::evaluate(
                         &baseline,
@@ -212,6 +215,7 @@ impl ConfigReloader {
                         load_result.result = Err(errors);
                     }
                 }
+
                 if let Ok(loaded) = &mut load_result.result
                     && let Err(errors) = write_permit
                         .run(|| key_manager.attach_signers(&mut loaded.plan, Some(&current)))
@@ -219,6 +223,7 @@ impl ConfigReloader {
                 {
                     load_result.result = Err(errors.into_iter().map(Diagnostic::global_error).collect());
                 }
+
                 if let Ok(loaded) = &mut load_result.result {
                     cookie_secret.apply_to(loaded);
                     let serial_warnings = build_zone_versions(loaded, Some(&current), &serial_store);
@@ -231,12 +236,14 @@ impl ConfigReloader {
                 }
                 (load_result, removal_check)
             };
+
             // A panic in the loader is a bug, but it must not block later reloads.
             let (load_result, removal_check) = catch_unwind(AssertUnwindSafe(load)).unwrap_or_else(|_| {
                 let message = "internal error while loading the configuration; this is a bug";
                 let loaded = Err(vec![Diagnostic::global_error(message)]);
                 (TrackedLoad { result: loaded, stamps: FileStamps::default() }, RemovalCheck::default())
             });
+
             let is_rejected = load_result.result.is_err();
             requests.send_blocking(PublisherRequest::LoadFinished(
                 Box::new(load_result),
@@ -267,6 +274,7 @@ impl ConfigReloader {
         if let Ok(loaded) = &loaded {
             self.active_config = Arc::new(loaded.server.clone());
         }
+
         let config = Arc::clone(&self.active_config);
         let is_accepted = loaded.is_ok();
         if is_from_disk {
@@ -276,11 +284,14 @@ impl ConfigReloader {
                 config,
             });
         }
-        if let Some(git_sync) = self.context.git_sync.as_ref().filter(|_| reload.working_copy.is_none()) {
+        if reload.working_copy.is_none()
+            && let Some(git_sync) = &self.context.git_sync
+        {
             // A commit may have been rejected because of files outside the repository, which this reload has
             // just reread.
             git_sync.send(GitSyncCommand::Poll);
         }
+
         match loaded {
             Ok(loaded) => {
                 self.activate_config(loaded, file_versions, removal_check, stale_serials, reload, publisher)
@@ -295,6 +306,7 @@ impl ConfigReloader {
                     inputs = inputs.with_rejected_reload(&diagnostics, unix_now());
                 }
                 self.alert_inputs.send_replace(Arc::new(inputs));
+
                 let message = report_rejected(&diagnostics, &self.context.stats);
                 let _ = reload.reply.send(Err(rejection_error(message, &diagnostics)));
                 self.stage = ReloadStage::Idle;
@@ -330,6 +342,7 @@ impl ConfigReloader {
             commit: loaded.plan.settings.commit.clone(),
             unusable_sources: loaded.unusable_files.clone(),
         });
+
         let known_notes = std::mem::replace(&mut self.known_notes, KnownNotes::new(&loaded.diagnostics));
         known_notes.remove_from(&mut loaded.diagnostics);
         self.non_empty_files = Arc::new(std::mem::take(&mut loaded.emptiness));
@@ -337,6 +350,7 @@ impl ConfigReloader {
             loaded.cache_update.take().filter(|_| confirmation != OperatorConfirmation::LastGood);
         loaded.unusable_files =
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
+
         let (overrides, mut remarks) = describe_overrides(publisher, &loaded.plan);
         remarks.extend(publisher.describe_lost_pool_state(&loaded.plan));
         let records = publisher.dynamic_zones().describe_lost_records(publisher.plan(), &loaded.plan);
@@ -360,6 +374,7 @@ impl ConfigReloader {
             notices: removed.iter().map(LargeRemoval::format_warning).collect(),
         };
         self.stage = ReloadStage::Activating(reply, report);
+
         let pending_removals = (confirmation == OperatorConfirmation::LastGood)
             .then(|| removals_after_restore(&self.alert_inputs.borrow()));
         self.alert_inputs.send_replace(Arc::new(AlertInputs {
@@ -368,6 +383,7 @@ impl ConfigReloader {
             ..AlertInputs::from_config(&loaded)
         }));
         self.config_tx.send_replace(Arc::clone(&self.active_config));
+
         let LoadedConfig { mut plan, geo_data: geography, databases, .. } = loaded;
         let now = Instant::now();
         self.context.stats.state.set_geo_sources(ActiveGeoSources::new(geography), databases);
@@ -481,10 +497,12 @@ fn report_reload(
             _ => message += &format!("; {label} zones {listed}"),
         }
     }
+
     if !removals.services.is_empty() {
         message += &format!("; {} no longer served", format_names_with_verb(removals.services));
     }
     removals.records.iter().for_each(|text| message += &format!("; {text}"));
+
     let is_known =
         |signer: &ZoneSigner| old_plan.signing.zones.iter().flatten().any(|old| old.origin == signer.origin);
     for signer in loaded.plan.signing.zones.iter().flatten().filter(|signer| !is_known(signer)) {
@@ -493,6 +511,7 @@ fn report_reload(
             "; {zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)"
         );
     }
+
     if !removals.overrides.is_empty() {
         message += &format!(
             "; {} no longer overridden because the new configuration has no matching nodes",
@@ -500,17 +519,20 @@ fn report_reload(
         );
     }
     removals.remarks.iter().for_each(|text| message += &format!("; {text}"));
+
     let changed = startup_config.changes_requiring_restart(&loaded.server);
     if !changed.is_empty() {
         message += &format!("; restart required to apply changes to {}", changed.join(", "));
     }
     stats.state.listeners.set_pending_restart(changed, unix_now());
+
     if let Some(destructive) = removals.destructive {
         message += &format!("\n{}", destructive.format_warning());
     }
     let diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
     let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short);
     let reply = format!("{message}\n{rendered}").trim_end().to_owned();
+
     let has_removals = !removed_zones.is_empty()
         || !removals.services.is_empty()
         || !removals.records.is_empty()

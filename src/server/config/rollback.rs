@@ -25,6 +25,7 @@ impl GitSync {
             ));
         }
         let who = if who.is_empty() { "unknown".into() } else { who };
+
         let id: Arc<str> = match &*request.commit {
             "" => self.previous_good_commit()?,
             prefix => self.resolve_commit(prefix)?.into(),
@@ -41,9 +42,11 @@ impl GitSync {
                 AdminError { kind, message }
             },
         )?;
+
         self.report_commit(&id, CommitAction::Pinned { who: who.clone(), why: why.clone() });
         self.status.pin =
             Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: unix_now() });
+
         let branch = &self.status.branch;
         let reply = format!(
             "commit {} is active and pinned; run `steerdns rollback --resume` to follow branch {branch} \
@@ -106,8 +109,10 @@ impl GitSync {
                 self.status.branch
             )));
         };
+
         let write_error = self.persist_commits().err();
         self.report_commit(&pin.id, CommitAction::Unpinned { who: sanitize_line(&request.who) });
+
         let mut reply = format!("resumed following branch {}", self.status.branch);
         let newest = match self.fetch_branch(INTERACTIVE_GIT_TIMEOUT) {
             Some(newest) => newest,
@@ -123,11 +128,13 @@ impl GitSync {
                 }
             }
         };
+
         if newest != self.status.active_commit {
             self.advance_to(&newest)
                 .map_err(|error| AdminError { message: format!("{reply}; {error}"), ..error })?;
         }
         self.record_good_commit();
+
         reply += &format!("; commit {} is active", short_commit_id(&newest));
         match write_error {
             None => Ok(reply),

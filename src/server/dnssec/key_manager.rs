@@ -106,14 +106,18 @@ impl KeyManager {
         let mut errors: Vec<String> = errors.into_iter().map(format_error).collect();
         errors
             .extend(previous.into_iter().flat_map(|previous| self.parent_ds.check_unsigning(plan, previous)));
-        let active_plan = previous.filter(|_| !errors.is_empty()).map_or(&*plan, |previous| &previous.plan);
+        let active_plan = match previous {
+            Some(previous) if !errors.is_empty() => &*previous.plan,
+            _ => &*plan,
+        };
         self.parent_ds.prune_unsigned_zones(active_plan);
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
     /// Clears the cache if any key file has changed.
     fn refresh_cache(&self) -> Result<(), String> {
-        let (files, mut cache) = (list_key_files(&self.state_dir)?, lock_ignore_poison(&self.cache));
+        let files = list_key_files(&self.state_dir)?;
+        let mut cache = lock_ignore_poison(&self.cache);
         if cache.files != files {
             *cache = KeyFileCache { files, keys_by_zone: HashMap::new() };
         }
@@ -145,6 +149,7 @@ impl KeyManager {
         if let Err(message) = self.refresh_cache() {
             errors.push((Name::root(), message));
         }
+
         let previous_signer =
             |zone: &ServedZone| previous?.signing.signer(*previous?.plan.apexes.get(&zone.origin)?);
         let signed = || plan.served_zones.iter().filter(|zone| zone.dnssec.is_some());
@@ -153,6 +158,7 @@ impl KeyManager {
             .filter(|zone| previous_signer(zone).is_none() && may_generate(&zone.origin))
             .map(|zone| &zone.origin)
             .collect();
+
         let lacks_keys = |origin: &Name| self.zone_keys(origin).is_ok_and(|keys| keys.is_empty());
         // The parent may have a DS record for a key that was lost or is stored elsewhere.
         let unchecked = signed().filter(|zone| {
@@ -161,6 +167,7 @@ impl KeyManager {
                 && lacks_keys(&zone.origin)
         });
         self.parent_ds.query_parents_blocking(&unchecked.collect::<Vec<_>>(), &plan.settings.resolvers);
+
         let zones = plan.served_zones.iter().map(|zone| {
             let old_signer = previous_signer(zone);
             let message = match self.build_signer(
@@ -180,6 +187,7 @@ impl KeyManager {
             errors.push((zone.origin.clone(), message));
             old_signer.cloned()
         });
+
         let mut zones: Vec<_> = zones.collect();
         if plan.served_zones.iter().all(|zone| zone.dnssec.is_none()) {
             zones.clear();
@@ -205,6 +213,7 @@ impl KeyManager {
                 self.state_dir.join(KEYS_DIR).display()
             ));
         }
+
         if keys.is_empty() && may_generate {
             keys = generate_zone_keys(&self.state_dir, origin, policy, now)?;
             lock_ignore_poison(&self.cache).keys_by_zone.insert(origin.clone(), keys.clone());
@@ -218,6 +227,7 @@ impl KeyManager {
         if keys.is_empty() {
             return Ok(None);
         }
+
         let behind_secs = self.signatures.clock_lag_secs();
         if behind_secs > 0 {
             keys.iter_mut().for_each(|keys| keys.times = keys.times.with_early_start(now + behind_secs));
@@ -351,6 +361,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last_queried = HashMap::new();
     let mut keyless_since = HashMap::new();
+
     loop {
         tick.tick().await;
         manager.update_clock_skew(&stats);
@@ -365,6 +376,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             }
             continue;
         }
+
         manager.parent_ds.spawn_due_queries(&snapshot, &mut last_queried);
         let job_manager = manager.clone();
         let job_snapshot = Arc::clone(&snapshot);
@@ -387,6 +399,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
             (signing, errors)
         };
         let Ok((signing, errors)) = tokio::task::spawn_blocking(check_keys).await else { continue };
+
         let keyless: HashSet<&Name> = (0..)
             .zip(&snapshot.plan.served_zones)
             .filter(|(index, zone)| zone.dnssec.is_some() && signing.signer(*index).is_none())
@@ -395,6 +408,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
         if is_awaiting_keys && keyless.is_empty() && signing.zones == snapshot.signing.zones {
             fleet.complete_first_sync();
         }
+
         let awaited = keyless.into_iter().filter(|origin| errors.iter().all(|(zone, _)| zone != *origin));
         let overdue = report_overdue_keys(awaited, &mut keyless_since, &fleet, Instant::now());
         let unusable = errors.into_iter().map(|(zone, message)| SigningFault {
@@ -409,6 +423,7 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
                 .chain(manager.parent_ds.find_untrusted_zones(&signing, &snapshot.plan))
                 .collect(),
         );
+
         if signing.zones != snapshot.signing.zones {
             requests
                 .send_event(PublisherEvent::KeysChanged(Arc::clone(&snapshot.plan), Arc::new(signing)))

@@ -186,10 +186,12 @@ impl ParentDsTracker {
                 if lock_ignore_poison(&self.unresponsive).remove(origin) {
                     tracing::info!(target: "steerdns::server::parents", zone = %origin, "the parent zone of {origin} is responding again");
                 }
+
                 let mut responses = lock_ignore_poison(&self.responses);
                 if responses.get(origin).is_some_and(|(stored_at, _)| *stored_at > queried_at) {
                     return true; // A more recent query has already been answered.
                 }
+
                 let is_published = !parent.on_any_server.is_empty();
                 let last =
                     responses.insert(origin.clone(), (queried_at, parent.into())).map(|(_, last)| last);

@@ -52,7 +52,9 @@ pub(crate) fn start_presigner(
 fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Receiver<()>) {
     let mut last_counts = HashMap::new();
     // The last snapshot that was presigned to the end, and the Unix time of the last pass over all responses.
-    let (mut presigned, mut full_pass_secs): (Option<Arc<Snapshot>>, u64) = (None, 0);
+    let mut presigned: Option<Arc<Snapshot>> = None;
+    let mut full_pass_secs: u64 = 0;
+
     while changes.recv().is_ok() {
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         let now_secs = unix_now().as_secs();
@@ -64,6 +66,7 @@ fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Re
         if !snapshot.signing.is_enabled() || snapshot.is_warming_up {
             continue;
         }
+
         let is_outdated = || !Arc::ptr_eq(&snapshot, &snapshot_cell.load());
         let changed = snapshot.find_changed_pools(presigned.as_deref());
         if changed.iter().flatten().any(|is_changed| *is_changed) {
@@ -72,6 +75,7 @@ fn run_presigner(snapshot_cell: &SnapshotCell, stats: &ServerStats, changes: &Re
                 continue;
             }
         }
+
         if presigned.is_none() {
             if presign_denials(&snapshot, &is_outdated).is_break() {
                 continue;

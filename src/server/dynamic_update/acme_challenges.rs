@@ -57,7 +57,7 @@ fn parse_change(
 ) -> Result<(Name, Duration, TokenChange), AdminError> {
     let (name, lifetime) = find_challenge(snapshot, &request.name)
         .ok_or_else(|| AdminError::not_found("the name is not listed in any zone's `[challenge]` table"))?;
-    let rdata = encode_txt_rdata(&request.text).filter(|_| !request.text.is_empty());
+    let rdata = if request.text.is_empty() { None } else { encode_txt_rdata(&request.text) };
     let change = match (request.publish, rdata) {
         (true, Some(rdata)) => TokenChange::Add(rdata, None),
         (false, Some(rdata)) => TokenChange::Remove(rdata),

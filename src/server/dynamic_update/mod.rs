@@ -74,6 +74,7 @@ impl UpdateService {
         let actor = AuditActor::new(format!("key {key}"), client_ip.to_string());
         let parsed = UpdateMessage::parse(&message);
         let attempt = UpdateAttempt::new(&self.context.snapshot_cell.load().plan, parsed.as_ref(), &key);
+
         let dynamic_zone = |snapshot: &Snapshot, update: &UpdateMessage| {
             snapshot
                 .plan
@@ -88,6 +89,7 @@ impl UpdateService {
         if is_dynamic {
             initial_sync::wait_for_sync(&self.context).await;
         }
+
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
             if let Some((update, zone)) =
                 parsed.as_ref().and_then(|update| Some((update, dynamic_zone(snapshot, update)?)))
@@ -106,6 +108,7 @@ impl UpdateService {
                 .map(RrSetEdit::from_replacement)
                 .collect())
         };
+
         let result = self
             .apply_change(if is_dynamic { "update" } else { "challenge" }, actor, Value::Null, derive_edits)
             .await;
@@ -128,7 +131,8 @@ impl UpdateService {
         + 'static,
     ) -> Result<CommittedChange, UpdateRejection> {
         let fleet = self.fleet.wait_for_join().await;
-        let (ServerContext { committer, .. }, now) = (&self.context, unix_now());
+        let committer = &self.context.committer;
+        let now = unix_now();
         let author = Arc::new(ChangeAuthor {
             clock: fleet.map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| {
                 fleet.update(|member, time| member.next_command_clock(time))
@@ -138,10 +142,12 @@ impl UpdateService {
             who: (&*actor.name).into(),
             from: (&*actor.origin).into(),
         });
+
         if let Some(fleet) = fleet {
             fleet.update_replication_policy();
         }
         let mut result = committer.commit_local(move |snapshot| derive_edits(snapshot, &author)).await;
+
         if let Ok(committed) = &result {
             let replicate = async {
                 let Some(fleet) = fleet else { return Vec::new() };
@@ -165,6 +171,7 @@ impl UpdateService {
                 result = Err(REPLICATION_FAILED.into());
             }
         }
+
         if let Err(rejection) = &result {
             committer.auditor.audit_rejection(action, actor, request, rejection).await;
         }

@@ -81,7 +81,8 @@ impl RecordFilter {
     ) -> Vec<ListedRecord> {
         let mut records: Vec<ListedRecord> = Vec::new();
         for write in writes.iter().filter(|write| self.matches_write(write)) {
-            let (RrsetKey { zone, owner, rtype, writer }, authorship) = (&write.key, &write.author);
+            let RrsetKey { zone, owner, rtype, writer } = &write.key;
+            let authorship = &write.author;
             let dynamic = plan.apexes.get(zone).and_then(|index| plan.dynamic_config(*index));
             let holding = zones.zone(zone).and_then(|zone| zone.entry(owner.as_wire()));
             let unserved = holding.and_then(|holding| holding.unserved_reason(write, dynamic));
@@ -138,10 +139,12 @@ impl UpdateService {
                 .cloned()
                 .collect()
         };
+
         let selection = async {
             let filter = RecordFilter::parse(query)?;
             super::initial_sync::wait_for_sync(&self.context).await;
             let name = filter.name.clone().ok_or_else(|| AdminError::invalid("missing record name"))?;
+
             let found = find_writes(&filter);
             let mut writers: Vec<&str> = found.iter().map(|write| writer_name(&write.key.writer)).collect();
             writers.sort_unstable();
@@ -160,6 +163,7 @@ impl UpdateService {
                     )));
                 }
             };
+
             let count_matches = |write: &Arc<RrsetWrite>| {
                 write.rdatas.iter().filter(|rdata| filter.matches_rdata(write.key.rtype, rdata)).count()
             };
@@ -174,6 +178,7 @@ impl UpdateService {
             Ok(selection) => selection,
             Err(error) => return self.context.audit_log.record_change("records", audit, Err(error)).await,
         };
+
         let derive_edits = move |snapshot: &Snapshot, authorship: &Arc<ChangeAuthor>| {
             let to_deletion = |write: Arc<RrsetWrite>| {
                 // An update in the same batch may have added to the RRset.
@@ -195,6 +200,7 @@ impl UpdateService {
             };
             Ok(find_writes(&filter).into_iter().map(to_deletion).collect())
         };
+
         self.apply_change("records", audit.actor, audit.params, derive_edits)
             .await
             .map_err(|rejection| to_admin_error(&rejection))?;

@@ -49,7 +49,8 @@ impl Fleet {
     /// Applies the peers' commands until this server shuts down.
     pub(super) async fn process_commands(self: Arc<Fleet>) {
         loop {
-            let (guard, credentials) = (self.command_lock.lock().await, self.credentials());
+            let guard = self.command_lock.lock().await;
+            let credentials = self.credentials();
             match self.update(|member, time| member.next_command(&*credentials, time)) {
                 Some(received) => self.handle_command(received).await,
                 None => {
@@ -131,6 +132,7 @@ impl Fleet {
                         RollbackRequest { commit, resume, why: reason, who, here: true, accept_losses: true },
                         reply,
                     ));
+
                 // A fetch can be slow, and must not block other commands.
                 let fleet = Arc::downgrade(self);
                 let clock = envelope.clock;

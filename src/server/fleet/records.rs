@@ -93,14 +93,16 @@ impl ReplicationPeer {
     /// of the peer's records.
     pub(super) fn record_legacy_digest(&self, digest: u64, has_all_records: bool) {
         let mut state = lock_ignore_poison(&self.state);
-        (state.rules, state.digest) = (Some(MergeRules::Legacy), Some(digest));
+        state.rules = Some(MergeRules::Legacy);
+        state.digest = Some(digest);
         state.has_legacy_records |= has_all_records;
     }
 
     /// Also marks the peer as using the current protocol.
     fn record_digest(&self, digest: u64) {
         let mut state = lock_ignore_poison(&self.state);
-        (state.rules, state.digest) = (Some(MergeRules::ObservedRemove), Some(digest));
+        state.rules = Some(MergeRules::ObservedRemove);
+        state.digest = Some(digest);
     }
 
     /// Returns whether the peer is known to replace entire RRsets, as older releases do, instead of adding
@@ -114,7 +116,9 @@ impl ReplicationPeer {
     fn reset_connection(&self) {
         let mut state = lock_ignore_poison(&self.state);
         state.session.mark_interrupted();
-        (state.rules, state.digest, state.has_legacy_records) = (None, None, false);
+        state.rules = None;
+        state.digest = None;
+        state.has_legacy_records = false;
     }
 }
 
@@ -208,7 +212,8 @@ impl Fleet {
         let peers: Vec<Arc<ReplicationPeer>> =
             lock_ignore_poison(&self.replication.peers).values().cloned().collect();
         let comparable = |peer: &Arc<ReplicationPeer>| {
-            let (is_legacy, digest) = (peer.is_legacy(), lock_ignore_poison(&peer.state).digest?);
+            let is_legacy = peer.is_legacy();
+            let digest = lock_ignore_poison(&peer.state).digest?;
             let mut journal = lock_ignore_poison(&self.shared.committer.journal);
             let is_same = is_legacy && digest == journal.legacy_digest();
             Some((Arc::clone(&peer.name), if is_same { journal.digest() } else { digest }))
@@ -226,10 +231,12 @@ impl Fleet {
         if committed.delta.is_empty() {
             return Vec::new();
         }
+
         let pushed_at = Instant::now();
         let peers = self.connected_peers();
         let (applied_tx, mut applied_rx) = mpsc::unbounded_channel();
         peers.iter().for_each(|peer| _ = peer.pushes.send((committed.clone(), applied_tx.clone())));
+
         let challenge_names: BTreeSet<&Name> = committed
             .writes
             .iter()
@@ -240,6 +247,7 @@ impl Fleet {
         if !challenge_names.is_empty() && self.needs_challenge_gossip(&peers) {
             unconfirmed = self.lock_commands().await.propagate_challenges(&challenge_names, who).await;
         }
+
         let mut pending = PendingConfirmation::new(peers.iter().map(|peer| Arc::clone(&peer.name)));
         loop {
             while let Ok(name) = applied_rx.try_recv() {
@@ -291,6 +299,7 @@ impl Fleet {
             } else {
                 changes.is_empty() || self.push_batch(&peer, &changes).await
             };
+
             let cannot_confirm = || {
                 let has_no_journal = self
                     .member()
@@ -305,6 +314,7 @@ impl Fleet {
                 // Replacing a connection fails its calls, so retry for the clients that are still waiting.
                 changes.retain(|(_, reply)| !reply.is_closed());
             }
+
             pause = match (std::mem::take(&mut legacy.has_more), changes.is_empty()) {
                 (true, _) => Duration::ZERO,
                 (false, true) => PULL_INTERVAL,
@@ -344,7 +354,8 @@ impl Fleet {
                 due = Instant::now();
             } else if Instant::now() >= due {
                 let pause = self.pull_once(&peer).await.unwrap_or(PULL_INTERVAL);
-                (due, last_connected) = (Instant::now() + pause, Instant::now());
+                due = Instant::now() + pause;
+                last_connected = Instant::now();
                 continue;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -413,6 +424,7 @@ impl Fleet {
                     who: "replication".into(),
                     ..ChangeAuthor::default()
                 });
+
                 let transfer = spawn_blocking(move || {
                     let journal = lock_ignore_poison(&journal);
                     let mut delta = journal.delta_for_peer(&context, digest);
@@ -441,6 +453,7 @@ impl Fleet {
                 (reply, Vec::new())
             }
         };
+
         Some(encode_message("", &reply, &body))
     }
 

@@ -55,6 +55,7 @@ impl ServerHandle {
             (_, true) => OperatorConfirmation::LastGood,
             _ => OperatorConfirmation::Unconfirmed,
         };
+
         let mut result = match &self.context.git_sync {
             // The saved last good configuration does not include the repository's files.
             Some(_) if confirmation == OperatorConfirmation::LastGood => {
@@ -68,6 +69,7 @@ impl ServerHandle {
                 .map(|report| report.message)
                 .map_err(|failure| failure.error),
         };
+
         // If zones come from a repository, an operator who reloads expects its newest commit.
         if let (Ok(message), Some(git_sync)) = (&result, &self.context.git_sync) {
             let (reply, fetched) = oneshot::channel();
@@ -86,6 +88,7 @@ impl ServerHandle {
                 }),
             };
         }
+
         self.context.audit_log.record_change("reload", audit, result).await
     }
 
@@ -241,7 +244,10 @@ impl ServerHandle {
     /// Warns if a change reached only this server because it has failed to join its fleet, unless the change
     /// was meant to be `local_only`.
     fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
-        match self.fleet.join_error().filter(|_| !local_only) {
+        if local_only {
+            return message;
+        }
+        match self.fleet.join_error() {
             Some(reason) => {
                 format!(
                     "{message}\napplied only on this nameserver, which is not connected to its fleet: {reason}"

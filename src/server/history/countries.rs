@@ -33,6 +33,7 @@ impl MoveLocator {
         let (sender, moves) = mpsc::sync_channel::<(TrafficShiftState, ShiftedClients)>(MAX_QUEUED_MOVES);
         let history = Arc::clone(history);
         let stats = Arc::clone(stats);
+
         // If the thread cannot start, moves are recorded without countries.
         let _ = spawn_background("countries", move || {
             let mut cache: Vec<(Weak<RoutingMap>, CountryShares)> = Vec::new();
@@ -40,6 +41,7 @@ impl MoveLocator {
                 // Read the locations at most once for all queued moves, and drop them afterward.
                 let mut distribution = None;
                 cache.retain(|(map, _)| map.strong_count() > 0);
+
                 for (moved, ShiftedClients { map, lists }) in [first].into_iter().chain(moves.try_iter()) {
                     let is_same_map = |(cached_map, _): &(Weak<RoutingMap>, CountryShares)| {
                         cached_map.as_ptr() == Arc::as_ptr(&map)
@@ -52,6 +54,7 @@ impl MoveLocator {
                     let Some((_, by_list)) = cache.iter().find(|cached| is_same_map(cached)) else {
                         continue;
                     };
+
                     let TrafficShiftState { key, since_ms, at_ms, .. } = moved;
                     let countries = top_countries(by_list, &lists);
                     history.record(HistoryEvent::Countries(

@@ -24,6 +24,7 @@ pub(crate) fn delivery_callback(
     let history = Arc::clone(history);
     let receiver = notifier.name();
     let tracker = Mutex::<DeliveryTracker>::default();
+
     Arc::new(move |attempt: DeliveryPayload<'_>, outcome: &Result<(), DeliveryError>| {
         let mut tracker = lock_ignore_poison(&tracker);
         let (delivery_outcome, reason) = match outcome {
@@ -37,11 +38,13 @@ pub(crate) fn delivery_callback(
             DeliveryPayload::Notification(notification) => vec![summarize_notification(notification)],
             DeliveryPayload::AlertList(alerts) => tracker.diff_alert_list(alerts, outcome.is_ok()),
         };
+
         let is_retry = matches!(attempt, DeliveryPayload::AlertList(_)) && outcome.is_err()
             || delivery_outcome == DeliveryOutcome::Failed;
         if entries.is_empty() || std::mem::replace(&mut tracker.is_failing, is_retry) && is_retry {
             return;
         }
+
         history.record_all(entries.into_iter().map(|(alerted, since_ms)| {
             let delivery = DeliveryRecord {
                 receiver: receiver.to_string(),

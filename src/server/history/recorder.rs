@@ -220,7 +220,8 @@ impl HistoryRecorder {
             self.history.record(HistoryEvent::Alive);
             self.count_answers(now);
         }
-        let ((checkpoint_at, before), counters) = (self.last_checkpoint, self.history.counters());
+        let (checkpoint_at, before) = self.last_checkpoint;
+        let counters = self.history.counters();
         let has_lost = counters.gaps > before.gaps;
         if !has_lost
             && now < checkpoint_at + CHECKPOINT_INTERVAL

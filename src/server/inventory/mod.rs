@@ -162,6 +162,7 @@ async fn refresh_once(
             Ok((list, targets.skipped))
         })
     };
+
     let (list, skipped) = match validated {
         Ok(validated) => validated,
         Err(reason) => {
@@ -170,6 +171,7 @@ async fn refresh_once(
             return Some(InventoryFetchOutcome::Failed(sanitize_line(&message)));
         }
     };
+
     let problems = [
         summarize(list.rejected_addresses())
             .map(|addresses| format!("an address outside `networks`, which is ignored: {addresses}")),

@@ -102,7 +102,8 @@ impl UpdateCommitter {
         requests: &PublisherSender,
         audit_log: &Arc<AuditLog>,
     ) -> UpdateCommitter {
-        let ((jobs, job_rx), journal) = (mpsc::channel(MAX_BATCH_SIZE), Arc::clone(&store.journal));
+        let (jobs, job_rx) = mpsc::channel(MAX_BATCH_SIZE);
+        let journal = Arc::clone(&store.journal);
         let policy = Arc::clone(&store.policy);
         runtime.spawn(run_commit_loop(job_rx, store, Arc::clone(snapshot_cell), requests.clone()));
         UpdateCommitter { jobs, journal, policy, auditor: Arc::new(UpdateAuditor::new(audit_log)) }
@@ -173,6 +174,7 @@ async fn run_commit_loop(
         {
             return;
         }
+
         // `commit_batch` needs the changes from peers first.
         jobs.sort_by_key(|(source, _)| matches!(source, ChangeSource::Local(_)));
         let (sources, replies): (Vec<ChangeSource>, Vec<CommitReplySender>) = jobs.into_iter().unzip();
@@ -186,6 +188,7 @@ async fn run_commit_loop(
         else {
             continue;
         };
+
         let writes: Vec<Arc<RrsetWrite>> =
             outcomes.iter().flatten().flat_map(|committed| &committed.writes).cloned().collect();
         if !writes.is_empty()
@@ -194,6 +197,7 @@ async fn run_commit_loop(
             return;
         }
         replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| _ = reply.send(outcome));
+
         let shared_store = Arc::clone(&store);
         let _ =
             tokio::task::spawn_blocking(move || lock_ignore_poison(&shared_store).run_maintenance()).await;
@@ -207,8 +211,10 @@ fn commit_batch(
     mut snapshot: Snapshot,
     store: &mut JournalStore,
 ) -> (Vec<Result<CommittedChange, UpdateRejection>>, u64) {
-    let (journal, rules) = (Arc::clone(&store.journal), lock_ignore_poison(&store.policy).rules);
+    let journal = Arc::clone(&store.journal);
+    let rules = lock_ignore_poison(&store.policy).rules;
     let has_local = sources.iter().any(|source| matches!(source, ChangeSource::Local(_)));
+
     let mut draft = JournalDraft::default();
     let mut remote = Vec::new();
     let mut outcomes = Vec::new();
@@ -237,16 +243,20 @@ fn commit_batch(
                 continue;
             }
         };
-        let (mut committed, mut journal) = (CommittedChange::default(), lock_ignore_poison(&journal));
+
+        let mut committed = CommittedChange::default();
+        let mut journal = lock_ignore_poison(&journal);
         remote.extend(deltas.iter().map(|delta| committed.absorb_delta(journal.apply(delta))));
         if has_local {
             stage_writes(&mut snapshot, committed.writes.iter().cloned(), journal.head());
         }
         outcomes.push(Ok(committed));
     }
+
     let local = outcomes.iter().flatten().map(|committed| &*committed.delta);
     let deltas: Vec<&JournalDelta> = remote.iter().chain(local).filter(|delta| !delta.is_empty()).collect();
     let is_durable = store.persist(&deltas);
+
     let mut journal = lock_ignore_poison(&journal);
     // A no-op change may depend on an earlier one that could not be persisted.
     let mut has_failed = false;

@@ -89,6 +89,7 @@ impl JournalStore {
         let server = fleet_name.unwrap_or_default();
         let head_limit = state::read_head_limit(directory);
         let is_missing = !exists && (head_limit.is_some() || has_audited_update(directory));
+
         if let Some(message) = &damage {
             let (Ok(preserved) | Err(preserved)) =
                 state::preserve_corrupt_file(&directory.join(JOURNAL_FILE));
@@ -112,12 +113,14 @@ impl JournalStore {
                 }
             }
         }
+
         let is_intact = damage.is_none() && creator.as_deref() == Some(server);
         if !is_intact {
             // The file may be older than serials that were served from this directory.
             journal.raise_head(head_limit.unwrap_or_default());
         }
         let has_imported = import_legacy_challenges(directory, &mut journal);
+
         let now = Instant::now();
         let needs_rewrite =
             needs_rewrite || is_missing || has_imported || (exists || damage.is_some()) && !is_intact;
@@ -133,7 +136,7 @@ impl JournalStore {
             server_name: server.to_owned(),
             stats: Arc::clone(stats),
             replica: None,
-            stored_replica: replica.filter(|_| is_intact),
+            stored_replica: if is_intact { replica } else { None },
             head_limit,
             rewrite_at: needs_rewrite.then_some(now),
             last_gc: (now, 0),
@@ -149,8 +152,8 @@ impl JournalStore {
         build_delta: impl FnOnce(&RecordJournal, &mut DotIssuer) -> JournalDelta,
     ) -> JournalDelta {
         let has_all_dots = lock_ignore_poison(&self.policy).has_all_dots;
-        let (journal, previous) =
-            (lock_ignore_poison(&self.journal), self.stored_replica.filter(|_| has_all_dots));
+        let journal = lock_ignore_poison(&self.journal);
+        let previous = if has_all_dots { self.stored_replica } else { None };
         let choose =
             || DotIssuer::resume_or_create(previous, journal.context(), state::random_replica_seed());
         let mut replica = self.replica.unwrap_or_else(choose);
@@ -180,6 +183,7 @@ impl JournalStore {
             }
             Some(_) => self.rewrite_file(deltas),
         };
+
         match result {
             Ok(()) => self.reserve_head(deltas),
             Err(_) => self.handle_failed_write(),
@@ -189,6 +193,7 @@ impl JournalStore {
             .saturating_sub(deltas.iter().map(|delta| delta.storage_weight()).sum());
         // A disk that fails slowly takes at most half of the commit task's time.
         self.rewrite_at = result.is_err().then(|| Instant::now() + started_at.elapsed());
+
         match &result {
             Ok(()) if self.stats.state.write_errors.record_success(JOURNAL_FILE, Instant::now()) => {
                 tracing::info!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` is writable again")
@@ -299,7 +304,8 @@ impl JournalStore {
         let Some(replica) = self.replica else { return };
         if DotIssuer::resume(replica.peek_dot(), lock_ignore_poison(&self.journal).context()) != Some(replica)
         {
-            (self.replica, self.stored_replica) = (None, None);
+            self.replica = None;
+            self.stored_replica = None;
         }
     }
 

@@ -49,7 +49,9 @@ pub(super) fn bind_dns_addresses(
             Err(error) => errors.push(format_bind_error(*address, &error).into()),
         }
     }
-    if let Some(message) = errors.first().filter(|_| is_first || bound.is_empty()) {
+    if (is_first || bound.is_empty())
+        && let Some(message) = errors.first()
+    {
         return Err(StartError(message.to_string()));
     }
     for message in &errors {

@@ -115,16 +115,19 @@ impl BoundListeners {
         let mut streams = Vec::new();
         let mut addresses = Vec::new();
         let max_len = usize::from(config.edns_size);
+
         stats.metrics.udp.set_socket_engine(config.udp.engine.effective_name());
         for message in self.bind_errors {
             stats.state.listeners.record_closed(message, unix_now());
         }
+
         let surplus_context = HandlerContext { stop: Arc::default(), ..handler_context.clone() };
         if self.plain.iter().any(|listeners| !listeners.surplus_udp.is_empty()) {
             let stop = Arc::clone(&handler_context.stop);
             let surplus_stop = Arc::clone(&surplus_context.stop);
             threads.push(surplus::spawn_surplus_timer(self.sockets, stop, surplus_stop));
         }
+
         for listeners in self.plain {
             let family = IpFamily::from_address(listeners.address.ip());
             let rate_counts = SharedRateCounts::new(threads_per_address + xdp_threads, random_u64()?);
@@ -138,6 +141,7 @@ impl BoundListeners {
                 socket
                     .set_nonblocking(engine == UdpEngine::Hickory)
                     .map_err(|error| StartError(format_bind_error(listeners.address, &error)))?;
+
                 let max_len = if config.keys.is_empty() { max_len } else { max_len.max(MAX_UDP_UPDATE_LEN) };
                 let worker = taps.attach_tap(Worker::with_shared_limit(&rate_counts))?;
                 let socket = Arc::new(socket);
@@ -151,6 +155,7 @@ impl BoundListeners {
                         rate_counts: Arc::clone(&rate_counts),
                     });
                 }
+
                 threads.push(self.gate.spawn("dns-udp", move || {
                     log_thread_error(match engine {
                         #[cfg(target_os = "linux")]
@@ -162,11 +167,13 @@ impl BoundListeners {
                     });
                 }));
             }
+
             let tcp_listener = |listener| {
                 (listener, stats.metrics.register_query_counters(Transport::Tcp, family), StreamProtocol::Tcp)
             };
             streams.extend(listeners.tcp.into_iter().map(tcp_listener));
         }
+
         match self.xdp {
             Some(Ok(xdp)) => {
                 threads.push(xdp.spawn_threads(&addresses, max_len, handler_context, stats, taps)?)
@@ -180,6 +187,7 @@ impl BoundListeners {
             }
             None => {}
         }
+
         let file_budget = FileBudget::acquire(config);
         if !streams.is_empty() {
             let limits = ConnectionLimits {
@@ -196,6 +204,7 @@ impl BoundListeners {
                 log_thread_error(stream::serve(streams, &handler_context, worker, limits, counts));
             }));
         }
+
         if let Some(encrypted) = self.encrypted {
             threads.extend(encrypted.spawn_threads(
                 file_budget.tls_connections,

@@ -163,10 +163,14 @@ impl QueryLogger {
         for queue in &mut taps.queues {
             for _ in 0..MAX_BATCH_SIZE {
                 let Some(exchange) = queue.pop_exchange(buf) else { break };
-                if let Some(tap) = tap.as_ref().filter(|_| exchange.is_sampled_by(TapObserver::Dnstap)) {
+                if let Some(tap) = tap.as_ref()
+                    && exchange.is_sampled_by(TapObserver::Dnstap)
+                {
                     tap.sender.send_exchange(&exchange, to_unix_time);
                 }
-                if let Some(limiter) = limiter.as_ref().filter(|_| exchange.is_sampled_by(TapObserver::Log)) {
+                if let Some(limiter) = limiter.as_ref()
+                    && exchange.is_sampled_by(TapObserver::Log)
+                {
                     log_query(&exchange, limiter.settings, stats);
                 }
             }

@@ -59,6 +59,7 @@ pub(crate) async fn run_slow_path(
     worker: Worker,
 ) {
     tokio::spawn(log_auth_failures(Arc::clone(&stats.metrics.auth_failures)));
+
     let counters = SlowPathCounters { stats: Arc::clone(&stats), by_transport: HashMap::new() };
     let (completed_tx, mut completed_rx) =
         mpsc::channel::<CompletedJob>(MAX_CONCURRENT_EXPLAINS + 2 * MAX_CONCURRENT_UPDATES);
@@ -69,10 +70,12 @@ pub(crate) async fn run_slow_path(
         completed_tx,
         update_permits: [(); 2].map(|()| Arc::new(Semaphore::new(MAX_CONCURRENT_UPDATES))),
     };
+
     let worker = Worker { may_sign: true, ..worker };
     let mut responder = SlowPathResponder { worker, buf: vec![0; MAX_MESSAGE_LEN], counters };
     let mut clocks = CachedClock::start();
     let mut explain_queue = VecDeque::new();
+
     loop {
         tokio::select! {
             Some(job) = completed_rx.recv() => responder.answer_completed(job, clocks.now()),
@@ -97,6 +100,7 @@ pub(crate) async fn run_slow_path(
             }
         }
     }
+
     // The server is stopping. No other process can answer the queries that this one has read.
     for deferred in explain_queue {
         let Ok(permit) = Arc::clone(&explain_permits).acquire_owned().await else { break };
@@ -209,7 +213,8 @@ impl SlowPathResponder {
             SlowJobOutput::Update(result) => self.worker.update_response = Some(result),
         }
         self.try_answer(&snapshot, deferred, now);
-        (self.worker.explanation, self.worker.update_response) = (None, None);
+        self.worker.explanation = None;
+        self.worker.update_response = None;
     }
 
     /// Returns the query instead if a background job must first run its UPDATE or compute its explanation. A
@@ -232,7 +237,7 @@ impl SlowPathResponder {
         match catch_unwind(AssertUnwindSafe(build_response)) {
             Ok(ReplyAction::Send(len, info)) => {
                 counters.record_response(&info);
-                if let Some(tap) = worker.tap.as_mut().filter(|_| is_tapped) {
+                if is_tapped && let Some(tap) = worker.tap.as_mut() {
                     tap.submit(
                         endpoints,
                         now.instant,

@@ -61,6 +61,7 @@ impl EncryptedListeners {
                  {message}"
             );
         }
+
         let mut bind_errors = Vec::new();
         let mut bind = |address: &SocketAddr, udp, tcp| {
             let bound = sockets.bind(*address, udp, tcp).map_err(|error| {
@@ -73,6 +74,7 @@ impl EncryptedListeners {
             });
             bound.ok()
         };
+
         let thread_count = tls_thread_count();
         let mut bind_streams = |addresses: &[SocketAddr]| {
             let bound = addresses.iter().filter_map(|address| bind(address, 0, thread_count));
@@ -108,6 +110,7 @@ impl EncryptedListeners {
         for message in bind_errors {
             stats.state.listeners.record_closed(message, unix_now());
         }
+
         let build_tls_config = |protocols: &[&[u8]]| {
             identity
                 .as_ref()
@@ -115,6 +118,7 @@ impl EncryptedListeners {
                 .transpose()
                 .map_err(StartError)
         };
+
         let proxies = settings.proxies.clone();
         let ttl_secs = settings.ttl_secs;
         let drain = settings.drain;
@@ -137,6 +141,7 @@ impl EncryptedListeners {
             }),
             ..EncryptedStats::default()
         };
+
         let mut protocols = Vec::new();
         log_listen_addresses("HTTPS", &https);
         let protocol =
@@ -150,6 +155,7 @@ impl EncryptedListeners {
                 StreamProtocol::Tls(Arc::new(tls_config), settings.proxies.into()),
             ));
         }
+
         let mut per_thread: Vec<Vec<stream::StreamListener>> = Vec::new();
         for (bound, transport, protocol) in protocols {
             for (address, listeners) in bound {
@@ -162,6 +168,7 @@ impl EncryptedListeners {
                 }
             }
         }
+
         let limits = ConnectionLimits {
             max_connections: settings.max_connections as usize,
             max_per_client: settings.max_per_client as usize,
@@ -170,6 +177,7 @@ impl EncryptedListeners {
         };
         let tls_limits = ConnectionLimits { max_connections: max_tls_connections, ..limits };
         let thread_limits = per_thread_limits(tls_limits, per_thread.len().max(1));
+
         let mut threads = Vec::new();
         for listeners in per_thread {
             let counts = Arc::<stream::ConnectionCounters>::default();
@@ -181,7 +189,10 @@ impl EncryptedListeners {
                 log_thread_error(stream::serve(listeners, &handler_context, worker, thread_limits, counts));
             }));
         }
-        if let Some(tls_config) = build_tls_config(&[quic::DOQ_ALPN])?.filter(|_| !doq.is_empty()) {
+
+        if let Some(tls_config) = build_tls_config(&[quic::DOQ_ALPN])?
+            && !doq.is_empty()
+        {
             log_listen_addresses("DNS over QUIC", &doq);
             let counts = Arc::<quic::QuicCounters>::default();
             listener_stats.quic_counters.push(Arc::clone(&counts));
@@ -199,6 +210,7 @@ impl EncryptedListeners {
                 log_thread_error(quic::serve(sockets, tls_config, &handler_context, worker, limits, counts));
             }));
         }
+
         if let Some(identity) = identity {
             let stop = Arc::clone(&handler_context.stop);
             threads.push(spawn_dedicated_task("certificate", watch_certificate(identity, stop))?);
@@ -234,6 +246,7 @@ async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
     let mut tick = interval(STOP_POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last_error = String::new();
+
     loop {
         // Queries queue up while the server stops, so this thread must not delay that.
         for _ in 0..CERT_REFRESH_ROUNDS {
@@ -242,6 +255,7 @@ async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
                 return;
             }
         }
+
         match identity.reload_if_changed() {
             Ok(false) => last_error.clear(),
             Ok(true) => {

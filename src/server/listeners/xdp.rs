@@ -143,7 +143,8 @@ fn monitor_interface(
     let interface = filter.interface.name.clone();
     let mut rerouted = RecentIncrease::default();
     let mut unrouted = RecentIncrease::default();
-    let (mut rounds, mut failure) = (0, None);
+    let mut rounds = 0;
+    let mut failure = None;
     while failure.is_none() && !queues.iter().any(JoinHandle::is_finished) {
         thread::park_timeout(STOP_POLL_INTERVAL);
         if stop.load(Ordering::Relaxed) {
@@ -192,8 +193,8 @@ fn monitor_interface(
 pub fn check_xdp_support(xdp_config: &XdpConfig, listen: &[SocketAddr]) -> Result<String, String> {
     let name = &xdp_config.interface.value;
     let interface = lookup_usable_interface(name, listen).map_err(|reason| reason.describe(name))?;
-    let (queues, mib) =
-        (format_count(interface.queue_count as usize, "queue"), interface.locked_bytes() >> 20);
+    let queues = format_count(interface.queue_count as usize, "queue");
+    let mib = interface.locked_bytes() >> 20;
     let mut line = format!("UDP will use XDP on `{name}`: {queues}, {mib} MiB of locked memory");
     line.extend(interface.describe_queue_mismatch().map(|mismatch| format!("; {mismatch}")));
     let missing = capabilities::missing_for_xdp();

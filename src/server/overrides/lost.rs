@@ -76,6 +76,7 @@ fn replay_overrides(
             overrides.retain(|(other, _), _| *other != target);
             continue;
         }
+
         let logged_at = entry["at"].as_str().and_then(|logged_at| logged_at.parse::<jiff::Timestamp>().ok());
         let logged_at =
             logged_at.and_then(|logged_at| Duration::try_from(logged_at.as_duration()).ok()).unwrap_or(now);
@@ -83,6 +84,7 @@ fn replay_overrides(
         if starts_at <= now {
             request.at.clear();
         }
+
         let remaining = duration::parse_duration(&request.length)
             .map(|length| length.saturating_sub(now.saturating_sub(starts_at)));
         let key = (target, request.at.clone());

@@ -79,7 +79,7 @@ impl OverrideEffect {
     pub(crate) fn into_message(self) -> String {
         let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, change, .. } = self;
         let mut movers = "clients";
-        if let Some([before, after]) = snapshots.as_deref().filter(|_| !removes_last_node) {
+        if !removes_last_node && let Some([before, after]) = snapshots.as_deref() {
             let unserved = describe_unserved_clients(before, after);
             if unserved.is_some() {
                 movers = "clients that may use another cluster";
@@ -128,6 +128,7 @@ pub(crate) fn validate_request(
         };
         return Ok(OverrideChange::Clear(target, scope));
     }
+
     let invalid_verdict =
         || format!("invalid override `{verdict}`: expected `drain`, `down`, `up` or `clear`");
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
@@ -135,6 +136,7 @@ pub(crate) fn validate_request(
     if reason.is_empty() {
         return Err("a reason is required (for example, `--reason \"disk replaced\"`)".into());
     }
+
     let start = match &*request.at {
         "" => None,
         text => Some(ScheduledStart::new(start_time::parse_start_time(text, unix_time)?, unix_time, now)),
@@ -153,6 +155,7 @@ pub(crate) fn validate_request(
             Some(start.map_or(now, |start| start.instant) + length.ok_or_else(invalid_duration)?)
         }
     };
+
     let operator = sanitize_line(&request.who);
     let operator = if operator.is_empty() { "unknown" } else { &*operator };
     Ok(OverrideChange::Set(RuntimeOverride {
@@ -288,7 +291,7 @@ pub(crate) fn prepare_change(
                             entry.kind.keyword()
                         )
                     });
-                    let failbacks = Some(failbacks).filter(|failbacks| !failbacks.is_empty());
+                    let failbacks = (!failbacks.is_empty()).then_some(failbacks);
                     let summary = cleared.into_iter().chain(canceled).chain(failbacks);
                     let summary = summary.collect::<Vec<_>>().join("\n");
                     let change = OverrideChange::Clear(target.clone(), scope);
@@ -338,6 +341,7 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
     let inventory = &before.plan.inventory;
     let FailoverEstimate { takeovers: other_clusters, degraded: same_clusters, .. } =
         estimate_failover(before, after);
+
     let format_cluster = |destination: &ClusterEstimate, share: Option<String>| {
         let utilization = destination
             .utilization
@@ -346,6 +350,7 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
         format!("{}{details}", inventory.cluster(destination.cluster).key)
     };
+
     let format_destinations = |destinations: &[ClusterEstimate], has_share: bool| {
         let share = |destination: &ClusterEstimate| {
             has_share.then(|| format!("{:.0}% by address space", destination.share * 100.0))
@@ -360,6 +365,7 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
         }
         entries.join(", ")
     };
+
     match (&other_clusters[..], &same_clusters[..]) {
         ([], []) => String::new(),
         ([], same_clusters) => {

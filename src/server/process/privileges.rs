@@ -73,6 +73,7 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
             Diagnostic::error(configured.span.clone(), format!("cannot switch to user `{user}`: {message}"));
         StartError(render::render_diagnostics(&[diagnostic], render::DiagnosticFormat::Full))
     };
+
     let found = User::from_name(user).map_err(|error| to_error(error.to_string()))?;
     let found = found.ok_or_else(|| to_error("no such user".into()))?;
     let gid = match group {
@@ -82,12 +83,14 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
         }
         None => found.gid,
     };
+
     if (Uid::effective(), Gid::effective()) == (found.uid, gid) {
         return Ok(());
     }
     if !Uid::effective().is_root() {
         return Err(to_error("only root can switch users; run as root, or remove `user`".into()));
     }
+
     if let Err(error) = create_and_chown(state_dir, found.uid, gid) {
         // A failing disk may be read-only, and the server must still answer queries.
         tracing::error!(
@@ -96,9 +99,11 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
             state_dir.display()
         );
     }
+
     let name = std::ffi::CString::new(user.as_str()).map_err(|error| to_error(error.to_string()))?;
     let result = initgroups(&name, gid).and_then(|()| setgid(gid)).and_then(|()| setuid(found.uid));
     result.map_err(|error| to_error(error.to_string()))?;
+
     // Verify that root privileges cannot be regained.
     if setuid(Uid::from_raw(0)).is_ok() && !found.uid.is_root() {
         return Err(to_error("the process can still regain root privileges".into()));

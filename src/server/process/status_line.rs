@@ -20,7 +20,9 @@ pub(crate) fn format_status_line(snapshot: &Arc<Snapshot>, stats: &ServerStats) 
     if targets > 0 {
         line += &format!("; {up_count} of {} up", format_count(targets, "target"));
     }
-    if let Some(cause) = stats.state.readiness.failure_cause(snapshot).filter(|_| !snapshot.is_warming_up) {
+    if !snapshot.is_warming_up
+        && let Some(cause) = stats.state.readiness.failure_cause(snapshot)
+    {
         line += &format!("; not ready ({cause})");
     }
     let now = Instant::now();

@@ -28,6 +28,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             expires_within: (!certificate.renewed).then(|| duration::format_duration(period)),
         });
     }
+
     for outage in &changes.all_down {
         emit(EventPayload::Service {
             service: outage.service.to_string(),
@@ -37,6 +38,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             family_name: outage.family.name(),
         });
     }
+
     for OverrideEvent { runtime, stage } in &changes.overrides {
         emit(EventPayload::Override {
             target: runtime.target.to_string(),
@@ -47,11 +49,13 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             start: runtime.scheduled_start.map(|start| Duration::from_millis(start.unix_ms)),
         });
     }
+
     for event in &changes.failbacks {
         emit(EventPayload::Failback { cluster: event.cluster.to_string(), held_back: event.is_held_back });
     }
     changes.client_limits.iter().for_each(failback::log_client_limit);
     changes.memberships.iter().cloned().map(EventPayload::Inventory).for_each(emit);
+
     for isolation in &changes.isolation {
         emit(EventPayload::Isolation {
             is_suspected: isolation.began,
@@ -61,6 +65,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             network_error: isolation.connectivity_loss.as_ref().map(ToString::to_string),
         });
     }
+
     for (spec, failure) in &changes.deferred_failures {
         stats.metrics.record_delayed_failure(spec, failure, now);
     }

@@ -92,11 +92,13 @@ impl PublishingTask {
         answer_count.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         let mut saver = VerdictsSaver::default();
         let mut saved_at = Instant::now();
         let mut is_dirty = false;
         let mut local_failures = LocalFailureLogger::default();
         let mut reports = Vec::new();
+
         self.notify_sender.notify_at_startup(&self.context.snapshot_cell.load());
         report_state_changes(&changes, &self.context.stats, Instant::now());
         if !changes.overrides.is_empty() {
@@ -107,6 +109,7 @@ impl PublishingTask {
                 None,
             );
         }
+
         loop {
             let mut deferred = PostPublishWork::default();
             tokio::select! {
@@ -127,6 +130,7 @@ impl PublishingTask {
                 Some(request) = self.requests.recv() => self.handle_request(request, &mut deferred),
                 () = wait_for_shutdown(&mut self.context.shutdown) => break,
             }
+
             self.publisher.set_drilled_nodes(&self.drill_runner.drilled_nodes(), Instant::now());
             let (snapshot, changes) = self.publisher.publish(Instant::now());
             let has_changes = snapshot.is_some() || !changes.verdicts.is_empty();
@@ -144,6 +148,7 @@ impl PublishingTask {
                 // the latest snapshot.
                 let _ = self.presign_trigger.try_send(());
             }
+
             // The verdicts are published, so there is now time for bookkeeping.
             if has_changes {
                 self.recorder.queue_snapshot(Arc::clone(&self.context.snapshot_cell.load()), &changes);
@@ -155,12 +160,16 @@ impl PublishingTask {
             }
             is_dirty |= changes.has_new_verdicts() || deferred.clock_stepped;
             self.finish_publish(&changes, deferred);
-            if saved_at.elapsed() >= if is_dirty { CHANGED_SAVE_INTERVAL } else { IDLE_SAVE_INTERVAL } {
+
+            let save_interval = if is_dirty { CHANGED_SAVE_INTERVAL } else { IDLE_SAVE_INTERVAL };
+            if saved_at.elapsed() >= save_interval {
                 let save = if is_dirty { VerdictsSaver::save_all } else { VerdictsSaver::refresh };
                 self.persist_verdicts(|verdicts, now| save(&mut saver, verdicts, now));
-                (saved_at, is_dirty) = (Instant::now(), false);
+                saved_at = Instant::now();
+                is_dirty = false;
             }
         }
+
         self.publish_last_snapshot();
         self.persist_verdicts(|verdicts, now| saver.save_all(verdicts, now));
     }
@@ -234,6 +243,7 @@ impl PublishingTask {
             // An override may start at a wall-clock time, which an earlier clock step must not shift.
             self.check_clock_step(deferred);
         }
+
         let now = Instant::now();
         match request {
             PublisherRequest::Event(event) => self.publisher.handle_event(event, now),
@@ -302,6 +312,7 @@ impl PublishingTask {
     fn finish_publish(&mut self, changes: &StateChanges, deferred: PostPublishWork) {
         self.drill_runner.observe_changes(&self.context.snapshot_cell.load(), changes, Instant::now());
         report_state_changes(changes, &self.context.stats, Instant::now());
+
         if changes.plan_activated || changes.probe_list_changed {
             lock_quality(&self.context.quality)
                 .retain_targets(self.publisher.plan().targets.iter().map(|target| &target.spec));
@@ -309,6 +320,7 @@ impl PublishingTask {
         if changes.plan_activated {
             self.reloader.finish_reload(changes.changed_checks.as_ref());
         }
+
         // The prober must know the overrides: a node that goes down while an override keeps it out of
         // rotation is not flapping.
         if deferred.targets_changed
@@ -318,6 +330,7 @@ impl PublishingTask {
         {
             self.prober.set_targets(self.publisher.build_probe_list());
         }
+
         if !changes.memberships.is_empty() {
             persist_memberships(&self.context, &self.publisher);
         }
@@ -338,6 +351,7 @@ impl PublishingTask {
                 deferred.override_reply,
             );
         }
+
         deferred.update_reply.into_iter().for_each(|reply| _ = reply.send(Ok(())));
     }
 

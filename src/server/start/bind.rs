@@ -44,6 +44,7 @@ pub(super) fn bind_sockets(
             (None, Some(control_listener), gate, ReplaceState::Running)
         }
     };
+
     let file_budget = raise_open_file_limit(config);
     let (snapshot_cell, stats, listener_state) =
         match early_server.and_then(|early_server| early_server.reuse_or_stop(config)) {
@@ -59,6 +60,7 @@ pub(super) fn bind_sockets(
                 (Arc::default(), Arc::new(stats), ListenerState::Bound(listeners))
             }
         };
+
     let admin_listener = bind_remaining_sockets(config, listener_state.addresses(), sockets, &stats)?;
     Ok(BoundServer {
         snapshot_cell,

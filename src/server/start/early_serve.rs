@@ -181,7 +181,8 @@ impl EarlyServeTimer {
     /// is slow. Call this when that load begins, and give the returned sender to its loader. The server gets
     /// its sockets from `sockets`.
     pub fn start(sockets: &Arc<SocketPool>) -> (EarlyServeTimer, Sender<(ServerConfig, Plan)>) {
-        let ((loading_tx, load_done), (plans_tx, plans)) = (channel(), channel());
+        let (loading_tx, load_done) = channel();
+        let (plans_tx, plans) = channel();
         let early_server = Arc::new(Mutex::new(Ok(None)));
         let slot = Arc::clone(&early_server);
         let sockets = Arc::clone(sockets);

@@ -76,6 +76,7 @@ pub(super) fn restore_state(
         init_removal_guard(&loaded, pending_removals, &rejection_errors, &state_writer);
     // A destructive configuration must not replace the last good copy.
     let is_non_destructive = alert_inputs.applied_removals.is_none();
+
     let LoadedConfig {
         server: config,
         mut plan,
@@ -89,12 +90,14 @@ pub(super) fn restore_state(
     stats.metrics.register_plan(&mut plan);
     stats.state.set_geo_sources(sources, databases);
     stats.state.set_unusable_files(unusable.clone());
+
     let config = Arc::new(config);
     let fleet_name = config.fleet.as_ref().map(|fleet| identity::member_name(&fleet.value));
     let store = JournalStore::open(&config.state, fleet_name.as_deref(), stats);
     let fleet = FleetHandle::new(&config, stats);
     let (publisher, wall_clock) =
         restore_publisher(plan, &lock_ignore_poison(&store.journal), &config, stats);
+
     // If the last good configuration is in use, `file_versions` lists the rejected files, which must not
     // replace the good copy.
     let is_accepted = rejection_errors.is_empty();
@@ -106,7 +109,8 @@ pub(super) fn restore_state(
             unusable_sources: unusable,
         });
     let watched_files = WatchedFiles { file_versions, is_accepted, config: Arc::clone(&config) };
-    let post_load_work = post_load_work.filter(|_| is_accepted);
+    let post_load_work = if is_accepted { post_load_work } else { None };
+
     Ok(RestoredState {
         config,
         key_manager,
@@ -235,11 +239,13 @@ fn restore_publisher(
         tracing::warn!(target: "steerdns::server::start", "{error}");
         Memberships::new()
     });
+
     let now = Instant::now();
     let mut publisher = Publisher::with_stored_state(&Arc::new(plan), journal, memberships, &stored, now);
     if stats.state.readiness.update(|lifecycle| lifecycle.may_lack_records(publisher.plan(), &[], now)) {
         publisher.handle_event(PublisherEvent::CatchingUp(true), now);
     }
+
     let wall_clock = WallClock::new(Instant::now(), unix_now());
     let (overrides, lost) = state::read_overrides(&config.state, SystemTime::now(), now);
     lost.iter().for_each(|message| tracing::error!(target: "steerdns::server::start", "{message}"));
@@ -248,10 +254,12 @@ fn restore_publisher(
     }
     publisher.restore_overrides(overrides, now);
     stats.state.write_errors.record_success(OVERRIDES_FILE, now);
+
     match state::read_failbacks(&config.state, SystemTime::now()) {
         Ok(stored) => publisher.restore_failbacks(stored, now),
         Err(error) => tracing::error!(target: "steerdns::server::start", "{error}"),
     }
+
     let steps = journal
         .rrsets()
         .filter_map(|write| acme_journal::write_to_change(write, now, duration_to_millis(unix_now())));

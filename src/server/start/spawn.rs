@@ -284,8 +284,8 @@ fn spawn_background_tasks(
     export_trigger: &Arc<Notify>,
     addresses: &[SocketAddr],
 ) -> [JoinHandle<()>; 3] {
-    let (ServerContext { snapshot_cell, stats, requests, state_dir, .. }, config) =
-        (context, &reloader.startup_config);
+    let ServerContext { snapshot_cell, stats, requests, state_dir, .. } = context;
+    let config = &reloader.startup_config;
     control.spawn(clock_check::record_time_periodically(state_dir.clone(), Arc::clone(stats)));
     control.spawn(key_manager::run_key_maintenance(
         reloader.key_manager.clone(),

@@ -129,6 +129,7 @@ impl InventoryStats {
                 );
             }
         }
+
         let records = lock_ignore_poison(&self.0);
         let help = "Total number of fetches from a cluster's inventory, by `outcome`: `succeeded`, or \
                     `failed` if the list was unreachable, oversized or invalid.";
@@ -138,6 +139,7 @@ impl InventoryStats {
                 fetches.add_sample(&[("cluster", &**cluster), ("outcome", outcome)], count);
             }
         }
+
         let help = "Time of the last successful fetch from a cluster's inventory, in seconds since the Unix \
                     epoch, or 0 if there has been none since the server started.";
         let mut times = text.family("steerdns_inventory_fetched_timestamp_seconds", MetricKind::Gauge, help);

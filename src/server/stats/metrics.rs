@@ -35,6 +35,7 @@ impl ServerStats {
         let help = "Start time of the process, in seconds since the Unix epoch.";
         text.family("process_start_time_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.to_unix_time(self.started).as_secs_f64());
+
         let totals = QueryTotals::new(&lock_ignore_poison(&self.metrics.query_counters));
         let answer_labels = lock_ignore_poison(&self.metrics.answer_labels).clone();
         totals.write_metrics(&mut text, &answer_labels);
@@ -49,6 +50,7 @@ impl ServerStats {
         }
         self.write_kernel_drops(&mut text);
         self.metrics.udp.write_metrics(&mut text);
+
         self.metrics.health.write_metrics(&mut text);
         self.state.readiness.write_metrics(&mut text, snapshot);
         self.write_reload_metrics(&mut text);
@@ -61,6 +63,7 @@ impl ServerStats {
         self.write_query_log_metrics(&mut text);
         self.metrics.updates.write_metrics(&mut text);
         self.metrics.auth_failures.write_metrics(&mut text);
+
         write_verdict_metrics(&mut text, snapshot);
         write_override_metrics(&mut text, snapshot);
         write_dynamic_record_metrics(&mut text, snapshot);
@@ -70,21 +73,26 @@ impl ServerStats {
         if let Some(balance) = balance {
             write_balance_metrics(&mut text, &balance);
         }
+
         let help = "Longest scheduling delay, in seconds, of any probe or health status update during the \
                     last 10 seconds.";
         text.family("steerdns_probes_behind_seconds", MetricKind::Gauge, help)
             .add_sample(&[], self.state.probe_lag(now).as_secs_f64());
+
         let help = "Whether this nameserver suspects that it is isolated from the network (1) or not (0). \
                     While isolation is suspected, the health status of all nodes is frozen.";
         let is_isolated = u64::from(snapshot.isolated_since.is_some());
         text.family("steerdns_vantage_in_doubt", MetricKind::Gauge, help).add_sample(&[], is_isolated);
+
         let help = "Number of services whose nodes are all down in at least one address family.";
         text.family("steerdns_services_all_down", MetricKind::Gauge, help)
             .add_sample(&[], all_down_services(snapshot).len());
+
         let help = "Total number of DNSSEC signatures generated. Each signature is cached and reused until \
                     it is renewed.";
         text.family("steerdns_signatures_total", MetricKind::Counter, help)
             .add_sample(&[], snapshot.signing.cache.generated.count());
+
         let help = "Current SOA serial number of a zone. If there are too many zones to label individually, \
                     only the zones with their own `zone` label are reported.";
         let mut serials = text.family("steerdns_zone_serial", MetricKind::Gauge, help);
@@ -195,6 +203,7 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
             paths.filter_map(move |(family, path)| Some((labels(family.label()), path.as_ref()?)))
         })
     };
+
     let mut rise = text.family(
         "steerdns_way_rise_seconds",
         MetricKind::Gauge,
@@ -205,6 +214,7 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     for (labels, path) in paths() {
         rise.add_sample(&labels, f64::from(path.rise_ms) / 1000.0);
     }
+
     let mut loss = text.family(
         "steerdns_way_loss_ratio",
         MetricKind::Gauge,
@@ -213,6 +223,7 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     for (labels, path) in paths() {
         loss.add_sample(&labels, f64::from(path.loss));
     }
+
     let shares = || clusters().zip(&balance.reranking.cluster_balances);
     let help = "Client demand that load balancing assigns to a cluster. The unit is the same as for the \
                 `capacity` setting.";
@@ -220,12 +231,14 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
     for (cluster, share) in shares() {
         assigned.add_sample(&[("cluster", &cluster.key)], share.assigned);
     }
+
     let help = "Combined capacity of a cluster's healthy nodes. The unit is the same as for the `capacity` \
                 setting.";
     let mut capacity = text.family("steerdns_load_capacity", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
     }
+
     let help = "Client demand in excess of the combined capacity of all clusters. The unit is the same as \
                 for the `capacity` setting.";
     text.family("steerdns_capacity_short", MetricKind::Gauge, help)

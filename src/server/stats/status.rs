@@ -39,6 +39,7 @@ impl ServerStats {
         let answer_labels = lock_ignore_poison(&self.metrics.answer_labels).clone();
         let probe_lag = self.state.probe_lag(now);
         let shares = self.cluster_shares();
+
         let served = ViewerImpactAnalyzer::new(snapshot);
         let alert = |(alert, stage): &(Alert, AlertStage)| {
             ActiveProblem::from_alert(alert, *stage, served.condition_impact(&alert.identity))
@@ -49,6 +50,7 @@ impl ServerStats {
             modified: commit.is_modified,
         };
         let overview = self.state.alerts.summarize_problems(snapshot, now, self.to_unix_time(now));
+
         ServerStatus {
             summary: overview.one_line_summary(),
             server: std::str::from_utf8(&plan.settings.nsid)
@@ -110,6 +112,7 @@ impl ServerStats {
         let balance = lock_ignore_poison(&self.state.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
         let mismatches = self.state.segment_mismatches(snapshot, now);
+
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
         let cluster = |(index, ((cluster, pools), nodes)): (
@@ -234,6 +237,7 @@ fn target_status(
     let id = state.target.cluster;
     let node = &snapshot.plan.inventory.cluster(id).nodes[usize::from(state.target.node)];
     let effective = snapshot.pools[id].overrides.get(usize::from(state.target.node));
+
     status::TargetStatus {
         cluster: Arc::default(),
         region: None,
@@ -282,6 +286,7 @@ fn repository_status(state: &GitSyncState) -> status::RepositoryStatus {
         pin,
         good_commits: good,
     } = state.clone();
+
     status::RepositoryStatus {
         branch,
         in_force,
@@ -328,6 +333,7 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
         };
         plan.inventory.clusters.iter().flat_map(cluster_nodes).collect()
     };
+
     status::OverrideStatus {
         target: live_override.target.to_string(),
         addresses: live_override.addresses.clone(),

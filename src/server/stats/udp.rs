@@ -28,7 +28,9 @@ impl UdpStats {
     /// Records why XDP is not active even though it is configured.
     pub(crate) fn set_xdp_failed(&self, reason: String) {
         let mut engine = lock_ignore_poison(&self.engine);
-        (engine.xdp, engine.why_not_xdp, engine.xdp_restrictions) = (None, Some(reason), Vec::new());
+        engine.xdp = None;
+        engine.why_not_xdp = Some(reason);
+        engine.xdp_restrictions = Vec::new();
     }
 
     /// Records why some traffic uses regular sockets or a slower mode while XDP is active. Returns the

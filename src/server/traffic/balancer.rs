@@ -46,11 +46,13 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     } = context;
     let mut tick = tokio::time::interval(STEP_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     let stored_loads = demand::read_demand(&state_dir, SystemTime::now()).unwrap_or_else(|error| {
         tracing::warn!(target: "steerdns::server::balancing", "{error}");
         Vec::new()
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
+
     let mut latencies_saved_at = Instant::now();
     let mut loads_saved_at = Instant::now();
     let mut latency_save_interval = FIRST_LATENCY_SAVE_INTERVAL;
@@ -60,6 +62,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             _ = tick.tick() => {}
             _ = shutdown.wait_for(|shutdown| *shutdown) => break,
         }
+
         if latencies_saved_at.elapsed() >= latency_save_interval {
             latency_save_interval = (2 * latency_save_interval).min(MAX_LATENCY_SAVE_INTERVAL);
             latencies_saved_at = Instant::now();
@@ -69,6 +72,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             loads_saved_at = Instant::now();
             persist_loads(&state_writer, &state_dir, learned_loads.clone());
         }
+
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         let plan = Arc::clone(&snapshot.plan);
         let step_quality = Arc::clone(&quality);
@@ -86,6 +90,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
             (reranker, snapshot, measurements, rerankings)
         });
+
         let Ok((returned_reranker, snapshot, measurements, rerankings)) = step.await else {
             tracing::error!(
                 target: "steerdns::server::balancing",
@@ -99,6 +104,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             continue;
         };
         reranker = returned_reranker;
+
         let last = &snapshot.rank_adjustments;
         let has_changed = rerankings.groups != last.groups
             || rerankings.penalties != last.penalties
@@ -106,6 +112,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || has_shortage_changed(rerankings.shortage, last.shortage)
             || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);
+
         learned_loads = collect_learned_demand(&plan, &rerankings);
         let rerankings = Arc::new(rerankings);
         stats.state.set_balance(&plan, &rerankings, measurements.paths);
@@ -113,6 +120,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
             break;
         }
     }
+
     persist_latencies(&state_writer, &state_dir, &quality);
     persist_loads(&state_writer, &state_dir, learned_loads);
 }

@@ -89,7 +89,9 @@ impl DrillRunner {
     /// polls ends early.
     pub(crate) fn poll_drill(&mut self, id: Option<u64>, now: Instant) -> Result<DrillStatus, AdminError> {
         id.map_or(Ok(()), |id| self.check_id(id))?;
-        if let Some(run) = self.active_drill().filter(|_| id.is_some()) {
+        if id.is_some()
+            && let Some(run) = self.active_drill()
+        {
             run.last_polled = now;
             let deadline = run.deadline();
             let extend_deadline = |nodes: &mut Option<Arc<DrilledNodes>>| {
@@ -138,6 +140,7 @@ impl DrillRunner {
                 request.length
             ))
         })?;
+
         if let Some(run) = self.active_drill() {
             let kill = run.kill.join(", ");
             let remaining_secs = run.expires_at.saturating_duration_since(now).as_secs();
@@ -151,6 +154,7 @@ impl DrillRunner {
                 "cannot run a drill while this nameserver may be isolated from the network",
             ));
         }
+
         let failing = matching_addresses(plan, &kill);
         // A drill cannot measure addresses that are not in rotation, because the node is drained or down, or
         // its address family is not served.
@@ -162,6 +166,7 @@ impl DrillRunner {
                 "cannot run a drill: none of the selected nodes is in rotation",
             ));
         }
+
         let is_drilled =
             |target: &_| kill.iter().any(|selector| selector.matches_target(&plan.inventory, target));
         let after = publisher.simulate_failure(is_drilled, now);
@@ -183,6 +188,7 @@ impl DrillRunner {
                 unserved.join(", ")
             )));
         }
+
         let affected_routes =
             plan.routes.iter().filter(|route| route.role != RouteRole::Backup).filter(|route| {
                 let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
@@ -196,6 +202,7 @@ impl DrillRunner {
         let services = affected_routes
             .map(|route| DrillService { service: format_route(&route), ttl_secs: route.ttl_secs })
             .collect();
+
         let nodes: BTreeSet<_> = failing.values().cloned().collect();
         let selector_names: Vec<String> = kill.iter().map(ToString::to_string).collect();
         let preview = DrillDescription {
@@ -220,6 +227,7 @@ impl DrillRunner {
         if request.dry {
             return Ok(preview);
         }
+
         let who: String = request.who.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
         let new_timeline = |ip: &IpAddr| {
             (*ip, AddressTimeline { cluster: failing[ip].0.clone(), removed: None, restored: None })
@@ -245,6 +253,7 @@ impl DrillRunner {
             addresses: in_rotation.iter().map(new_timeline).collect(),
             operator: who,
         };
+
         let kill = run.kill.join(", ");
         let who = &run.operator;
         let drill_duration = duration::format_duration(drill_duration);
@@ -253,6 +262,7 @@ impl DrillRunner {
             who,
             &format!("drill started: all probes of {kill} will fail for {drill_duration}"),
         );
+
         let description = format!("simulated by {who} for {drill_duration}");
         self.drilled_nodes.send_replace(Some(Arc::new(DrilledNodes::new(
             nodes,
@@ -299,6 +309,7 @@ impl DrillRunner {
             };
             timestamp.get_or_insert(now);
         }
+
         for (address, timeline) in &mut run.addresses {
             let is_served = || is_in_rotation(snapshot, &timeline.cluster, *address);
             match timeline.removed {
@@ -309,6 +320,7 @@ impl DrillRunner {
                 _ => {}
             }
         }
+
         let reason = match () {
             () if is_over => return,
             () if now >= run.expires_at => "duration elapsed",

@@ -76,6 +76,7 @@ async fn poll_secondaries(
             let secondary = secondary.clone();
             let stats = Arc::clone(&stats);
             let sources = sources_for_destination(secondary.address, &sources);
+
             queries.spawn(async move {
                 let origin = version.origin();
                 let address = secondary.address;
@@ -99,6 +100,7 @@ async fn poll_secondaries(
             });
         }
     }
+
     queries.join_all().await;
 }
 

@@ -125,11 +125,13 @@ pub(crate) fn build_zone_versions(
     let plan = std::mem::take(&mut loaded.plan);
     loaded.plan =
         attach_zone_versions(plan, &previous_version, &stored_checkpoint, Instant::now(), unix_secs());
+
     // A zone with dynamic records or an inventory gets its first version later, and its serial must not go
     // backward in the meantime.
     for zone in loaded.plan.served_zones.iter_mut().filter(|zone| zone.has_generated_serials()) {
         zone.initial_serial = Some(initial_serial(zone.serial, stored_checkpoint(&zone.origin), unix_secs()));
     }
+
     let mut warnings = Vec::new();
     let versions = loaded.plan.zone_versions.iter().zip(&loaded.plan.served_zones);
     let versions =
@@ -145,6 +147,7 @@ pub(crate) fn build_zone_versions(
                 None => continue,
             },
         };
+
         let zone = version.origin();
         let serial = version.serial();
         let detail = match version.shadowing_serial() {
@@ -159,6 +162,7 @@ pub(crate) fn build_zone_versions(
         tracing::warn!(target: "steerdns::server::exporting", %zone, serial, "{warning}");
         warnings.push(warning);
     }
+
     serial_store.record_versions(
         versions.map(|(version, has_generated_serials)| (&**version, has_generated_serials)),
     );
@@ -180,6 +184,7 @@ pub(crate) async fn run_zone_export(
     // At startup, build the first version even if nothing changed, because it triggers the first NOTIFY to
     // secondaries.
     let mut last_full_export: Option<(Arc<Plan>, Arc<SigningState>, u64)> = None;
+
     loop {
         // Signatures must be renewed even if nothing changes.
         let is_changed = tokio::time::timeout(RESIGN_CHECK_INTERVAL, changed.notified()).await.is_ok();
@@ -189,6 +194,7 @@ pub(crate) async fn run_zone_export(
         {
             continue;
         }
+
         let scope = match &last_full_export {
             None => ExportScope::Forced,
             // Health does not affect a zone that is signed as if all nodes were up. A clock step in either
@@ -208,6 +214,7 @@ pub(crate) async fn run_zone_export(
         if scope != ExportScope::HealthAndDynamic {
             last_full_export = Some((Arc::clone(&snapshot.plan), Arc::clone(&snapshot.signing), unix_secs()));
         }
+
         let serial_store = Arc::clone(&serial_store);
         let task = tokio::task::spawn_blocking(move || {
             let versions = build_due_versions(&snapshot, scope, &serial_store);
@@ -248,6 +255,7 @@ fn build_due_versions(
     let signing = Arc::clone(&snapshot.signing);
     let dynamic = Arc::clone(&snapshot.dynamic);
     let all_up = Snapshot { signing, dynamic, ..snapshot.with_started_nodes_up() };
+
     let zones = (0..).zip(&snapshot.plan.served_zones).filter(|(_, zone)| zone.has_generated_serials());
     zones
         .filter(|(_, zone)| {
@@ -420,6 +428,7 @@ pub(crate) async fn send_notify(
             tracing::error!(target: "steerdns::server::exporting", "cannot send NOTIFY for {zone} serial {serial} to {to}: the random number generator failed");
             return false;
         }
+
         let request =
             SecondaryRequest::notify(version, u16::from_be_bytes(id), secondary.key.clone(), unix_secs());
         let response = dns_notify::send_until_answered(
@@ -429,6 +438,7 @@ pub(crate) async fn send_notify(
             dns_notify::NOTIFY_TIMEOUTS,
             |message| request.match_response(message, unix_secs()),
         );
+
         let from = source.map(|source| format!(" (source address {source})")).unwrap_or_default();
         match response.await {
             Ok(Some(0)) => {
