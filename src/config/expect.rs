@@ -75,12 +75,14 @@ fn parse_expectation(value: &ConfigValue<'_>, origin: &Name) -> Option<RawExpect
         )
     });
     let family = table.take_enum("type", &TYPES);
+
     let clients = take_exactly_one(&mut table, ["client", "resolver"]);
     let clients = clients.and_then(|(key, value)| {
         let known_by = if key == "client" { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
         Some((known_by, parse_clients(&value)?))
     });
     let down = table.take("down").map(|value| parse_selectors(&value)).unwrap_or_default();
+
     let expected = take_exactly_one(&mut table, ["gets", "addresses"]);
     let span = expected.as_ref().map(|(_, value)| value.span.clone());
     if let (Some(("addresses", _)), Some(share)) = (&expected, table.peek("share")) {
@@ -98,6 +100,7 @@ fn parse_expectation(value: &ConfigValue<'_>, origin: &Name) -> Option<RawExpect
         _ => ExpectedAnswer::Addresses(parse_addresses(&value, family)),
     });
     table.finish();
+
     let (known_by, clients) = clients?;
     let expectation = Expectation {
         name: name?,

@@ -18,7 +18,8 @@ pub(crate) fn parse_balance(root: &mut TableReader<'_>) -> BalanceSection {
     let span = is_present.then(|| table.span().clone());
     let is_disabled = !table.take_bool("enabled");
     let raw_watermark = table.peek("low").or_else(|| table.peek("high"));
-    let (low, high) = (table.take_number("low"), table.take_number("high"));
+    let low = table.take_number("low");
+    let high = table.take_number("high");
     let watermarks = LoadWatermarks::new(low, high);
     if let (None, Some(value)) = (watermarks, raw_watermark) {
         let message = format!("`low` ({low}) must not exceed `high` ({high})");

@@ -84,6 +84,7 @@ pub(super) fn validate_nodes_max(
             diagnostics.push(diagnostic.with_hint("decrease `max`, or split the cluster"));
             return;
         }
+
         let has_family = |node: &&RawNode| node.node.addresses.iter().any(|address| is_in_family(address.ip));
         let most = nodes.iter().filter(has_family).count() + if is_listed { max } else { 0 };
         if (1..usize::from(min_nodes.value)).contains(&most) {

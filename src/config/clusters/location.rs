@@ -29,6 +29,7 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>) -> Option<GeoPoint> {
         value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;
     }
+
     let elements = value.parse_list();
     let [lat, lon] = &elements[..] else {
         if value.is_list() {
@@ -40,6 +41,7 @@ pub(crate) fn parse_location(value: &ConfigValue<'_>) -> Option<GeoPoint> {
         }
         return None;
     };
+
     let (lat, lon) = lat.parse_number().zip(lon.parse_number())?;
     let report = |(message, hint): (String, String)| {
         value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint))
@@ -126,7 +128,7 @@ pub(crate) fn format_suggestions(text: &str, similar: &[&'static DataCenterCity]
 /// three letters have a close match.
 fn suggest_city(text: &str) -> Option<&'static str> {
     let names = places::known_cities().filter_map(|city| city.name.split(',').next());
-    closest_match(text, names).filter(|_| text.chars().count() > 3)
+    if text.chars().count() > 3 { closest_match(text, names) } else { None }
 }
 
 /// Parses coordinates as copied from a map, such as `19.08, 72.88`, with or without brackets.

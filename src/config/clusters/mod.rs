@@ -159,6 +159,7 @@ fn parse_cluster(value: &ConfigValue<'_>) -> Option<RawCluster> {
 fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) -> Option<RawCluster> {
     let diagnostics = table.diagnostics();
     let target = table.take("target");
+
     let start_index = diagnostics.len();
     let location = match target {
         Some(_) => table.take("place"),
@@ -176,8 +177,10 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
     let location = location.and_then(|value| parse_location(&value));
     // A missing location has already been reported; use a placeholder.
     let location = if target.is_some() { location } else { location.or(GeoPoint::new(0.0, 0.0)) };
+
     let country = table.take("country").and_then(|value| parse_country(&value));
     let region = table.take("region").and_then(|value| value.parse_label());
+
     let has_capacity = table.peek("capacity").is_some();
     let capacity = table.take("capacity").and_then(|value| value.parse_integer());
     let capacity_per_node = table.take("capacity_per_node").and_then(|value| {
@@ -194,6 +197,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
         diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
         None
     });
+
     let check = table.take("check").and_then(|value| value.parse_reference());
     let min_nodes_span = table.peek("min_nodes").map_or_else(|| table.span().clone(), |value| value.span);
     let min_nodes = SpannedValue { value: table.take_integer("min_nodes"), span: min_nodes_span };
@@ -201,10 +205,12 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
     let has_admission_control = table.edition() >= Edition::V2 && !slow_start.is_zero();
     let failback = table.take_enum("failback", &FailbackMode::ALL);
     let static_override = table.take("override").and_then(|value| parse_override(&value));
+
     let start_index = diagnostics.len();
     let node_span = table.peek("node").map(|value| value.key_span);
     let mut nodes = table.take_named_entries("node", parse_node);
     let name = target.as_ref().and_then(parse_target_host);
+
     let inventory = table.take("inventory");
     let discovery = inventory.as_ref().and_then(parse_discovery);
     if let (Some(target), Some(inventory)) = (&target, &inventory) {
@@ -213,6 +219,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
             .with_related(target.key_span.clone(), "`target` is set here");
         diagnostics.push(diagnostic.with_hint("define two clusters, and list both in the policy"));
     }
+
     let mut missing_node_errors = None;
     match (&target, node_span) {
         (Some(target), Some(node_span)) => {
@@ -237,6 +244,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
         diagnostics.visit_from(start_index, |reported| (!has_errors(reported), !reported.is_empty()));
     let span = table.span().clone();
     table.finish();
+
     reject_case_collisions(nodes.iter().map(|(key, _)| key), "node", diagnostics);
     let nodes: Vec<RawNode> = nodes.into_iter().map(|(_, node)| node).collect();
     if let Some(discovery) = &discovery {
@@ -248,6 +256,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
             diagnostics.visit_from(start_index, downgrade_errors);
         }
     }
+
     for family in IpFamily::ALL {
         let addresses = nodes.iter().flat_map(|node| &node.node.addresses);
         let count = addresses.filter(|address| IpFamily::from_address(address.ip) == family).count();
@@ -259,6 +268,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
             diagnostics,
         );
     }
+
     Some(RawCluster {
         key,
         location,

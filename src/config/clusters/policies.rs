@@ -124,7 +124,9 @@ pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedVal
     let rtt = table.take("rtt").and_then(|value| value.parse_path());
     let margin = table.peek("rtt_margin");
     let rtt_margin = table.take_duration("rtt_margin");
-    if let Some(value) = margin.filter(|_| rtt.is_none()) {
+    if let Some(value) = margin
+        && rtt.is_none()
+    {
         let diagnostic =
             Diagnostic::warning(value.key_span, "`rtt_margin` has no effect without an RTT table");
         table.report(diagnostic.with_hint("add `rtt = \"…\"`, or remove `rtt_margin`"));
@@ -195,6 +197,7 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
     if let Some(value) = table.take("from") {
         parse_rule_match(&value, &mut rule);
     }
+
     let mut take_order = |key: &'static str| {
         let value = table.take(key)?;
         let (clusters, distance_groups) = parse_cluster_order(&value);
@@ -203,8 +206,10 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
     };
     let prefer = take_order("prefer");
     let only = take_order("only");
+
     let raw_share = table.take("share");
     rule.share = raw_share.as_ref().and_then(parse_share);
+
     rule.order = match (prefer, only) {
         (Some((_, prefer)), None) => RawClusterOrder::Prefer(prefer.value),
         (None, Some((_, only))) => RawClusterOrder::Only(only),
@@ -238,7 +243,9 @@ fn parse_cluster_order(value: &ConfigValue<'_>) -> (SpannedValue<SpannedKeys>, V
         let group = element.parse_list();
         let first = keys.len();
         keys.extend(group.iter().filter_map(|element| element.parse_reference()));
-        distance_groups.extend((keys.len() > first + 1).then_some(first..keys.len()));
+        if keys.len() > first + 1 {
+            distance_groups.push(first..keys.len());
+        }
     }
     (value.with_span(reject_duplicates(keys, value.diagnostics())), distance_groups)
 }

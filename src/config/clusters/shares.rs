@@ -25,6 +25,7 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
     let start_index = diagnostics.len();
     let mut groups = Vec::new();
     let mut end = 0;
+
     for entry in value.parse_entries() {
         let Some(percent) = entry.parse_number() else { continue };
         let buckets = percent * 10.0;
@@ -33,12 +34,14 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
             diagnostics.push(diagnostic.with_hint("clients are divided into 1000 buckets of 0.1% each"));
             continue;
         }
+
         // Each entry is at most 100. The total is checked below.
         let start = end;
         end = start + buckets.round() as u32;
         let name: Arc<str> = entry.key.into();
         groups.push((SpannedValue { value: name, span: entry.key_span.clone() }, start..end));
     }
+
     if diagnostics.len() > start_index {
         return None;
     }
@@ -63,6 +66,7 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
         diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;
     }
+
     let to_bucket = |offset: u32| u16::try_from(offset).unwrap_or(SHARE_BUCKETS);
     let groups =
         groups.into_iter().map(|(name, buckets)| (name, to_bucket(buckets.start)..to_bucket(buckets.end)));

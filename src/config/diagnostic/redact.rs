@@ -34,7 +34,8 @@ pub(super) struct SecretSpans(Vec<Range<usize>>);
 impl SecretSpans {
     pub(super) fn scan(source: &SourceFile) -> SecretSpans {
         let mut toml = is_toml(source).then(TomlSecretScanner::default);
-        let (mut ranges, mut start): (Vec<Range<usize>>, _) = (Vec::new(), 0);
+        let mut ranges: Vec<Range<usize>> = Vec::new();
+        let mut start = 0;
         for raw_line in source.text.split_inclusive('\n') {
             let line = raw_line.trim_end();
             let mut line_ranges = match &mut toml {
@@ -118,18 +119,23 @@ impl<'t> TomlSecretScanner<'t> {
         let text = trim_indent(line);
         let whole_line = std::iter::once(line.len() - text.len()..line.len());
         if let Some(OpenSecret::MultilineString(quotes)) = self.open_secret {
-            self.open_secret = self.open_secret.filter(|_| !text.contains(quotes));
+            if text.contains(quotes) {
+                self.open_secret = None;
+            }
             return whole_line.collect();
         }
         let (keys, rest) = split_dotted_key(text.trim_start_matches('['));
         let is_header = text.starts_with('[') && keys.first().is_some_and(|key| is_root_key(key));
         if is_header || text.starts_with('[') && rest.starts_with(']') && self.open_secret.is_none() {
-            (self.table, self.open_secret) = (keys, None);
+            self.table = keys;
+            self.open_secret = None;
             return Vec::new();
         }
         let is_known = rest.starts_with('=') && keys.first().is_some_and(|key| is_secret_key(key).is_some());
         if self.open_secret.is_some() && !is_known || is_secret_path(&self.table) {
-            self.open_secret = self.open_secret.filter(|_| !text.ends_with([']', '}']));
+            if text.ends_with([']', '}']) {
+                self.open_secret = None;
+            }
             return whole_line.collect();
         }
         self.open_secret = None;
@@ -142,12 +148,14 @@ impl<'t> TomlSecretScanner<'t> {
         let mut path = self.table.clone();
         let mut depths = Vec::new();
         let mut rest = trim_indent(line);
+
         // The first key on a line may lack its `=`, or use YAML's `:`.
         let mut is_first = !rest.starts_with(['"', '\'']);
         while let Some(next) = rest.chars().next() {
             let (keys, remainder) = split_dotted_key(rest);
             let is_pair = remainder.starts_with('=') || is_first && !remainder.is_empty();
             is_first = false;
+
             let Some(name) = keys.last().copied() else {
                 match next {
                     // An unterminated string extends to the end of the line.
@@ -163,12 +171,14 @@ impl<'t> TomlSecretScanner<'t> {
             if !is_pair {
                 continue;
             }
+
             path.truncate(depths.last().copied().unwrap_or(self.table.len()));
             path.extend(keys);
             rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start();
             if !is_secret_path(&path) && !is_secret_name(name) {
                 continue;
             }
+
             let start = line.len() - rest.len();
             let terminators: &[char] = if depths.is_empty() { &['#'] } else { &[',', '}'] };
             let closed = split_quoted_string(rest).map(|(text, remainder)| (text, remainder.trim_start()));
@@ -179,6 +189,7 @@ impl<'t> TomlSecretScanner<'t> {
                 self.open_secret = OpenSecret::from_first_line(rest);
                 break;
             };
+
             ranges.push(start + 1..start + 1 + text.len());
             if let Some(comment) = remainder.strip_prefix('#') {
                 // A comment next to a secret may contain the previous secret.

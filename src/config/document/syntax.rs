@@ -42,6 +42,7 @@ impl SyntaxReport {
         sorted.dedup_by_key(|(line, _)| *line);
         drop_errors_in_duplicate_tables(&mut sorted, lines);
         let mut invalid_lines: Vec<usize> = sorted.iter().map(|(line, _)| *line).collect();
+
         // The parser treats everything after an unclosed list as its elements, so drop the errors from there
         // on. Inspect only the errors that can be reported, because each inspection rescans the file.
         let open = sorted.iter().take(SYNTAX_ERRORS_MAX).enumerate().find_map(|(index, (line, error))| {
@@ -50,6 +51,7 @@ impl SyntaxReport {
         if let Some((index, _)) = open {
             sorted.truncate(index);
         }
+
         let reported = sorted.iter().take(SYNTAX_ERRORS_MAX);
         let mut diagnostics: Vec<Diagnostic> =
             reported.map(|(_, error)| diagnose_syntax_error(source, lines, root, error)).collect();
@@ -60,6 +62,7 @@ impl SyntaxReport {
                     .with_hint("check that this is a TOML file"),
             );
         }
+
         if let Some((_, open)) = open {
             let span = SourceSpan { source: source.clone(), range: open..open + 1 };
             let diagnostic = Diagnostic::error(span, "invalid TOML: unclosed list");
@@ -167,7 +170,9 @@ fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
         let lookalike = ConfusableChar::classify(character)
             .filter(|lookalike| lookalike.is_invisible() && !character.is_control());
         // A byte order mark is allowed at the start of the file.
-        if let Some(lookalike) = lookalike.filter(|_| offset > 0 || character != '\u{feff}') {
+        if let Some(lookalike) = lookalike
+            && (offset > 0 || character != '\u{feff}')
+        {
             return Some((character, lookalike));
         }
         offset += if "\"'#".contains(character) {
@@ -213,6 +218,7 @@ fn diagnose_syntax_error(
     let range = error.span().unwrap_or(0..0);
     let source_span = SourceSpan { source: source.clone(), range: range.clone() };
     let text = source.text.get(range.clone()).unwrap_or_default();
+
     if error.message() == DUPLICATE_KEY_MESSAGE {
         let diagnostic = Diagnostic::error(source_span, format!("duplicate key `{}`", format_value(text)));
         return match find_first_definition(source, lines, root, text, range.start) {
@@ -221,12 +227,14 @@ fn diagnose_syntax_error(
             None => diagnostic,
         };
     }
+
     if let Some((character, lookalike)) =
         find_invisible_char(lines.line_text(lines.line_at_offset(range.start)))
     {
         let message = format!("invalid TOML: the line contains {}", lookalike.describe(character));
         return Diagnostic::error(source_span, message).with_hint(lookalike.hint());
     }
+
     if let Some(token) = find_unquoted_address(&source.text, range.start) {
         let diagnostic = Diagnostic::error(source_span, "invalid TOML: addresses must be quoted");
         return diagnostic.with_hint(format!("use `\"{token}\"`"));
@@ -238,6 +246,7 @@ fn diagnose_syntax_error(
             format_value(&redact_value(&source.text, range.start, token))
         ));
     }
+
     let message = error.message();
     let unquoted = message.starts_with("string values must be quoted");
     let message = match (unquoted, text.trim()) {

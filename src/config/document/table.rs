@@ -266,6 +266,7 @@ impl<'d> TableReader<'d> {
             "the parser never reads key {unread:?} of {}",
             self.title
         );
+
         for (key, _) in &self.remaining {
             let name = &**key.get_ref();
             let span = self.document.source_span(key.span());
@@ -283,6 +284,7 @@ impl<'d> TableReader<'d> {
                 }
                 _ => {}
             }
+
             let title_suffix =
                 if self.title.is_empty() { String::new() } else { format!(" in {}", self.title) };
             let diagnostic =
@@ -291,7 +293,9 @@ impl<'d> TableReader<'d> {
                 if !self.title.is_empty() && self.document.root_schema.all_keys().any(|key| key.name == name)
                 {
                     diagnostic.with_hint("move this key to the top of the file, above the first `[table]`")
-                } else if let Some(files) = list_files_with_root_key(name).filter(|_| self.title.is_empty()) {
+                } else if let Some(files) = list_files_with_root_key(name)
+                    && self.title.is_empty()
+                {
                     diagnostic.with_hint(format!("this key belongs in {files}"))
                 } else if let Some(suggestion) = closest_match(name, known_keys.iter().copied()) {
                     diagnostic.with_hint(format!("did you mean `{suggestion}`?"))

@@ -197,6 +197,7 @@ impl<'d> ConfigValue<'d> {
         let value_type =
             self.select_type(|value_type| matches!(value_type, ValueType::Number(..)).then_some(value_type));
         let ValueType::Number(min, max, excluded) = value_type else { return None };
+
         let number = match self.value {
             DeValue::Integer(_) => self.as_integer().map(|integer| integer as f64),
             DeValue::Float(float) => float.as_str().parse().ok(),
@@ -211,6 +212,7 @@ impl<'d> ConfigValue<'d> {
             self.report(self.invalid_value_error("a finite number"));
             return None;
         };
+
         let is_in_range = (*min..=*max).contains(&number) && !excluded.contains(&number);
         if !is_in_range {
             let range = value_type.describe();
@@ -242,6 +244,7 @@ impl<'d> ConfigValue<'d> {
             ValueType::Duration(min, max) => Some((*min, *max)),
             _ => None,
         });
+
         let Some(text) = self.as_str() else {
             let hint = (self.value.is_integer() || self.value.is_float()).then(|| {
                 format!(
@@ -253,6 +256,7 @@ impl<'d> ConfigValue<'d> {
             self.report_type_mismatch("a duration string", hint);
             return None;
         };
+
         let Some(parsed) = duration::parse_duration(text) else {
             let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             let hint = if is_digits {
@@ -265,6 +269,7 @@ impl<'d> ConfigValue<'d> {
             self.report(self.invalid_value_error(&format!("a duration from {min} to {max}")).with_hint(hint));
             return None;
         };
+
         let [min_duration, max_duration] =
             [min, max].map(|end| duration::parse_duration(end).expect(SCHEMA_MISMATCH));
         let is_in_range = (min_duration..=max_duration).contains(&parsed);
@@ -301,6 +306,7 @@ impl<'d> ConfigValue<'d> {
             ValueType::Coordinates => Some((&ANY_NUMBER, "1.35, 103.82".into(), false)),
             _ => None,
         });
+
         let Some(elements) = self.value.as_array() else {
             let is_element_type = matches!(self.value, DeValue::String(_)) == example.starts_with('"');
             let suggested_element =
@@ -314,12 +320,14 @@ impl<'d> ConfigValue<'d> {
                 Vec::new()
             };
         };
+
         if is_non_empty && elements.is_empty() {
             self.report(Diagnostic::error(
                 self.span.clone(),
                 format!("`{}` must not be an empty list", format_value(self.key)),
             ));
         }
+
         let element = |element: &'d Spanned<DeValue<'d>>| {
             let span = self.document.source_span(element.span());
             ConfigValue { key_span: span.clone(), span, value_type, value: element.get_ref(), ..self.clone() }

@@ -129,6 +129,7 @@ fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>
             return Err(format!("duplicate key `{}`", entry.key));
         }
     }
+
     let targets: &[SourceValue] = match group.get("targets").map(|targets| &targets.content) {
         None | Some(SourceContent::Null) => &[],
         Some(SourceContent::List(targets)) => targets,
@@ -141,6 +142,7 @@ fn parse_group(group: &SourceValue) -> Result<Vec<Result<InventoryEntry, String>
     }
     let name = read_label(group, NAME_LABEL);
     let weight = read_label(group, WEIGHT_LABEL);
+
     let parse_entry = |target: &SourceValue| -> Result<InventoryEntry, String> {
         let (ip, port) = parse_target(target.as_str().ok_or("each target must be a string")?)?;
         Ok(InventoryEntry { ip, port, name: name.clone()?, weight: weight.clone()? })

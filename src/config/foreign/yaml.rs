@@ -81,7 +81,9 @@ fn parse_document(
     let without_surrogates = replace_json_surrogates(text);
     let mut events = Parser::new_from_str(without_surrogates.as_deref().unwrap_or(text));
     let first = parser.parse_next_document(&mut events)?;
-    if let Some(loader) = loader.filter(|_| first.is_some()) {
+    if let Some(loader) = loader
+        && first.is_some()
+    {
         while let Some(document) = parser.parse_next_document(&mut events)? {
             loader.report_extra_document(&document);
         }
@@ -203,6 +205,7 @@ impl<'s> YamlParser<'s> {
                 format!("lists and tables are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
+
         let before = self.budget.in_tree.get();
         self.budget.add_to_tree(1, &span)?;
         let (content, anchor) = match event {
@@ -241,6 +244,7 @@ impl<'s> YamlParser<'s> {
             }
             _ => return Err(Diagnostic::error(span, "unexpected end of file")),
         };
+
         let value = SourceValue::new(span, content);
         if anchor != 0 {
             let count = self.budget.in_tree.get() - before;
@@ -277,6 +281,7 @@ impl<'s> YamlParser<'s> {
             if matches!(event, Event::MappingEnd) {
                 break;
             }
+
             // A key such as `null` keeps its spelling, because the empty key means the zone apex in octoDNS.
             let null_spelling = match &event {
                 Event::Scalar(text, ..) => ["null", "Null", "NULL"].into_iter().find(|word| **word == **text),
@@ -290,6 +295,7 @@ impl<'s> YamlParser<'s> {
                 SourceContent::Null => null_spelling.unwrap_or("~").to_owned(),
                 _ => return Err(Diagnostic::error(key.span, "invalid key: expected a string")),
             };
+
             // The YAML 1.1 merge key, which octoDNS and others support.
             if text == "<<" {
                 merged.push(value.elements().iter().flat_map(|value| value.entries().to_vec()).collect());
@@ -297,6 +303,7 @@ impl<'s> YamlParser<'s> {
             }
             entries.push(SourceEntry { key: text, key_span: key.span, value });
         }
+
         // With several merge keys, the last takes precedence.
         for entry in merged.into_iter().rev().flatten() {
             if entries.iter().all(|existing| existing.key != entry.key) {

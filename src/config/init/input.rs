@@ -249,12 +249,15 @@ fn starts_next_service(service: &str, item: &str) -> Result<bool, String> {
 /// Parses `NAME[=KIND[:PORT][/PATH]]` or `NAME=PORT[/PATH]`.
 pub fn parse_service(text: &str) -> Result<InitService, String> {
     let (name, check) = text.trim().split_once('=').unwrap_or((text.trim(), DEFAULT_CHECK));
-    if let Some(problem) = invalid_key_reason(name).filter(|_| name != "@") {
+    if let Some(problem) = invalid_key_reason(name)
+        && name != "@"
+    {
         return Err(format!(
             "the service name `{}` {problem}: use a single label without the zone, such as `play`",
             format_value(name)
         ));
     }
+
     let (kind_and_port, path) =
         check.find('/').map_or((check, None), |index| (&check[..index], Some(&check[index..])));
     let (kind_name, port) =
@@ -275,6 +278,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
             format_value(kind_name)
         ));
     };
+
     let port = match port {
         Some(port) => port.parse().ok().filter(|port| *port != 0),
         None => default_port,
@@ -282,6 +286,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
     let port = port.ok_or_else(|| {
         format!("health check `{}` requires a port from 1 to 65535: use `{kind}:PORT`", format_value(check))
     })?;
+
     let path = match (path_requirement, path) {
         (PathRequirement::Never, Some(_)) => {
             return Err(format!("`{kind}` health checks do not support a path"));
@@ -294,6 +299,7 @@ pub fn parse_service(text: &str) -> Result<InitService, String> {
         }
         (_, path) => path,
     };
+
     let has_default_check = !text.contains('=');
     Ok(InitService {
         name: name.to_ascii_lowercase(),

@@ -83,6 +83,7 @@ impl InitConfig {
             if kind == "tcp" { append_comment(kind_line, comments.tcp) } else { kind_line },
             format!("port = {port}"),
         ];
+
         // Web servers select the site and the certificate by the name that players request.
         match kind {
             "http" | "https" | "hls" | "flv" | "rtmps" => {
@@ -94,6 +95,7 @@ impl InitConfig {
         if matches!((kind, port), ("hls" | "flv", 443)) {
             lines.push("tls = true".into());
         }
+
         match (&service.path, kind) {
             (Some(path), _) => lines.push(format!("path = {}", format_toml_string(path))),
             (None, "http" | "https") => {
@@ -104,6 +106,7 @@ impl InitConfig {
             }
             (None, _) => {}
         }
+
         if kind == "hls" {
             lines.push(append_comment("segments = true", comments.segments));
         }
@@ -114,7 +117,7 @@ impl InitConfig {
     }
 
     pub fn check_protocol(&self, service: &InitService) -> (&'static str, u16) {
-        let inferred = self.infer_probe_protocol().filter(|_| service.has_default_check);
+        let inferred = if service.has_default_check { self.infer_probe_protocol() } else { None };
         inferred.unwrap_or((service.kind, service.port))
     }
 
@@ -169,17 +172,20 @@ impl InitConfig {
         };
         let is_dual_stack = self.clusters.iter().any(has_ipv6) && self.clusters.iter().all(has_ipv4);
         let is_mixed = self.clusters.iter().any(has_ipv6) && !self.clusters.iter().all(has_ipv6);
+
         let mut text = format!("# {}\n", comments.services);
         for service in &self.services {
             let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
             let header = append_comment(format!("[service.{key}]"), &self.service_fqdn(service));
             text += &format!("\n{header}\ncheck = \"{}\"\n", service.check_key());
+
             let backup =
                 if service.name == "@" { "backup".into() } else { format!("{}-backup", service.name) };
             let is_taken = self.services.iter().any(|other| other.name.eq_ignore_ascii_case(&backup));
             if self.clusters.len() > 1 && !is_taken && backup.len() <= MAX_LABEL_LEN {
                 text += &format!("{}\n", append_comment(format!("backup = \"{backup}\""), comments.backup));
             }
+
             if service.has_stream_check() {
                 let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
                 text += &format!("{}\n", append_comment(detect_within, comments.detect_within));

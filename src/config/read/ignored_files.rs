@@ -170,11 +170,13 @@ impl IgnoredFileScanner<'_> {
                 "move the file out of the zone directory, or replace the loaded file with it".into(),
             )
         };
+
         let lower = name.to_ascii_lowercase();
         let should_warn = self.warrants_warning(name);
         let read_from =
             |fs: FileSystem<'_>| (fs.read_file)(&self.directory.value.join(name)).unwrap_or_default();
         let bytes = should_warn.then(|| read_from(self.fs));
+
         if is_backup_name(&lower) && (!should_warn || normalize_toml_name(name).is_some()) {
             return None;
         }
@@ -184,6 +186,7 @@ impl IgnoredFileScanner<'_> {
                 false => note("is ignored because of its name", format!("rename the file to `{toml}`")),
             });
         }
+
         let bytes = bytes.unwrap_or_else(|| read_from(self.lint_fs));
         if DOCUMENT_SUFFIXES.iter().any(|suffix| lower.ends_with(suffix))
             && !lower.starts_with("db.")
@@ -191,6 +194,7 @@ impl IgnoredFileScanner<'_> {
         {
             return None;
         }
+
         let mut tokens = bytes.split(u8::is_ascii_whitespace).take(SCAN_TOKENS_MAX);
         let should_warn = should_warn
             && tokens.any(|token| {
@@ -200,6 +204,7 @@ impl IgnoredFileScanner<'_> {
         let is_zone_file = text
             .split_whitespace()
             .any(|token| ZONE_FILE_KEYWORDS.iter().any(|keyword| token.eq_ignore_ascii_case(keyword)));
+
         if !should_warn
             && text.lines().any(|line| {
                 TOML_HEADERS.iter().any(|header| line.trim_start_matches('\u{feff}').starts_with(header))
@@ -213,6 +218,7 @@ impl IgnoredFileScanner<'_> {
         if !should_warn && !is_zone_file && !lower.contains(".zone.") && !lower.ends_with(".zone") {
             return None;
         }
+
         included.extend(included_file_names(&String::from_utf8_lossy(&bytes)));
         let guess = ZoneGuess::from_file(name, &text);
         let loaded = guess
@@ -236,6 +242,7 @@ impl IgnoredFileScanner<'_> {
                 )
             }
         };
+
         Some(Diagnostic {
             severity: if should_warn { Severity::Warning } else { Severity::Note },
             ..diagnostic
@@ -264,6 +271,7 @@ impl IgnoredFileScanner<'_> {
                 format!("`{}` {message}", format_path(self.directory, name)),
             )
         };
+
         let mut queue = VecDeque::from([String::new()]);
         let mut files = BTreeSet::new();
         for _ in 0..DIRECTORIES_MAX {
@@ -278,6 +286,7 @@ impl IgnoredFileScanner<'_> {
                 }
             }
         }
+
         let Some(first) = files.first() else {
             let note = note(
                 "is ignored because it is a directory or a broken symlink, or has a name that is not valid \
@@ -287,6 +296,7 @@ impl IgnoredFileScanner<'_> {
             return has_config_extension(name)
                 .then(|| note.with_hint("replace this directory entry with a regular file"));
         };
+
         let message = format!(
             "contains `{}`{}, but subdirectories are not loaded",
             format_value(first),
@@ -320,7 +330,10 @@ fn has_soa_record(bytes: &[u8]) -> bool {
 fn included_file_names(text: &str) -> Vec<String> {
     let included = text.lines().filter_map(|line| {
         let (directive, rest) = line.split_at_checked(INCLUDE.len())?;
-        let path = rest.split_whitespace().next().filter(|_| directive.eq_ignore_ascii_case(INCLUDE))?;
+        if !directive.eq_ignore_ascii_case(INCLUDE) {
+            return None;
+        }
+        let path = rest.split_whitespace().next()?;
         Some(path.split(';').next()?.trim_matches('"').rsplit('/').next()?.to_owned())
     });
     included.collect()

@@ -146,6 +146,7 @@ impl ConfigReader<'_> {
     fn parse_config(&mut self, config_path: &Path) -> Option<ParsedConfig> {
         let source = self.read_server_toml(config_path)?;
         let mut server = server::parse_server_config(&source, &mut self.diagnostics);
+
         let tree = match (self.working_copy, &server.git) {
             (WorkingCopy::Active(_), None) => None,
             (WorkingCopy::Active(find), Some(git)) => Some((git, find(&git.value))),
@@ -176,6 +177,7 @@ impl ConfigReader<'_> {
             self.checkout_dir = Some(tree.clone());
             server.set_working_copy(tree);
         }
+
         let directory = server.zones.clone();
         let names = match (self.fs.list_dir)(&directory.value) {
             Ok(names) => BTreeSet::from_iter(names),
@@ -195,10 +197,12 @@ impl ConfigReader<'_> {
                 ..clusters::missing_clusters_config(server.edition)
             },
         };
+
         server.check_secrets =
             clusters.checks.iter().flat_map(|check| check.secrets.paths()).cloned().collect();
         let inventories = clusters.clusters.iter().filter_map(|cluster| cluster.discovery.as_ref());
         server.check_secrets.extend(inventories.filter_map(|inventory| inventory.token_file.clone()));
+
         let zones = self.read_zones(&directory, &names, server.edition);
         let includes = self.read_referenced_files(&server, &clusters, &zones);
         Some(ParsedConfig { server, clusters, zones, includes })
@@ -213,6 +217,7 @@ impl ConfigReader<'_> {
         let mut zones: BTreeMap<Name, (String, RawZone)> = BTreeMap::new();
         let mut zone_files = Vec::new();
         let stems = names.iter().filter_map(|name| Some((name, name.strip_suffix(".zone")?)));
+
         for (file, stem) in stems {
             let path = directory.value.join(file);
             let origin = match Name::parse(stem, Some(&Name::root())) {
@@ -247,12 +252,15 @@ impl ConfigReader<'_> {
                 self.report_file_error(message, "remove one of the files");
                 continue;
             }
+
             self.diagnostics.extend(ignored_files::lint_unicode_file_name(directory, stem));
             self.diagnostics.extend(ignored_files::lint_zone_file_name(directory, stem, names));
+
             let Some(source) = self.read_zone_source(&path) else { continue };
             let (records, record_spans) = (self.parse_zone)(&source, &origin, &mut self.diagnostics);
             let sources = record_spans.chunk_by(|a, b| Arc::ptr_eq(&a.source, &b.source));
             zone_files.extend(sources.map(|same| Arc::clone(&same[0].source)).chain([source]));
+
             let steering = match self.read_optional_toml(directory, names, &format!("{stem}.toml")) {
                 OptionalFile::Read(source) => {
                     self.toml_sources.push((Some(origin.clone()), Arc::clone(&source)));
@@ -273,6 +281,7 @@ impl ConfigReader<'_> {
                 }
                 OptionalFile::Missing | OptionalFile::Unreadable => Vec::new(),
             };
+
             let zone = RawZone {
                 origin: origin.clone(),
                 records,
@@ -283,6 +292,7 @@ impl ConfigReader<'_> {
             };
             zones.insert(origin, (file.clone(), zone));
         }
+
         if zones.is_empty() && !has_errors(&self.diagnostics) {
             let message =
                 format!("no zone files found in `{}`", format_value(&directory.value.to_string_lossy()));
@@ -291,6 +301,7 @@ impl ConfigReader<'_> {
                 diagnostic.with_hint("add a file named after its zone, such as `live.example.com.zone`"),
             );
         }
+
         self.diagnostics.extend(ignored_files::find_orphaned_toml_files(directory, names));
         self.diagnostics.extend(ignored_files::find_ignored_files(
             directory,
@@ -314,6 +325,7 @@ impl ConfigReader<'_> {
         let mut includes = ReferencedFiles { toml_sources, ..ReferencedFiles::default() };
         let zone_policies = zones.iter().flat_map(|zone| policies_in_zone(&zone.steering));
         let policies: Vec<&RawPolicy> = file.policies.iter().chain(zone_policies).collect();
+
         // `clusters::parse_clusters_config` has already reported more clusters than an ID can represent.
         let ids = (0..=u16::MAX).map(ClusterId).zip(&file.clusters);
         let ids: BTreeMap<&str, ClusterId> = ids.map(|(id, cluster)| (&*cluster.key.value, id)).collect();
@@ -332,10 +344,13 @@ impl ConfigReader<'_> {
             let (table, diagnostics) = rtt::parse_rtt_table(&source, &name, &ids);
             let is_table = !has_errors(&diagnostics) || FileKind::detect(source.text.as_bytes()).is_none();
             self.diagnostics.extend(diagnostics);
-            self.diagnostics.extend(lint_missing_final_newline(&source).filter(|_| is_table));
+            if is_table {
+                self.diagnostics.extend(lint_missing_final_newline(&source));
+            }
             includes.rtt.insert(path.value.clone(), table);
             includes.table_summaries.insert(path.value.clone(), summarize_table(&source.text));
         }
+
         let rules = policies.iter().flat_map(|policy| &policy.rules);
         for path in dedup_paths(rules.filter_map(|rule| rule.prefix_file.as_ref())) {
             let Some(source) = self.read_table_source(path) else { continue };
@@ -345,6 +360,7 @@ impl ConfigReader<'_> {
             self.diagnostics.extend(lint_missing_final_newline(&source));
             includes.table_summaries.insert(path.value.clone(), summarize_table(&source.text));
         }
+
         let roots = file.checks.iter().filter_map(|check| check.roots.as_ref());
         let roots = roots
             .chain(file.clusters.iter().filter_map(|cluster| cluster.discovery.as_ref()?.roots.as_ref()));
@@ -367,13 +383,16 @@ impl ConfigReader<'_> {
                 Err(error) => self.report_unreadable(&path.value, Some(path.span.clone()), &error),
             }
         }
+
         for path in dedup_paths(server.secret_files()) {
             match (self.fs.read_file)(&path.value) {
                 Ok(bytes) => _ = includes.secrets.insert(path.value.clone(), bytes),
                 Err(error) => {
                     self.report_unreadable(&path.value, Some(path.span.clone()), &error);
                     let is_token = server.access.tokens.iter().any(|token| token.file.value == path.value);
-                    if let Some(diagnostic) = self.diagnostics.last_mut().filter(|_| is_token) {
+                    if let Some(diagnostic) = self.diagnostics.last_mut()
+                        && is_token
+                    {
                         diagnostic.hint = Some(
                             "deleting a token file does not revoke the token; to revoke it, remove its entry \
                              from steerdns.toml"
@@ -383,6 +402,7 @@ impl ConfigReader<'_> {
                 }
             }
         }
+
         includes.alerts = alerts::resolve_alerts(&server.alert, self.fs.read_file, &mut self.diagnostics);
         for hook in &server.evict {
             includes.eviction_hooks.extend(hook.resolve(self.fs.read_file, &mut self.diagnostics));

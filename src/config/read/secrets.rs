@@ -51,9 +51,11 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
     if let (Ok(secret), false) = (decode_tsig_secret(text), text.trim().contains(char::is_whitespace)) {
         return Ok(TsigKeyFile { secret, ..TsigKeyFile::default() });
     }
+
     let is_comment = |line: &&str| ["#", "//"].iter().any(|mark| line.trim_start().starts_with(mark));
     let lines: Vec<&str> = text.lines().filter(|line| !is_comment(line)).collect();
     let text = lines.join("\n");
+
     let parse_name = |text: &str| Name::parse(text, Some(&Name::root())).ok();
     if let [algorithm, name, secret] = text.trim().split(':').collect::<Vec<_>>()[..]
         && algorithm.to_ascii_lowercase().starts_with("hmac-")
@@ -64,6 +66,7 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
             secret: decode_tsig_secret(secret)?,
         });
     }
+
     let mut keys: Vec<(TsigKeyFile, Option<&str>)> = vec![Default::default()];
     let mut tokens = tokenize_key_file(&text);
     while let Some(token) = tokens.next() {
@@ -80,6 +83,7 @@ pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFi
             _ => {}
         }
     }
+
     keys.retain(|(_, secret)| secret.is_some());
     let selected = keys.iter().find(|(key, _)| key.name.as_ref() == Some(name)).or(keys.first());
     let (selected, secret) = selected.cloned().unwrap_or_default();

@@ -154,7 +154,10 @@ fn parse_ipv6_network(name: &str) -> Option<Prefix> {
         }
         _ => return None,
     };
-    let address = u128::from_str_radix(&format!("{digits:0<32}"), 16).ok().filter(|_| digits.len() < 32)?;
+    if digits.len() >= 32 {
+        return None;
+    }
+    let address = u128::from_str_radix(&format!("{digits:0<32}"), 16).ok()?;
     let bits = if bits.is_empty() { 4 * digits.len() as u8 } else { bits.parse::<u8>().ok()? / 4 * 4 };
     Some(Prefix::new_masked(IpAddr::V6(address.into()), bits))
 }

@@ -29,6 +29,7 @@ fn table_json_schema(table: &TableSchema) -> Value {
     let mut dependencies = Map::new();
     let mut required = Vec::new();
     let mut rules = Vec::new();
+
     for key in table.all_keys() {
         // A key's type may depend on `kind`.
         let entries: Vec<&KeySchema> = table.all_keys().filter(|other| other.name == key.name).collect();
@@ -53,6 +54,7 @@ fn table_json_schema(table: &TableSchema) -> Value {
             _ => {}
         }
     }
+
     let mut schema = json!({ "type": "object", "properties": properties, "additionalProperties": false });
     // Draft 4 forbids an empty `required` or `allOf`.
     if !required.is_empty() {

@@ -272,7 +272,7 @@ impl KeySchema {
             KeyPresence::HasDefault(default) => Some(default),
             KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
         };
-        self.edition_2_default.filter(|_| edition >= Edition::V2).or(original)
+        if edition >= Edition::V2 { self.edition_2_default.or(original) } else { original }
     }
 
     /// Replaces the example that is derived from the key's type. `example` is in TOML syntax.

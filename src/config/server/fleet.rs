@@ -64,7 +64,9 @@ pub(super) fn parse_fleet(mut table: TableReader<'_>) -> SpannedValue<FleetConfi
     let peers = table.take("peers").map(|value| value.parse_list()).unwrap_or_default();
     let peers: Vec<Arc<str>> = peers.iter().filter_map(parse_peer).collect();
     table.finish();
-    if let Some(value) = ca_key.filter(|_| listen.is_none() || peers.is_empty()) {
+    if let Some(value) = ca_key
+        && (listen.is_none() || peers.is_empty())
+    {
         let diagnostic = Diagnostic::error(value.key_span, "`ca_key_file` requires `listen` and `peers`");
         diagnostics.push(diagnostic.with_hint("set `listen`, and list every fleet member once in `peers`"));
     } else if listen.is_none() && peers.is_empty() {

@@ -40,13 +40,18 @@ pub(super) fn parse_git(
         table.take_required("repository").and_then(|value| parse_repository(&value, config_path));
     let branch = table.take_string("branch");
     let interval = table.take_duration("interval");
+
     let is_signed_invalid = table.peek("signed").is_some_and(|value| !value.is_bool());
     let require_signature = table.take_bool("signed");
     let signers = table.take("allowed_signers");
     let allowed_signers = signers.as_ref().and_then(|value| value.parse_path());
     let directory = table.take("directory").and_then(|value| value.parse_path());
     table.finish();
-    if let Some(value) = signers.filter(|_| !require_signature && !is_signed_invalid) {
+
+    if let Some(value) = signers
+        && !require_signature
+        && !is_signed_invalid
+    {
         let diagnostic =
             Diagnostic::error(value.key_span, "`allowed_signers` has no effect without `signed = true`");
         diagnostics.push(diagnostic.with_hint("set `signed = true`, or remove `allowed_signers`"));
@@ -57,6 +62,7 @@ pub(super) fn parse_git(
         diagnostics
             .push(Diagnostic::error(branch.span, message).with_hint("for example, `branch = \"main\"`"));
     }
+
     SpannedValue {
         value: GitConfig {
             repository: repository.unwrap_or_default(),

@@ -67,6 +67,7 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
     let diagnostics = table.diagnostics();
     let span = table.span().clone();
     let mut all_addresses: Vec<SpannedValue<SocketAddr>> = Vec::new();
+
     let mut take_addresses = |table: &mut TableReader<'_>, key| {
         let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
         let addresses: Vec<_> = elements
@@ -79,6 +80,7 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
     let listen = take_addresses(&mut table, "listen");
     let dot = take_addresses(&mut table, "dot_listen");
     let doq = reject_duplicates(take_addresses(&mut table, "doq_listen"), diagnostics);
+
     if all_addresses.is_empty() {
         let diagnostic = Diagnostic::error(span.clone(), "`[https]` has no listen address");
         diagnostics.push(diagnostic.with_hint("for example, `listen = [\"0.0.0.0:443\", \"[::]:443\"]`"));
@@ -87,8 +89,10 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
     // different port.
     let tcp_addresses = listen.iter().chain(&dot).filter(|address| address.value.port() != 0);
     reject_duplicates(tcp_addresses.cloned().collect(), diagnostics);
+
     let proxies = take_prefix_list(&mut table, "proxies");
     let client_header = table.take("client_header").and_then(|value| value.parse_enum(&ClientHeader::ALL));
+
     let mut path = |key| table.take(key).and_then(|value| value.parse_path());
     let identity = match (path("certificate"), path("key")) {
         (Some(certificate), Some(key)) => {
@@ -118,7 +122,9 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
             let public_listener = listen.iter().find(|address| {
                 address.value.ip().is_unspecified() || unroutable_prefix_len(address.value.ip()).is_none()
             });
-            if let Some(public_listener) = public_listener.filter(|_| tls_listener.is_none()) {
+            if let Some(public_listener) = public_listener
+                && tls_listener.is_none()
+            {
                 let message = format!(
                     "`{}` serves plain HTTP, which is intended only for use behind a TLS-terminating proxy",
                     public_listener.value
@@ -126,8 +132,9 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
                 let hint =
                     "set `certificate` and `key`, or listen on an address that only the proxy can reach";
                 diagnostics.push(Diagnostic::warning(public_listener.span.clone(), message).with_hint(hint));
-            } else if let Some(listener) =
-                listen.first().filter(|_| tls_listener.is_none() && proxies.is_empty())
+            } else if let Some(listener) = listen.first()
+                && tls_listener.is_none()
+                && proxies.is_empty()
             {
                 let message = "`proxies` is empty, but a listener without `certificate` must run behind a \
                                TLS-terminating proxy; all clients will appear to have the proxy's address";
@@ -139,6 +146,7 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
             None
         }
     };
+
     let per_client = table.peek("per_client");
     let listen_is_empty = listen.is_empty();
     let values = |addresses: Vec<SpannedValue<SocketAddr>>| {
@@ -158,6 +166,7 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
         drain: table.take_duration("drain"),
         pathways: table.take_enum("pathways", &PathwayMode::ALL),
     };
+
     if !listen_is_empty && https.idle_timeout.as_secs() <= https.ttl_secs.into() {
         let message = format!(
             "players poll every {}s, but idle connections are closed after {}s, \
@@ -170,7 +179,10 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
         );
     }
     table.finish();
-    if let Some(value) = per_client.filter(|_| https.max_per_client > https.max_connections) {
+
+    if let Some(value) = per_client
+        && https.max_per_client > https.max_connections
+    {
         let message = format!(
             "`per_client` ({}) must not exceed `connections` ({})",
             https.max_per_client, https.max_connections

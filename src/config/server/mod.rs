@@ -124,7 +124,7 @@ impl ServerConfig {
             RawTsigSecret::File(path) => Some(path),
             RawTsigSecret::Inline(_) | RawTsigSecret::Invalid => None,
         });
-        let cookies = self.cookies.secret_file.as_ref().filter(|_| self.cookies.enabled);
+        let cookies = if self.cookies.enabled { self.cookies.secret_file.as_ref() } else { None };
         let tokens = self.access.tokens.iter().map(|token| &token.file);
         keys.chain(cookies).chain(tokens).chain(&self.check_secrets)
     }
@@ -264,6 +264,7 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
     let diagnostics = table.diagnostics();
     let edition = table.take("edition").map_or(Edition::V1, |value| parse_edition(&value));
     table.set_edition(edition);
+
     let resolve_local = |text: &str| resolve_relative_path(&source.path, text);
     let listen =
         table.take_required("listen").map(|value| parse_listen_addresses(&value)).unwrap_or_default();
@@ -274,19 +275,23 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
     let resolve_zone_path: &dyn Fn(&str) -> PathBuf =
         if git.is_some() { &|text: &str| text.into() } else { &resolve_local };
     let zones = table.take_string("zones").map(resolve_zone_path);
+
     let mut access = RawAdminAccess::default();
     let admin = table.take_table("admin", "`[admin]`");
     let admin = admin.and_then(|table| admin::parse_admin(table, &listen, &mut access));
     let dnstap = table.take_table("dnstap", "`[dnstap]`");
     let https = table.take_table("https", "`[https]`").and_then(parse_https);
     let fleet = table.take_table("fleet", "`[fleet]`").map(parse_fleet);
+
     if has_state {
         let local_zones = git.is_none().then_some(&*zones.value);
         validate_dedicated_state_dir(&state, Path::new(&*source.path), local_zones, diagnostics);
     }
+
     let (isolation, resolvers) = parse_health(table.take_section("health"));
     let udp = parse_udp(table.take_section("udp"));
     let proxy_allow = parse_proxy_protocol(table.take_section("proxy_protocol"), udp.engine);
+
     let server = ServerConfig {
         edition,
         zones,
@@ -379,7 +384,9 @@ fn parse_tcp(mut table: TableReader<'_>) -> TcpConfig {
         max_connections: table.take_integer("connections"),
     };
     table.finish();
-    if let Some(value) = per_client.filter(|_| tcp.max_per_client > tcp.max_connections) {
+    if let Some(value) = per_client
+        && tcp.max_per_client > tcp.max_connections
+    {
         let message = format!(
             "`per_client` ({}) must not exceed `connections` ({})",
             tcp.max_per_client, tcp.max_connections
@@ -404,7 +411,9 @@ fn parse_reload(mut table: TableReader<'_>) -> ReloadConfig {
     };
     table.finish();
     let is_watch_off = !reload.watch && watch.is_none_or(|value| value.is_bool());
-    if let Some(value) = settle.filter(|_| is_watch_off) {
+    if let Some(value) = settle
+        && is_watch_off
+    {
         let diagnostic = Diagnostic::warning(value.key_span, "`settle` has no effect without `watch = true`");
         diagnostics.push(
             diagnostic.with_hint(
@@ -462,7 +471,9 @@ fn parse_health(mut table: TableReader<'_>) -> (IsolationConfig, Vec<SocketAddr>
     let addresses: Vec<_> = elements.iter().filter_map(canary).collect();
     enforce_max_count(addresses.len(), MAX_CANARIES, "canaries", table.span(), diagnostics);
     let canaries = reject_duplicates(addresses, diagnostics);
-    if let Some(value) = raw_distrust.filter(|_| elements.is_empty()) {
+    if let Some(value) = raw_distrust
+        && elements.is_empty()
+    {
         let message = "`distrust` has no effect without `canaries`";
         let hint = "add endpoints that are always reachable, such as `canaries = [\"9.9.9.9:53\", \
              \"1.1.1.1:53\"]`";

@@ -13,7 +13,10 @@ pub(super) fn parse_proxy_protocol(mut table: TableReader<'_>, engine: UdpEngine
     let raw_allow = table.peek("allow");
     let allow = take_prefix_list(&mut table, "allow");
     table.finish();
-    let Some(value) = raw_allow.filter(|_| !allow.is_empty()) else { return allow };
+    let Some(value) = raw_allow else { return allow };
+    if allow.is_empty() {
+        return allow;
+    }
     if let Some(network) = allow.iter().find(|network| network.prefix_len() == 0) {
         let message = format!(
             "`{network}` lets any TCP client claim any address, including one that may transfer zones"

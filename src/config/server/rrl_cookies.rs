@@ -55,7 +55,9 @@ pub(crate) fn parse_cookies(mut table: TableReader<'_>) -> CookiesSection {
     let file = table.take("secret_file");
     let secret_file = file.as_ref().and_then(|value| value.parse_path());
     table.finish();
-    if let Some(file) = file.filter(|_| !enabled) {
+    if let Some(file) = file
+        && !enabled
+    {
         let diagnostic =
             Diagnostic::warning(file.key_span, "`secret_file` has no effect while cookies are disabled");
         diagnostics.push(diagnostic.with_hint("remove `secret_file`, or set `enabled = true`"));

@@ -82,6 +82,7 @@ pub(crate) fn parse_tsig_key(value: &ConfigValue<'_>) -> Option<RawTsigKey> {
     let mut table = value.parse_named_table("key")?;
     let algorithm_span = table.peek("algorithm").map(|value| value.span);
     let algorithm = table.take_enum("algorithm", &TsigAlgorithm::ALL);
+
     let inline = table.take("secret");
     let file = table.take("secret_file");
     let secret = match (&inline, &file) {
@@ -109,6 +110,7 @@ pub(crate) fn parse_tsig_key(value: &ConfigValue<'_>) -> Option<RawTsigKey> {
         }
     };
     table.finish();
+
     let secret = secret.unwrap_or(RawTsigSecret::Invalid);
     Some(RawTsigKey { name: name?, algorithm, algorithm_span, secret })
 }

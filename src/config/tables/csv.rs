@@ -259,6 +259,7 @@ impl<'s> CsvDiagnostics<'s> {
             };
             return vec![diagnostic.with_external_file(path)];
         }
+
         if self.warning_count > WARNINGS_MAX {
             let total = format_count(self.warning_count, "warning");
             let skipped = format_count(self.skipped_lines, "line");

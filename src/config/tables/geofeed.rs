@@ -39,6 +39,7 @@ pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
         first_unplaced: None,
         unplaced_count: 0,
     };
+
     // The index in `entries` of each prefix.
     let mut index_by_prefix: HashMap<Prefix, u32> = HashMap::new();
     let mut fields = Vec::new();
@@ -64,6 +65,7 @@ pub fn parse_geofeed(source: &Arc<SourceFile>) -> (Geofeed, Vec<Diagnostic>) {
             break;
         }
     }
+
     let notes = [parser.minority_entries_note(), parser.unplaced_entries_note()];
     let GeofeedParser { diagnostics: csv_diagnostics, entries, .. } = parser;
     let skipped_lines = csv_diagnostics.skipped_lines();
@@ -131,16 +133,19 @@ impl GeofeedParser<'_> {
         let group = |entry: &GeofeedEntry| {
             (enclosing_subnet(entry.prefix.address()), entry.country, entry.subdivision)
         };
+
         let mut shares: HashMap<_, f64> = HashMap::new();
         for entry in self.entries.iter().filter(|entry| is_partial_subnet(entry)) {
             let group = group(entry);
             *shares.entry(group).or_default() +=
                 0.5_f64.powi(i32::from(entry.prefix.prefix_len() - group.0.prefix_len()));
         }
+
         let entries = self.entries.iter().zip(&self.line_offsets);
         let mut minority =
             entries.filter(|(entry, _)| is_partial_subnet(entry) && shares[&group(entry)] <= 0.5);
         let (first, start) = minority.next()?;
+
         let more = format_and_more(minority.count());
         let subnet = enclosing_subnet(first.prefix.address());
         let prefix_len = subnet.prefix_len();
@@ -267,6 +272,7 @@ impl GeofeedParser<'_> {
             });
             return Some(None);
         };
+
         match country {
             Some(country) if region.country() == country => {
                 if countries::is_invalid_subdivision(region) {
@@ -296,7 +302,8 @@ impl GeofeedParser<'_> {
 /// Parses a prefix and clears its host bits, so that `192.0.2.7/24` gives `192.0.2.0/24`.
 fn enclosing_network(text: &str) -> Option<Prefix> {
     let (address, prefix_len) = text.split_once('/')?;
-    let (address, prefix_len): (IpAddr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);
+    let address: IpAddr = address.parse().ok()?;
+    let prefix_len: u8 = prefix_len.parse().ok()?;
     let max_len = if address.is_ipv4() { 32 } else { 128 };
     (prefix_len <= max_len).then(|| Prefix::new_masked(address, prefix_len))
 }

@@ -92,6 +92,7 @@ fn parse_rows(
         let reason = "is not a valid RTT table: missing header `from,cluster,ms`";
         return unusable(format!("`{path}` {}", explain_parse_failure(source.text.as_bytes(), reason)));
     };
+
     let mut parser = RttRowParser { header, clusters, diagnostics: CsvDiagnostics::new(source) };
     let mut rows: Vec<RttRow> = Vec::new();
     // Compare parsed values, not their spelling: `us` and `US` are the same country.
@@ -99,6 +100,7 @@ fn parse_rows(
     // The first prefix that is longer than a client subnet, and the number of further ones.
     let mut long_prefixes: Option<(SpannedValue<Prefix>, usize)> = None;
     let mut fields = Vec::new();
+
     for line in remaining_lines {
         let Some(rtt) = parser.parse_row(&line, &mut fields) else {
             if parser.diagnostics.should_abort(rows.len()) {
@@ -136,6 +138,7 @@ fn parse_rows(
             }
         }
     }
+
     let mut diagnostics = parser.diagnostics.finish(rows.len(), "RTT table", "203.0.113.0/24,sin,12.5");
     diagnostics.extend(
         long_prefixes.map(|(first, more)| Diagnostic {
@@ -249,8 +252,10 @@ impl RttRowParser<'_> {
             self.skip_line(line, None, || ("this line has fewer fields than the header".into(), None));
             return None;
         };
+
         // Ignore an invalid count: it does not affect any answer.
         let networks = self.header.networks_index.and_then(|index| fields.get(index)?.text.parse().ok());
+
         let Some(origin) = parse_origin(&from.text) else {
             self.skip_line(line, Some(from), || {
                 let message = format!(
@@ -274,6 +279,7 @@ impl RttRowParser<'_> {
         {
             self.diagnostics.warn(&from.span, || (unknown_subdivision_message(subdivision), None));
         }
+
         let Some(to) = self.clusters.get(&*cluster.text).copied() else {
             let suggestion = closest_match(&cluster.text, self.clusters.keys().copied());
             self.skip_line(line, Some(cluster), || {
@@ -284,6 +290,7 @@ impl RttRowParser<'_> {
             });
             return None;
         };
+
         let Some(ms) = parse_milliseconds(&ms.text, self.header.separator) else {
             self.skip_line(line, Some(ms), || {
                 (
@@ -296,13 +303,15 @@ impl RttRowParser<'_> {
             });
             return None;
         };
+
         let only_in_field = self
             .header
             .only_in_index
             .and_then(|index| fields.get(index))
             .filter(|field| !field.text.is_empty());
         let is_point = matches!(origin, RttSource::Point(_) | RttSource::Carrier(..));
-        let only_in = only_in_field.and_then(|field| parse_country_lenient(&field.text)).filter(|_| is_point);
+        let only_in =
+            if is_point { only_in_field.and_then(|field| parse_country_lenient(&field.text)) } else { None };
         if let (Some(field), None) = (only_in_field, only_in) {
             self.skip_line(line, Some(field), || {
                 let message = format!(
@@ -313,6 +322,7 @@ impl RttRowParser<'_> {
             });
             return None;
         }
+
         Some(RttRow {
             source: origin,
             cluster: to,
@@ -371,7 +381,10 @@ fn parse_point(text: &str) -> Option<GeoPoint> {
 /// Suggests `address/prefix_len` with its host bits cleared.
 fn enclosing_network_hint(address: &str, prefix_len: &str) -> Option<String> {
     let address = address.parse().ok()?;
-    let prefix = Prefix::new_masked(address, prefix_len.parse().ok().filter(|_| is_digits(prefix_len))?);
+    if !is_digits(prefix_len) {
+        return None;
+    }
+    let prefix = Prefix::new_masked(address, prefix_len.parse().ok()?);
     Some(format!("did you mean `{prefix}`?"))
 }
 

@@ -90,7 +90,9 @@ pub(crate) fn parse_name_in_zone(
 pub(crate) fn take_ttl(table: &mut TableReader<'_>, span: &SourceSpan) -> SpannedValue<u32> {
     let raw = table.peek("ttl");
     let mut ttl = table.take_duration("ttl");
-    if let Some(value) = raw.as_ref().filter(|_| ttl.subsec_millis() != 0) {
+    if let Some(value) = raw.as_ref()
+        && ttl.subsec_millis() != 0
+    {
         table.report(value.invalid_value_error("a whole number of seconds"));
         ttl = table.default_value("ttl", duration::parse_duration);
     }

@@ -24,6 +24,7 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
                 continue;
             }
         };
+
         if let Some((_, other)) = tokens.iter().find(|(other, _)| other.token == token) {
             let message =
                 format!("`{file}` contains the same token as `{}`; each token must be unique", other.name);
@@ -34,6 +35,7 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
         }
         tokens.push((AdminToken { name: entry.name.clone(), role: entry.role, token }, entry));
     }
+
     if let Some(span) = &raw.read_auth_span
         && !raw.tokens.iter().any(|token| token.role.permits(AdminRole::Read))
     {
@@ -46,6 +48,7 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
              = \"read\"`",
         ));
     }
+
     let tokens = tokens.into_iter().map(|(granted, _)| granted).collect();
     AdminAccess { tokens, requires_read_token: raw.read_auth_span.is_some() }
 }

@@ -44,9 +44,11 @@ fn resolve_zone_challenges(
     if zone.steering.challenges.is_empty() {
         return Vec::new();
     }
+
     let records = RecordConflictIndex::new(zone);
     let existing = collect_existing_names(zone);
     let mut seen = HashSet::new();
+
     let challenge = |raw: &RawChallenge| {
         let owner = &raw.owner;
         if !seen.insert(owner.value.clone()) {
@@ -70,6 +72,7 @@ fn resolve_zone_challenges(
             ));
             diagnostics.extend(check_wildcard_shadowing(raw, &existing));
         }
+
         let known = raw.keys.iter().filter_map(|key| secondaries::find_tsig_key(key, keys, diagnostics));
         let keys = known.map(|key| key.name.clone()).collect();
         ChallengeName { owner: owner.value.clone(), keys, token_lifetime: raw.lifetime }

@@ -24,6 +24,7 @@ pub(super) fn resolve_checks(
     let raw = &config.clusters.checks;
     let mut checks: Vec<HealthCheck> =
         raw.iter().map(|raw| resolve_check(raw, config, key_index, diagnostics)).collect();
+
     for index in 0..checks.len() {
         let Some(layers) = &raw[index].composite else { continue };
         if let Some(cycle) = find_cycle(&checks, index) {
@@ -40,6 +41,7 @@ pub(super) fn resolve_checks(
             composite.components.clear();
         }
     }
+
     let mut cache = vec![None; checks.len()];
     for (index, raw) in raw.iter().enumerate() {
         let Some(layers) = &raw.composite else { continue };
@@ -55,6 +57,7 @@ pub(super) fn resolve_checks(
             composite.components.clear();
         }
     }
+
     for (index, raw) in raw.iter().enumerate() {
         if raw.composite.as_ref().is_some_and(|layers| !layers.has_port) {
             checks[index].port = inherited_port(&checks, index);

@@ -41,11 +41,13 @@ pub(super) fn check_coverage(
             report_no_clusters(service, config, diagnostics);
             continue;
         }
+
         require_health_checks(service, policy, inventory, config, diagnostics);
         // The addresses that clusters add by dynamic update are not known yet.
         if config.zones[service.zone_index].steering.dynamic.is_some() {
             continue;
         }
+
         let first_new = diagnostics.len();
         if policy.clusters.iter().any(|id| !config.clusters.clusters[usize::from(id.0)].has_valid_nodes) {
             continue;
@@ -80,6 +82,7 @@ pub(super) fn check_coverage(
                 }
             }
         }
+
         if policy.clusters.iter().any(|id| config.clusters.clusters[usize::from(id.0)].has_node_diagnostics) {
             downgrade_errors(&mut diagnostics[first_new..]);
         }

@@ -90,7 +90,7 @@ fn fit_timing(check: &HealthCheck, explicit: ExplicitTiming, limits: DetectionLi
         HealthCheck {
             interval,
             timeout: if explicit.has_timeout { check.timeout } else { timeout },
-            rise: u32::try_from(rise).ok().filter(|_| !explicit.has_rise).unwrap_or(check.rise),
+            rise: if explicit.has_rise { check.rise } else { u32::try_from(rise).unwrap_or(check.rise) },
             ..check.clone()
         }
     };

@@ -97,7 +97,8 @@ fn longest_fitting(min: Duration, max: Duration, fits: impl Fn(Duration) -> bool
     let longest = if fits(max) {
         max
     } else {
-        let (mut low, mut high) = (0, u32::try_from(max.as_millis().div_ceil(STEP.as_millis())).ok()?);
+        let mut low = 0;
+        let mut high = u32::try_from(max.as_millis().div_ceil(STEP.as_millis())).ok()?;
         while high - low > 1 {
             let middle = low + (high - low) / 2;
             if fits(STEP * middle) {

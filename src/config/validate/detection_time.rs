@@ -86,6 +86,7 @@ fn check_detection_bound(
     if total <= detect_within.map_or(ttl, |limit| limit.value) {
         return None;
     }
+
     let summary = format!(
         "with health check `{}`, worst-case failure detection for service {} is {} ({})",
         check.key,

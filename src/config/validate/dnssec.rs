@@ -56,10 +56,12 @@ pub(super) fn cap_soa_expire(config: &mut ParsedConfig, diagnostics: &mut Vec<Di
         if zone.steering.dnssec.is_none() || !has_secondaries {
             continue;
         }
+
         let expire_cap_secs =
             max_expire_secs(zone.records.iter().map(|record| record.ttl_secs).max().unwrap_or_default());
         let mut records = zone.records.iter_mut().zip(&zone.record_spans);
         let Some((soa, span)) = records.find(|(record, _)| record.rtype == rtype::SOA) else { continue };
+
         // RFC 1035 §3.3.13: the last five fields are the serial, refresh, retry, expire and minimum.
         let timers_offset = soa.rdata.len().saturating_sub(16);
         let Some(timers) = soa.rdata[timers_offset..].first_chunk_mut::<12>() else { continue };
@@ -70,10 +72,12 @@ pub(super) fn cap_soa_expire(config: &mut ParsedConfig, diagnostics: &mut Vec<Di
         if expire_secs <= expire_cap_secs {
             continue;
         }
+
         let refresh_cap_secs = expire_cap_secs / 4;
         let shortened =
             [refresh_secs.min(refresh_cap_secs), retry_secs.min(refresh_cap_secs), expire_cap_secs];
         timers.copy_from_slice(shortened.map(u32::to_be_bytes).as_flattened());
+
         let days = expire_cap_secs / DAY_SECS;
         let message = format!(
             "the SOA `expire` value of {}d is capped at {days}d so that secondaries do not serve \

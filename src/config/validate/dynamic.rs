@@ -85,6 +85,7 @@ pub(super) fn resolve_dynamic_zones(
         let raw = zone.steering.dynamic.as_ref()?;
         check_only_soa_and_ns(zone, raw, diagnostics);
         check_distinct_keys(raw, secondaries, diagnostics);
+
         let mut resolve_keys = |key_names: &[SpannedValue<Name>]| -> Vec<Name> {
             key_names
                 .iter()
@@ -98,6 +99,7 @@ pub(super) fn resolve_dynamic_zones(
         };
         let clusters: Vec<WritingCluster> = raw.writer_clusters.iter().filter_map(cluster).collect();
         let keys = resolve_keys(&raw.keys);
+
         for (key, _) in &raw.writer_clusters {
             if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
                 let message = format!(
@@ -111,6 +113,7 @@ pub(super) fn resolve_dynamic_zones(
                 );
             }
         }
+
         let RawDynamicConfig { networks, records_max, load_balancers, .. } = raw.clone();
         let service = |service: &RawService| DynamicService {
             pattern: service.owner.value.clone(),
@@ -130,6 +133,7 @@ pub(super) fn resolve_dynamic_zones(
             services: zone.steering.services.iter().map(service).collect(),
         })
     };
+
     config.zones.iter().zip(secondaries).map(resolve_zone).collect()
 }
 
@@ -193,11 +197,8 @@ fn check_no_child_zones(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>
         let parent_zone =
             zone.origin.parent().and_then(|parent| find_child_zone(&parent, index, &origins, config));
         let Some(parent_zone) = parent_zone.map(|origin| &config.zones[origins[origin]]) else { continue };
-        if let Some(dynamic) = parent_zone
-            .steering
-            .dynamic
-            .as_ref()
-            .filter(|_| parent_zone.steering.parse_status == ParseStatus::Complete)
+        if let Some(dynamic) = parent_zone.steering.dynamic.as_ref()
+            && parent_zone.steering.parse_status == ParseStatus::Complete
         {
             let message = format!(
                 "zone `{}` is below dynamic zone `{}`, which cannot have delegations",
@@ -217,6 +218,7 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
     let PlanInput { zones, inventory, policies, checks, .. } = parts;
     // The load of dynamic names is unknown, so use the capacity of all other clusters combined, as for a CDN.
     let capacity = inventory.clusters.iter().filter_map(Cluster::max_capacity).reduce(u64::saturating_add);
+
     for zone in zones {
         let Some(dynamic) = &mut zone.dynamic else { continue };
         let placeholder = placeholder_node(dynamic);
@@ -224,6 +226,7 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
         // probes each name separately.
         let mut shared = HashMap::new();
         let mut is_shared_per_name = false;
+
         for (index, (dynamic_service, steered)) in
             dynamic.services.iter_mut().zip(&mut zone.services).enumerate()
         {

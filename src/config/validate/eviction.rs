@@ -14,6 +14,7 @@ pub(super) fn check_hook_filters(config: &ParsedConfig, diagnostics: &mut Vec<Di
     if is_incomplete {
         return;
     }
+
     let clusters = || config.clusters.clusters.iter().map(|cluster| &*cluster.key.value);
     for cluster in config.server.evict.iter().flat_map(|hook| &hook.clusters) {
         if !clusters().any(|known| *known == *cluster.value) {
@@ -23,6 +24,7 @@ pub(super) fn check_hook_filters(config: &ParsedConfig, diagnostics: &mut Vec<Di
             diagnostics.push(Diagnostic { hint, ..Diagnostic::warning(cluster.span.clone(), message) });
         }
     }
+
     let services = || {
         let all = config.zones.iter().flat_map(|zone| &zone.steering.services);
         all.filter(|service| !service.is_exposed).flat_map(|service| service.names()).map(|name| &name.value)

@@ -154,7 +154,10 @@ impl ExposedNames {
         file: &ClustersConfig,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> ExposedNames {
-        let (mut exposed, zone, origin) = (ExposedNames::default(), &zone.steering, &zone.origin);
+        let mut exposed = ExposedNames::default();
+        let origin = &zone.origin;
+        let zone = &zone.steering;
+
         // The check applies only to clusters that a service with this check can select. Other clusters may
         // serve something else.
         let check = expose.check.as_ref();
@@ -165,13 +168,16 @@ impl ExposedNames {
                 .is_some_and(|service_check| check.is_some_and(|check| service_check.value == check.value))
         };
         let checked_services: Vec<&RawService> = zone.services.iter().filter(uses_check).collect();
-        if let Some(check) = check.filter(|_| checked_services.is_empty()) {
+        if let Some(check) = check
+            && checked_services.is_empty()
+        {
             let message = format!("no service in this zone uses health check `{}`", check.value);
             let diagnostic = Diagnostic::warning(check.span.clone(), message);
             diagnostics.push(diagnostic.with_hint(
                 "use the health check of the service that sends clients to the exposed hostnames",
             ));
         }
+
         let child_name = |parent: &Name, key: &str, diagnostics: &mut Vec<Diagnostic>| {
             let name = parent.prepend_label(key.as_bytes());
             if name.is_none() {
@@ -180,12 +186,14 @@ impl ExposedNames {
             }
             name
         };
+
         for cluster in file.clusters.iter().filter(|cluster| cluster.missing_node_errors.is_none()) {
             let Some(name) = child_name(origin, &cluster.key.value, diagnostics) else { continue };
             if let Some(target) = &cluster.target {
                 exposed.static_records.push((name, ExposedRecord::Alias(target.clone())));
                 continue;
             }
+
             let addresses = cluster.nodes.iter().flat_map(|node| &node.node.addresses);
             let check = check.filter(|_| {
                 checked_services.iter().any(|service| can_select_cluster(service, cluster, zone, file))
@@ -209,6 +217,7 @@ impl ExposedNames {
                     .static_records
                     .extend(addresses.map(|address| (name.clone(), ExposedRecord::Address(address.ip))));
             }
+
             if has_inventory && expose.include_nodes {
                 let message = format!(
                     "the nodes from the inventory of cluster `{}` get no hostnames of their own",
@@ -279,6 +288,7 @@ fn find_conflicting_names(
         .map(|name| (&name.value, &name.span))
         .collect();
     let clusters: HashSet<&Name> = exposed.services.iter().map(|service| &service.owner.value).collect();
+
     let mut taken = HashSet::new();
     for (name, _) in &exposed.static_records {
         let parent = name.parent();

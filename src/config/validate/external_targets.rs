@@ -27,17 +27,20 @@ pub(super) fn check_external_targets(
 ) {
     let mut aliases: HashMap<&Name, &SourceSpan> = HashMap::new();
     let mut generated: HashSet<Name> = HashSet::new();
+
     for service in services {
         let Some(policy) = service.policy_index.map(|index| &policies.all[index].policy) else { continue };
         let all_down = service.all_down.unwrap_or(AllDownAction::ServeAll);
         if !has_external_target(&policy.clusters, all_down, inventory) {
             continue;
         }
+
         let owner = &service.raw.owner;
         let candidates = policy.clusters.iter().copied().chain(service.fallback());
         let external = candidates.into_iter().find(|id| inventory.cluster(*id).target.is_some());
         let external_key = external.map_or("", |id| &inventory.cluster(id).key);
         let origin = &config.zones[service.zone_index].origin;
+
         if owner.value == *origin {
             let message = format!(
                 "service {} cannot use external target `{external_key}` because a CNAME is not allowed at \
@@ -61,9 +64,11 @@ pub(super) fn check_external_targets(
             );
             continue;
         }
+
         aliases.extend(service.raw.names().map(|name| (&name.value, &name.span)));
         check_bindings(service, external_key, diagnostics);
         require_ipv4_clusters(service, policy, inventory, external_key, diagnostics);
+
         for id in policy.clusters.iter().filter(|id| inventory.cluster(**id).target.is_none()) {
             let key = &inventory.cluster(*id).key;
             let Some(name) = generate_cluster_name(&owner.value, origin, key) else {
@@ -91,6 +96,7 @@ pub(super) fn check_external_targets(
             }
         }
     }
+
     for name in
         services.iter().flat_map(|service| &service.raw.backup).filter(|name| generated.contains(&name.value))
     {

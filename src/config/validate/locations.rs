@@ -67,6 +67,7 @@ fn lint_location(
     if cities::all_cities().any(|city| is_within_km(city.point(), location, METRO_RADIUS_KM)) {
         return None;
     }
+
     let is_at_sea = land.countries_near(location, OFFSHORE_KM).next().is_none();
     let corrected = |city: &'static cities::DataCenterCity| {
         let (point, typo) = typo_corrections(location)
@@ -80,6 +81,7 @@ fn lint_location(
             || places::find_place(key).city() == Some(*city)
     });
     let intended = intended.min_by_key(|(city, point, _)| city.point().distance_km(*point) as u32);
+
     let subject = format!("{noun} `{}` is located", format_value(key));
     let (message, hint) = match intended {
         Some((city, point, typo)) => {

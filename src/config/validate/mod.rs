@@ -141,6 +141,7 @@ pub(crate) fn validate_config(
     expose::add_exposed_names(&mut config, diagnostics);
     expose::check_node_pathways(&config, diagnostics);
     dnssec::cap_soa_expire(&mut config, diagnostics);
+
     let key_index = ids::KeyIndex::new(&config.clusters);
     let mut inventory = build_inventory(&config.clusters, &key_index, diagnostics);
     discovery::complete_inventories(&config, &mut inventory, diagnostics);
@@ -148,6 +149,7 @@ pub(crate) fn validate_config(
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
     let services = services::resolve_services(&config, &key_index, &policies, diagnostics);
+
     coverage::check_coverage(&config, &key_index, &inventory, &policies, &services, diagnostics);
     derived_timing::derive_check_timing(&config, &inventory, &mut checks, &policies, &services);
     detection_time::check_detection_times(&config, &inventory, &checks, &policies, &services, diagnostics);
@@ -170,6 +172,7 @@ pub(crate) fn validate_config(
     check_fleet_region(&config, diagnostics);
     receivers::check_receiver_regions(&config, diagnostics);
     eviction::check_hook_filters(&config, diagnostics);
+
     let keys = secondaries::resolve_tsig_keys(&config, diagnostics);
     let cookies = secondaries::resolve_cookie_secrets(&config, diagnostics);
     let access = access::resolve_admin_access(&config, diagnostics);
@@ -182,6 +185,7 @@ pub(crate) fn validate_config(
     let challenges = acme::resolve_challenges(&config, &keys, diagnostics);
     let dynamic = dynamic::resolve_dynamic_zones(&config, &inventory, &keys, &secondaries, diagnostics);
     replicas::check_dynamic_replication(&config, &secondaries, diagnostics);
+
     dnssec::check_signed_zones(&config, diagnostics);
     nameservers::check_nameserver_addresses(&config, diagnostics);
     zonemd::check_zone_digests(&config, diagnostics);
@@ -189,6 +193,7 @@ pub(crate) fn validate_config(
     if has_errors(diagnostics) {
         return None;
     }
+
     let used = services.iter().filter_map(|service| service.policy_index).collect();
     let UniquePolicies { policies, ids, rule_spans } = policies.deduplicate(&used, diagnostics)?;
     let node_spans =
@@ -201,16 +206,19 @@ pub(crate) fn validate_config(
         nodes: node_spans.collect(),
         locations: config.clusters.clusters.iter().map(|cluster| cluster.location_span.clone()).collect(),
     };
+
     let mut steered = vec![Vec::new(); config.zones.len()];
     for service in services {
         let zone = service.zone_index;
         let bindings = service.bindings(&config);
         steered[zone].push(ServiceInput { service: service.into_service(&ids)?, bindings });
     }
+
     let raw = config.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.expectations));
     let expectations = raw.map(|raw| expectations::qualify_down_targets(raw, &inventory)).collect();
     let exposed_names =
         config.zones.iter_mut().flat_map(|zone| std::mem::take(&mut zone.exposed_names)).collect();
+
     let zones =
         config.zones.into_iter().zip(steered).zip(secondaries).zip(challenges.into_iter().zip(dynamic));
     let zones = zones.map(|(((zone, services), secondaries), (challenges, dynamic))| ZoneInput {
@@ -223,6 +231,7 @@ pub(crate) fn validate_config(
         dynamic,
     });
     let zones = zones.collect();
+
     let server = config.server;
     let vantages = config.clusters.vantages.iter().map(|vantage| Arc::clone(&vantage.key.value)).collect();
     let settings =
@@ -239,12 +248,14 @@ pub(crate) fn validate_config(
         geofeed_prefixes: Vec::new(),
         previous_orders: AssignmentCache::new(),
     };
+
     let effective_settings = effective_settings::collect_settings(&config.includes, &mut parts);
     dynamic::add_dynamic_clusters(&mut parts, diagnostics)?;
     discovery::check_inventory_services(&parts, &spans.services, diagnostics);
     if has_errors(diagnostics) {
         return None;
     }
+
     Some(ValidatedConfig {
         server,
         parts,
@@ -335,18 +346,23 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
     if file.balance.is_disabled {
         return None;
     }
+
     if with_capacity.is_empty() {
-        if let Some(span) = file.balance.span.clone().filter(|_| !file.clusters.is_empty()) {
+        if let Some(span) = file.balance.span.clone()
+            && !file.clusters.is_empty()
+        {
             let diagnostic =
                 Diagnostic::warning(span, "load balancing is disabled because no cluster has a `capacity`");
             diagnostics.push(diagnostic.with_hint("set `capacity` on every cluster"));
         }
         return None;
     }
+
     let Some(first) = without_capacity.first() else {
         warn_infrequent_load_reports(file, diagnostics);
         return Some(file.balance.settings);
     };
+
     // After an error, the capacity may be present but unparsable.
     if !has_errors(diagnostics) {
         let message = format!(

@@ -56,11 +56,13 @@ impl<'w> PolicyTable<'w> {
             subsets: HashMap::new(),
         };
         let mut dynamic_policies = Vec::new();
+
         for raw in &config.clusters.policies {
             policies.named.insert((None, &raw.key.value), policies.all.len());
             let policy = resolve_policy(raw, raw.key.value.clone(), config, key_index, diagnostics);
             policies.all.push(ResolvedPolicy { raw, is_inline: false, policy });
         }
+
         for (zone, file) in config.zones.iter().enumerate() {
             let origin = file.origin.to_string();
             for raw in &file.steering.policies {
@@ -82,6 +84,7 @@ impl<'w> PolicyTable<'w> {
                 let policy = resolve_policy(raw, key, config, key_index, diagnostics);
                 policies.all.push(ResolvedPolicy { raw, is_inline: false, policy });
             }
+
             let first = policies.all.len();
             for service in &file.steering.services {
                 if let ServicePolicy::Inline(raw) = &service.policy {
@@ -91,8 +94,11 @@ impl<'w> PolicyTable<'w> {
                 }
                 policies.add_subset_policy(service, zone, key_index, diagnostics);
             }
-            dynamic_policies.extend((first..policies.all.len()).filter(|_| file.steering.dynamic.is_some()));
+            if file.steering.dynamic.is_some() {
+                dynamic_policies.extend(first..policies.all.len());
+            }
         }
+
         // A cluster without nodes serves only the names that it adds by dynamic update.
         let has_nodes =
             |id: &ClusterId| config.clusters.clusters[usize::from(id.0)].missing_node_errors.is_none();
@@ -121,6 +127,7 @@ impl<'w> PolicyTable<'w> {
         // An unknown policy is reported with the service.
         let Some(base_index) = lookup(Some(zone)).or_else(|| lookup(None)) else { return };
         let ResolvedPolicy { raw, policy: base, .. } = &self.all[base_index];
+
         let mut clusters = Vec::new();
         for key in &listed.value {
             let Some(id) = key_index.resolve_cluster(key, diagnostics) else { continue };
@@ -134,6 +141,7 @@ impl<'w> PolicyTable<'w> {
                     ));
             }
         }
+
         let policy = Policy {
             key: format!("{} for {}", base.key, service.owner.value).into(),
             ..restrict_policy(base, &clusters)
@@ -142,13 +150,16 @@ impl<'w> PolicyTable<'w> {
             .rules
             .iter()
             .position(|rule| matches!(&rule.order, RuleOrder::Only(only) if only.is_empty()));
-        if let Some(empty) = empty.filter(|_| !clusters.is_empty()) {
+        if let Some(empty) = empty
+            && !clusters.is_empty()
+        {
             let message =
                 format!("rule {} of policy `{}` allows none of these clusters", empty + 1, base.key);
             let diagnostic = Diagnostic::error(listed.span.clone(), message)
                 .with_related(raw.rules[empty].span.clone(), "rule defined here");
             diagnostics.push(diagnostic.with_hint("add a cluster that the rule allows"));
         }
+
         self.subsets.insert(service, self.all.len());
         let raw = *raw;
         self.all.push(ResolvedPolicy { raw, is_inline: true, policy });
@@ -294,6 +305,7 @@ fn resolve_policy(
         Some(listed) => ids(&listed.value),
         None => default_clusters(raw, key_index),
     };
+
     let mut shares: Vec<TrafficShare> = Vec::new();
     let mut share = |raw: Option<&RawShare>, diagnostics: &mut Vec<Diagnostic>| {
         let id = u8::try_from(shares.len()).ok().filter(|id| usize::from(*id) < SHARES_MAX);
@@ -309,6 +321,7 @@ fn resolve_policy(
         Some(ShareId(id?))
     };
     let policy_share = share(raw.share.as_ref(), diagnostics);
+
     let mut rules = Vec::new();
     for rule in &raw.rules {
         let (order, nearest) = resolve_rule_order(rule, &clusters, key_index, diagnostics);
@@ -325,10 +338,12 @@ fn resolve_policy(
             share: share(rule.share.as_ref(), diagnostics),
         });
     }
+
     let rtt = raw.rtt.as_ref().and_then(|path| config.includes.rtt.get(&path.value));
     let measured = rtt.and_then(|table| table.date.clone());
     let rows = rtt.into_iter().flat_map(|table| &table.rows);
     let rtt = rows.filter(|row| clusters.contains(&row.cluster)).copied().collect();
+
     Policy {
         key,
         rules,
@@ -373,7 +388,8 @@ fn resolve_rule_order(
     key_index: &KeyIndex<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> (Vec<ClusterId>, Vec<Range<usize>>) {
-    let (mut order, mut nearest): (Vec<ClusterId>, Vec<Range<usize>>) = (Vec::new(), Vec::new());
+    let mut order: Vec<ClusterId> = Vec::new();
+    let mut nearest: Vec<Range<usize>> = Vec::new();
     let raw = rule.order.clusters();
     let mut index = 0;
     while index < raw.len() {
@@ -389,7 +405,9 @@ fn resolve_rule_order(
             let new: Vec<ClusterId> = ids.into_iter().filter(is_new).collect();
             order.extend(new);
         }
-        nearest.extend((order.len() > first + 1).then_some(first..order.len()));
+        if order.len() > first + 1 {
+            nearest.push(first..order.len());
+        }
         index = end;
     }
     (order, nearest)

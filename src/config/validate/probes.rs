@@ -42,6 +42,7 @@ pub(super) fn check_probe_overrides(
     if addresses.all(|address| address.probe_port.is_none()) {
         return;
     }
+
     // Thousands of services share a few policies and checks, so deduplicate them first.
     let choices = services.iter().map(|service| (service.policy_index, service.check, service.fallback()));
     let mut probed: BTreeMap<ClusterId, BTreeSet<CheckId>> = BTreeMap::new();
@@ -52,6 +53,7 @@ pub(super) fn check_probe_overrides(
             probed.entry(id).or_default().extend(check.into_iter().flat_map(|id| leaf_checks(checks, id)));
         }
     }
+
     for (id, ids) in probed {
         let checks: Vec<&HealthCheck> = ids.iter().map(|id| &*checks[usize::from(id.0)]).collect();
         diagnostics.extend(find_shared_probe_port(config, id, inventory.cluster(id), &checks));

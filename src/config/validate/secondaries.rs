@@ -68,6 +68,7 @@ fn parse_secret_file(
             diagnostics.push(Diagnostic::error(path.span.clone(), format!("`{file}` {reason}")))
         })
         .ok()?;
+
     if let Some(name) = parsed.name.filter(|name| name != key_name) {
         let note = Diagnostic::note(
             raw.name.span.clone(),
@@ -75,6 +76,7 @@ fn parse_secret_file(
         );
         diagnostics.push(note.with_hint("use the same key name on both servers"));
     }
+
     let Some(file_algorithm) = parsed.algorithm else { return Some((raw.algorithm, parsed.secret)) };
     let known = TsigAlgorithm::ALL
         .into_iter()
@@ -91,6 +93,7 @@ fn parse_secret_file(
             )
         }
     };
+
     // In a corrupt file, the token after `algorithm` may be the secret.
     let file_algorithm = if file_algorithm.starts_with("hmac-") {
         format!("`{}`", format_value(&file_algorithm))
@@ -115,7 +118,7 @@ pub(super) fn resolve_cookie_secrets(
     config: &ParsedConfig,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<[u8; COOKIE_SECRET_LEN]> {
-    let path = config.server.cookies.secret_file.as_ref().filter(|_| config.server.cookies.enabled);
+    let path = if config.server.cookies.enabled { config.server.cookies.secret_file.as_ref() } else { None };
     let bytes = path.and_then(|path| Some((path, config.includes.secrets.get(&path.value)?)));
     let Some((path, bytes)) = bytes else { return Vec::new() };
     secrets::parse_cookie_secrets(bytes).unwrap_or_else(|reason| {
@@ -143,6 +146,7 @@ pub(super) fn resolve_zone_secondaries(
     else {
         return secondaries;
     };
+
     if secondaries.grants.is_empty() {
         let diagnostic = Diagnostic::warning(
             export.span.clone(),
@@ -154,6 +158,7 @@ pub(super) fn resolve_zone_secondaries(
         ));
         return secondaries;
     }
+
     secondaries.follows_health = true;
     let soa = zone.records.iter().position(|record| record.rtype == rtype::SOA);
     if let Some(span) = soa.and_then(|soa| zone.record_spans.get(soa)) {
@@ -190,7 +195,10 @@ fn resolve_transfer(
             secondaries.grants.push(TransferGrant { from: grant.from, key: key.flatten() });
         }
     }
-    if let Some(span) = raw.notify_span.as_ref().filter(|_| raw.allow.is_empty() && !raw.notify.is_empty()) {
+    if let Some(span) = raw.notify_span.as_ref()
+        && raw.allow.is_empty()
+        && !raw.notify.is_empty()
+    {
         let diagnostic = Diagnostic::warning(
             span.clone(),
             "`notify` has no effect because no client is allowed to transfer this zone",

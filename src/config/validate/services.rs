@@ -110,6 +110,7 @@ pub(super) fn resolve_services<'w>(
     let mut services = Vec::new();
     let origins: HashMap<&Name, usize> =
         config.zones.iter().enumerate().map(|(index, zone)| (&zone.origin, index)).collect();
+
     for (zone, file) in config.zones.iter().enumerate() {
         if file.steering.services.is_empty() {
             continue;
@@ -117,6 +118,7 @@ pub(super) fn resolve_services<'w>(
         let records = RecordConflictIndex::new(file);
         let mut owners = HashMap::new();
         let mut seen_bindings = HashMap::new();
+
         for raw in &file.steering.services {
             let owner = &raw.owner;
             if let Some(first) = owners.insert(&owner.value, &owner.span) {
@@ -168,8 +170,11 @@ pub(super) fn resolve_services<'w>(
                 },
             });
         }
+
         for backup in file.steering.services.iter().filter_map(|raw| raw.backup.as_ref()) {
-            let (name, span, hint) = (&backup.value, &backup.span, "choose another backup name");
+            let name = &backup.value;
+            let span = &backup.span;
+            let hint = "choose another backup name";
             let error = |message: String| Diagnostic::error(span.clone(), message).with_hint(hint);
             diagnostics.extend(if let Some(other) = owners.insert(name, span) {
                 let message = format!("backup name `{name}` is already in use");
@@ -212,6 +217,7 @@ fn check_bindings<'w>(
             );
             diagnostics.push(diagnostic.with_related(first.clone(), "also defined here"));
         }
+
         let expose = file.steering.expose.as_ref();
         let (missing, required) = match &binding.form {
             BindingRecords::Srv { .. } => (expose.is_none_or(|expose| !expose.include_nodes), "nodes"),
@@ -308,7 +314,9 @@ impl<'z> RecordConflictIndex<'z> {
                 return Some(diagnostic.with_related((*other).clone(), "delegated here"));
             }
             // RFC 6672 §2.4: names below a DNAME do not exist, but its owner does.
-            if let Some(other) = self.dnames.get(&name).filter(|_| name != *owner) {
+            if let Some(other) = self.dnames.get(&name)
+                && name != *owner
+            {
                 let diagnostic = error(format!("`{owner}` is hidden by the DNAME record at `{name}`"));
                 return Some(diagnostic.with_related((*other).clone(), "DNAME defined here"));
             }

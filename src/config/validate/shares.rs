@@ -25,6 +25,7 @@ pub(super) fn resolve_share(
             .into_iter()
             .filter(|id| clusters.contains(id))
             .collect();
+
         let key = format_value(&name.value);
         let error = match () {
             () if diagnostics.len() > count_before => None,
@@ -41,6 +42,7 @@ pub(super) fn resolve_share(
         diagnostics.extend(
             error.map(|(message, hint)| Diagnostic::error(name.span.clone(), message).with_hint(hint)),
         );
+
         assigned.extend(&members);
         if !parts.is_empty() {
             groups.push(ShareGroup { name: name.value.clone(), clusters: members, buckets: parts.clone() });

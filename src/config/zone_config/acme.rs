@@ -29,6 +29,7 @@ pub(crate) fn parse_challenge(value: &ConfigValue<'_>, origin: &Name) -> Option<
     let keys = keys.iter().filter_map(parse_tsig_key_name).collect();
     let lifetime = table.take_duration("lasts");
     table.finish();
+
     let domain = parse_name_in_zone(
         value.key,
         &value.key_span,
@@ -36,6 +37,7 @@ pub(crate) fn parse_challenge(value: &ConfigValue<'_>, origin: &Name) -> Option<
         "define the challenge in the TOML file of the zone that contains this name",
         value.diagnostics(),
     )?;
+
     let make_error = |problem: &str, suggestion: Option<Name>| {
         let diagnostic = Diagnostic::error(
             value.key_span.clone(),
@@ -52,6 +54,7 @@ pub(crate) fn parse_challenge(value: &ConfigValue<'_>, origin: &Name) -> Option<
         value.report(make_error("the `_acme-challenge` label is added automatically", domain.parent()));
         return None;
     }
+
     let owner = domain.prepend_label(CHALLENGE_LABEL.as_bytes());
     if owner.is_none() {
         value.report(make_error("the name would be too long with the `_acme-challenge` prefix", None));

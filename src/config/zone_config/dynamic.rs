@@ -54,6 +54,7 @@ pub(crate) fn parse_dynamic(
     let mut table = value.parse_table("`[dynamic]`")?;
     let span = table.span().clone();
     let records_max = table.take_integer("max_records");
+
     let keys = table.take("keys");
     let from = table.take("from");
     let networks = table.take("networks");
@@ -65,6 +66,7 @@ pub(crate) fn parse_dynamic(
         networks.as_ref().map(|value| value.key_span.clone()),
         table.peek("service").map(|value| value.key_span),
     ];
+
     if !clusters.is_empty() && networks.is_none() && load_balancers.is_none() {
         let diagnostic = Diagnostic::error(
             span.clone(),
@@ -76,8 +78,8 @@ pub(crate) fn parse_dynamic(
         ));
     } else if clusters.is_empty() && keys.is_none() {
         table.report_missing("keys");
-    } else if let Some(span) =
-        cluster_setting_spans.into_iter().flatten().next().filter(|_| clusters.is_empty())
+    } else if let Some(span) = cluster_setting_spans.into_iter().flatten().next()
+        && clusters.is_empty()
     {
         let diagnostic = Diagnostic::warning(
             span,
@@ -85,24 +87,28 @@ pub(crate) fn parse_dynamic(
         );
         diagnostics.push(diagnostic.with_hint("list the clusters and their TSIG keys in `[dynamic.from]`"));
     }
+
     let keys = keys.map(|keys| parse_tsig_key_names(&keys)).unwrap_or_default();
     let networks = networks.map(|networks| networks.parse_list()).unwrap_or_default();
     let networks = networks.iter().filter_map(parse_prefix).collect();
+
     let parse_writer = |value: &ConfigValue<'_>| {
         (SpannedValue { value: value.key.into(), span: value.key_span.clone() }, parse_tsig_key_names(value))
     };
     let writer_clusters: Vec<ClusterTsigKeys> = clusters.iter().map(parse_writer).collect();
     reject_case_collisions(writer_clusters.iter().map(|(key, _)| key), "cluster", diagnostics);
-    let clusters = from.filter(|_| !writer_clusters.is_empty());
+    let clusters = if writer_clusters.is_empty() { None } else { from };
     let clusters = clusters.map(|from| SpannedValue {
         value: writer_clusters.iter().map(|(key, _)| key.clone()).collect(),
         span: from.key_span,
     });
+
     let service_table = table.take_table("service", "`[dynamic.service]`");
     let service_table = service_table.unwrap_or_else(|| table.take_table_or_default("service"));
     let default = parse_default_service(service_table, origin, clusters.clone());
     let mut patterns = table.take_named_entries("name", |value| parse_name_pattern(value, origin));
     table.finish();
+
     let checked = patterns.iter().filter(|pattern| pattern.check.is_some());
     let checked_patterns = checked.map(|pattern| pattern.owner.value.clone()).collect();
     let mut services = Vec::new();
@@ -116,6 +122,7 @@ pub(crate) fn parse_dynamic(
         );
         services.insert(0, default);
     }
+
     let load_balancers = load_balancers.map(|list| list.parse_list()).unwrap_or_default();
     let load_balancers = load_balancers.iter().filter_map(parse_load_balancer_domain).collect();
     let dynamic = RawDynamicConfig {
@@ -170,6 +177,7 @@ fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNameP
         "use a pattern that is relative to the zone",
         diagnostics,
     );
+
     let rest = value.key.strip_prefix("*.").unwrap_or(value.key);
     if rest != "*" && rest.contains('*') || value.key == "*.*" {
         let message =
@@ -179,6 +187,7 @@ fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNameP
                 .with_hint("use a pattern such as `app`, `\"*.apps\"` or `\"*\"`"),
         );
     }
+
     let mut table = value.parse_named_table("name")?;
     let check = table.take("check").and_then(|value| value.parse_reference());
     let policy = table.take("policy").map(|value| value.parse_reference());
@@ -196,6 +205,7 @@ fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNameP
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
     let distance = default_distance(table.edition());
     table.finish();
+
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
     Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6, distance })
 }
@@ -281,6 +291,7 @@ fn parse_default_service(
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
     let distance = default_distance(table.edition());
     table.finish();
+
     let owner = SpannedValue { value: origin.prepend_label(b"*")?, span };
     let named = named.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
     let (policy, clusters) = policy_for_clusters(named, clusters?, &owner, distance);

@@ -44,7 +44,7 @@ pub(crate) fn parse_expose(value: &ConfigValue<'_>) -> Option<RawExposeConfig> {
     let include_nodes = names.and_then(|value| value.parse_enum(&NAMES));
     let cluster_answers = table.take_enum("clusters", &CLUSTER_ANSWER_MODES);
     let check = table.take("check").and_then(|value| value.parse_reference());
-    let unused_check = check.as_ref().filter(|_| cluster_answers == ClusterAnswerMode::Plain);
+    let unused_check = if cluster_answers == ClusterAnswerMode::Plain { check.as_ref() } else { None };
     if let Some(unused_check) = unused_check {
         let diagnostic = Diagnostic::warning(
             unused_check.span.clone(),

@@ -161,6 +161,7 @@ fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> ZoneConfig {
     for (key, hint) in STATIC_ONLY_KEYS.into_iter().filter(|_| dynamic.is_some()) {
         table.reject_key(key, &format!("key `{key}` is not valid in a dynamic zone"), hint);
     }
+
     let mut services = table.take_named_entries("service", |value| parse_service(value, origin));
     services.extend(dynamic_services.unwrap_or_default());
     let policies = table.take_named_entries("policy", parse_policy);
@@ -168,6 +169,7 @@ fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> ZoneConfig {
         let message = format!("key `{shared_key}` is not valid in a zone's TOML file");
         table.reject_key(shared_key, &message, "define clusters and checks in clusters.toml");
     }
+
     let challenges = table.take_named_entries("challenge", |value| parse_challenge(value, origin));
     let expose = table.take("expose").and_then(|value| parse_expose(&value));
     let export =
@@ -175,6 +177,7 @@ fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> ZoneConfig {
     let dnssec = table.take("dnssec").and_then(|value| parse_dnssec(&value));
     let transfer = table.take_table("transfer", "`[transfer]`").map(parse_transfer);
     table.finish();
+
     reject_case_collisions(policies.iter().map(|policy| &policy.key), "policy", diagnostics);
     ZoneConfig {
         services,
@@ -220,6 +223,7 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
         "define the service in the TOML file of the zone that contains this name",
         value.diagnostics(),
     );
+
     let mut table = value.parse_named_table("service")?;
     let ttl_secs = take_ttl(&mut table, &value.key_span);
     let detect_within =
@@ -234,11 +238,13 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     let sticky = table.take_bool("sticky");
     let failback = table.take_enum("failback", &FailbackMode::ALL);
     let demand = table.take_number("demand");
+
     // With a named policy, `clusters` selects a subset of it. Otherwise it is part of the inline policy.
     let clusters = if table.peek("policy").is_some() { table.take("clusters") } else { None };
     let clusters = clusters.map(|value| policies::parse_cluster_list(&value));
     let policy = parse_service_policy(value, owner.as_ref(), &mut table);
     let bindings = svcb_srv::parse_service_bindings(&mut table, owner.as_ref());
+
     let message = format!("unknown key `alias` in service `{}`", format_value(value.key));
     table.reject_key(
         "alias",
@@ -248,6 +254,7 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     );
     reject_nested_tables(value, &mut table);
     table.finish();
+
     Some(RawService {
         owner: SpannedValue { value: owner?, span: value.key_span.clone() },
         backup,
@@ -306,7 +313,9 @@ fn take_answer_size(table: &mut TableReader<'_>) -> AnswerSize {
 fn take_spread_answers(table: &mut TableReader<'_>) -> u8 {
     let span = table.peek("spread_answers").map(|value| value.key_span);
     let count: u8 = table.take_integer("spread_answers");
-    if let Some(span) = span.filter(|_| count > 1) {
+    if let Some(span) = span
+        && count > 1
+    {
         let percent = 100.0 * f64::from(count - 1) / f64::from(count);
         let message = format!(
             "resolvers shuffle records, so `spread_answers = {count}` sends up to {percent:.0}% of \

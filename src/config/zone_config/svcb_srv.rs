@@ -66,6 +66,7 @@ fn parse_svcb_binding(rtype: u16, value: &ConfigValue<'_>, owner: &Name) -> Opti
             extra_clusters: None,
         });
     }
+
     let mut table = value.parse_table(format!("`{}`", value.key))?;
     let prefix = table.take("name");
     let record_owner = match &prefix {
@@ -76,6 +77,7 @@ fn parse_svcb_binding(rtype: u16, value: &ConfigValue<'_>, owner: &Name) -> Opti
     let port = table.take("port").and_then(|value| value.parse_integer::<u16>());
     let extra_clusters = parse_extra_clusters(&mut table);
     table.finish();
+
     let mut params = Vec::new();
     if let Some(ids) = alpn.filter(|ids| !ids.is_empty()) {
         append_svc_param(&mut params, SVC_PARAM_ALPN, &ids);
@@ -83,6 +85,7 @@ fn parse_svcb_binding(rtype: u16, value: &ConfigValue<'_>, owner: &Name) -> Opti
     if let Some(port) = port {
         append_svc_param(&mut params, SVC_PARAM_PORT, &port.to_be_bytes());
     }
+
     // RFC 9460 §2.5.2: the target `.` is the record's owner, and an owner like `_8443._https.play` has no
     // addresses.
     let target: Box<[u8]> = if prefix.is_none() { [0].into() } else { owner.as_wire().into() };

@@ -131,7 +131,8 @@ impl<'a> TargetLinter<'a> {
     /// Warns about a CNAME to a nonexistent name, or an NS or MX that points to an alias or a name without
     /// addresses.
     fn check_target(&self, record: &Record, span: &SourceSpan) -> Option<Diagnostic> {
-        let (owner, (role, target)) = (&record.owner, record_target(record)?);
+        let owner = &record.owner;
+        let (role, target) = record_target(record)?;
         let warning = |message: String| Diagnostic::warning(span.clone(), message);
         let result = self.lookup(&target);
         if let TargetLookup::NotFound = result
@@ -139,6 +140,7 @@ impl<'a> TargetLinter<'a> {
         {
             return Some(warning(message).with_hint(hint));
         }
+
         Some(match (record.rtype, result) {
             (rtype::CNAME, TargetLookup::NotFound) => {
                 warning(format!("CNAME `{owner}` points to `{target}`, which does not exist"))
@@ -176,6 +178,7 @@ impl<'a> TargetLinter<'a> {
         if non_hostname.is_some() || !name.is_within(zone) {
             return non_hostname;
         }
+
         let subject = format!("{} {role} `{name}`", type_mnemonic(record.rtype));
         // Aliases in reverse zones point into classless delegations (RFC 2317).
         let is_classless = is_reverse_name(zone) && matches!(record.rtype, rtype::CNAME | rtype::DNAME);
@@ -187,6 +190,7 @@ impl<'a> TargetLinter<'a> {
             );
             return Some((message, format!("add a trailing dot: `{fqdn}`")));
         }
+
         // Mailboxes, hidden primaries and the apex of a DNAME target need not exist.
         let may_be_absent =
             record.rtype == rtype::SOA || record.rtype == rtype::DNAME || role.ends_with("mailbox");
@@ -206,6 +210,7 @@ impl<'a> TargetLinter<'a> {
         if !name.is_within(&self.zone.origin) {
             return TargetLookup::AssumedValid;
         }
+
         // Walk down from the apex. The first zone cut or DNAME determines the result.
         let mut starts: Vec<usize> = vec![0];
         let bytes = name.as_wire();
@@ -214,6 +219,7 @@ impl<'a> TargetLinter<'a> {
         {
             starts.push(start + 1 + usize::from(bytes[start]));
         }
+
         let mut encloser = self.zone.origin.as_wire();
         for &start in starts.iter().rev() {
             let suffix = &bytes[start..];
@@ -226,10 +232,13 @@ impl<'a> TargetLinter<'a> {
                     has_glue: self.find_owner(bytes).is_some_and(|info| info.has_address),
                 };
             }
-            if let Some(dname) = info.dname.filter(|_| start > 0) {
+            if let Some(dname) = info.dname
+                && start > 0
+            {
                 return TargetLookup::Alias(dname as usize);
             }
         }
+
         if (self.is_steered)(name) {
             return TargetLookup::AssumedValid;
         }

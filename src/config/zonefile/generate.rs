@@ -110,6 +110,7 @@ fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
     let mut parts = Vec::new();
     let mut literal = String::new();
     let mut rest = raw.chars();
+
     while let Some(char) = rest.next() {
         match char {
             '\\' => {
@@ -140,6 +141,7 @@ fn parse_template(raw: &str) -> Result<Vec<TemplatePart>, String> {
             _ => literal.push(char),
         }
     }
+
     parts.push(TemplatePart::Literal(literal));
     Ok(parts)
 }

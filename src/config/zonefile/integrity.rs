@@ -194,6 +194,7 @@ fn check_apex(
     let mut soa: Option<usize> = None;
     let mut has_ns = false;
     let mut has_misplaced_soa = false;
+
     for (index, record) in zone.records.iter().enumerate() {
         match record.rtype {
             rtype::SOA if record.owner != *origin => {
@@ -226,6 +227,7 @@ fn check_apex(
             _ => {}
         }
     }
+
     // If the SOA has the wrong owner, the NS records probably do too.
     if !is_complete || (soa.is_none() && has_misplaced_soa) {
         return;
@@ -263,6 +265,7 @@ fn index_and_check_owners<'a>(
             owners.entry(record.owner.as_wire()).or_default();
         }
     }
+
     for (index, record) in zone.records.iter().enumerate() {
         let name = &record.owner;
         let Some(owner) = owners.get_mut(name.as_wire()) else { continue };
@@ -271,6 +274,7 @@ fn index_and_check_owners<'a>(
             invalid.reject(index, diagnostic.with_related(zone.spans[other].clone(), label));
         };
         let cname_hint = "remove one of the records; a CNAME cannot coexist with other data (RFC 2181 §10.1)";
+
         match (record.rtype, owner.cname, owner.other) {
             (rtype::CNAME, Some(first), _) => {
                 reject(
@@ -299,6 +303,7 @@ fn index_and_check_owners<'a>(
             }
             _ => {}
         }
+
         match record.rtype {
             rtype::DNAME => {
                 if let Some(first) = owner.dname {
@@ -320,6 +325,7 @@ fn index_and_check_owners<'a>(
         if record.rtype != rtype::CNAME {
             owner.other = owner.other.or(Some(index));
         }
+
         if let (Some(dname), Some(ns), false) = (owner.dname, owner.ns, *name == zone.origin)
             && index == dname.max(ns)
         {
@@ -345,12 +351,14 @@ fn check_occluded_records(
     if !owners.values().any(|owner| owner.dname.is_some() || owner.ns.is_some()) {
         return;
     }
+
     let is_ns = |record: &&Record| record.rtype == rtype::NS;
     let hosts: HashSet<Name> =
         zone.records.iter().filter(is_ns).filter_map(|record| Name::from_wire(&record.rdata)).collect();
     for (index, record) in zone.records.iter().enumerate() {
         let name = &record.owner;
         let subject = || describe_record(record);
+
         let mut cut = None;
         let mut dname = None;
         let apex_len = zone.origin.as_wire().len();
@@ -360,8 +368,11 @@ fn check_occluded_records(
             if bytes != zone.origin.as_wire() {
                 cut = owner.ns.map(|ns| (ns, is_self)).or(cut);
             }
-            dname = owner.dname.filter(|_| !is_self).or(dname);
+            if !is_self {
+                dname = owner.dname.or(dname);
+            }
         }
+
         if let Some(dname) = dname {
             let dname_owner = &zone.records[dname].owner;
             let message = format!("{} for `{name}` is below the DNAME at `{dname_owner}`", subject());
@@ -371,11 +382,13 @@ fn check_occluded_records(
             invalid.reject(index, diagnostic.with_related(zone.spans[dname].clone(), "DNAME defined here"));
             continue;
         }
+
         let Some((ns, is_self)) = cut else { continue };
         let is_glue = matches!(record.rtype, rtype::A | rtype::AAAA) && hosts.contains(name);
         if is_glue || (is_self && matches!(record.rtype, rtype::NS | rtype::DS | rtype::DNAME)) {
             continue;
         }
+
         let child = &zone.records[ns].owner;
         let message = format!("{} for `{name}` is never served because `{child}` is delegated", subject());
         let diagnostic = Diagnostic::warning(zone.spans[index].clone(), message).advisory().with_hint(

@@ -120,6 +120,7 @@ impl<'a> ZoneLexer<'a> {
         let bytes = self.text.as_bytes();
         let mut indented = self.is_at_whitespace();
         let mut open_paren = None;
+
         while let Some(&byte) = bytes.get(self.pos) {
             let error = match byte {
                 b' ' | b'\t' => {
@@ -166,6 +167,7 @@ impl<'a> ZoneLexer<'a> {
             self.skip_invalid_entry(open_paren.is_some());
             return Some(Err(error));
         }
+
         if let Some(open_paren) = open_paren {
             self.pos = open_paren;
             self.skip_invalid_entry(true);

@@ -46,7 +46,9 @@ pub(super) fn find_root_cause(text: &str, tokens: &[ZoneToken], error: ZoneSynta
 /// parsed.
 pub(super) fn find_owner_typo(text: &str, token: ZoneToken) -> Option<ZoneSyntaxError> {
     let raw = token.raw_text(text);
-    if let Some(marker) = foreign_comment_marker(raw).filter(|_| token.is_unquoted()) {
+    if let Some(marker) = foreign_comment_marker(raw)
+        && token.is_unquoted()
+    {
         let message = format!(
             "`{marker}` does not start a comment, so this record is served with the owner name `{}`",
             truncate_token(raw)

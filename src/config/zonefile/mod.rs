@@ -226,6 +226,7 @@ impl ZoneParser<'_> {
         let mut context = EntryContext { origin, owner, follows_origin: false };
         let mut lexer = ZoneLexer::new(&source.text);
         let mut tokens = Vec::new();
+
         if source.text.starts_with('\u{feff}') {
             let bom_error = ZoneSyntaxError::new(
                 0..3,
@@ -236,6 +237,7 @@ impl ZoneParser<'_> {
             );
             lexer = ZoneLexer::starting_at(&source.text, 3);
         }
+
         while let Some(entry) = lexer.next_entry(&mut tokens) {
             self.entry_end = lexer.position();
             let result = entry.and_then(|indented| {
@@ -264,6 +266,7 @@ impl ZoneParser<'_> {
                 );
             }
         }
+
         if let Some(diagnostic) = lint_missing_final_newline(source) {
             self.collector.report(diagnostic);
         }
@@ -309,12 +312,14 @@ impl ZoneParser<'_> {
         } else if follows_origin {
             self.lint_inherited_owner(source_text, tokens[0], context);
         }
+
         if let Some(vendor_record) =
             self.parse_vendor_record(source_text, tokens, usize::from(!indented), &context.owner)
         {
             self.vendor_records.push(vendor_record);
             return Ok(());
         }
+
         let RawRecordHeader { ttl_secs, rtype, type_range, rdata_index } =
             match RawRecordHeader::parse(source_text.text, tokens, usize::from(!indented)) {
                 Ok(header) => header,
@@ -334,6 +339,7 @@ impl ZoneParser<'_> {
             &context.origin.wire,
         )
         .inspect_err(|_| self.suppress_missing_ttl_errors(rtype))?;
+
         let owner = match &context.owner {
             CurrentOwner::InZone(name) | CurrentOwner::OutOfZone(name) => name.clone(),
             CurrentOwner::Invalid => return Ok(()),
@@ -351,6 +357,7 @@ impl ZoneParser<'_> {
                     .with_hint("add `$TTL 1h` at the top of the file")
             })?,
         };
+
         if matches!(context.owner, CurrentOwner::OutOfZone(_)) {
             if !indented {
                 let is_relative_to_root = context.origin.name == Name::root()
@@ -364,6 +371,7 @@ impl ZoneParser<'_> {
             }
             return Ok(());
         }
+
         if let Some((message, hint)) = rdata::lint_rdata(rtype, &data, &self.zone.origin) {
             self.collector.report(
                 Diagnostic::warning(source_text.source_span(type_range.clone()), message)
@@ -378,6 +386,7 @@ impl ZoneParser<'_> {
         if !indented {
             self.lint_owner(source_text, tokens[0], &owner, rtype);
         }
+
         self.zone.records.push(Record { owner, rtype, ttl_secs, rdata: data });
         self.zone.spans.push(source_text.source_span(tokens[0].start()..type_range.end));
         Ok(())

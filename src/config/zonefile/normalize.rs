@@ -47,6 +47,7 @@ pub fn normalize_zone_file(
     let mut tokens = Vec::new();
     let mut origin = origin.clone();
     let mut includes = Vec::new();
+
     while let Some(entry) = lexer.next_entry(&mut tokens) {
         // Syntax errors are reported when the result is parsed.
         let Ok(is_indented) = entry else { continue };
@@ -63,10 +64,12 @@ pub fn normalize_zone_file(
             _ => normalizer.normalize_record(tokens.get(usize::from(!is_indented)..).unwrap_or_default()),
         }
     }
+
     let mut edits = normalizer.edits;
     if edits.is_empty() {
         return NormalizedZoneFile { source: source.clone(), includes };
     }
+
     edits.sort_by_key(|(range, _)| range.start);
     let mut text = String::with_capacity(source.text.len());
     let mut pos = 0;

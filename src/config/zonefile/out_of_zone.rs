@@ -38,6 +38,7 @@ impl OutOfZoneRecords {
             self.0.into_iter().for_each(|record| collector.report(record.into_diagnostic(origin, lacks_soa)));
             return;
         };
+
         let soa = self.0.iter().find(|record| record.rtype == rtype::SOA);
         let apex = &soa.unwrap_or(first).owner;
         let queried = idn::to_queried_name(apex);
@@ -50,6 +51,7 @@ impl OutOfZoneRecords {
                 "the file is named after zone `{origin}`, but all of its records are outside that zone"
             ),
         };
+
         let use_punycode =
             |name: &Name| format!("write `{name}` in `$ORIGIN` and in fully qualified names (RFC 5891)");
         let hint = match (queried, soa) {
@@ -99,12 +101,14 @@ impl OutOfZoneRecord {
                 },
             ),
         };
+
         let hint = match idn::to_queried_name(&owner).filter(|queried| queried.is_within(origin)) {
             Some(queried) => {
                 format!("use the Punycode form `{queried}`, which is the name that clients query (RFC 5891)")
             }
             None => hint,
         };
+
         match rtype == rtype::SOA && lacks_soa {
             true => {
                 Diagnostic::error(span, format!("{message}, so the zone has no SOA record")).with_hint(hint)

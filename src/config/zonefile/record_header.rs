@@ -37,6 +37,7 @@ impl RawRecordHeader {
             };
             next += 1;
             let raw = token.raw_text(text);
+
             if !token.is_unquoted() {
                 let message =
                     format!("expected a record type, found `{}`", truncate_token(&text[token.range()]));
@@ -145,11 +146,13 @@ fn parse_record_type(text: &str, token: ZoneToken) -> Result<u16, ZoneSyntaxErro
             None => error.with_hint("specify other record types by number, as in `TYPE123` (RFC 3597)"),
         });
     };
+
     if rdata::is_meta_type(rtype) {
         let message =
             format!("record type `{}` is valid only in DNS messages, not in zone files", truncate_token(raw));
         return Err(ZoneSyntaxError::new(token.range(), message));
     }
+
     if SIGNING_TYPES.contains(&rtype) {
         let message = format!("`{}` records are not supported in zone files", truncate_token(raw));
         let error = ZoneSyntaxError::new(token.range(), message).with_hint(

@@ -39,6 +39,7 @@ pub(super) fn parse_composite_check(
                 .with_hint(format!("the maximum is {MEMBERS_MAX}")),
         );
     }
+
     let mut members: Vec<SpannedValue<Arc<str>>> = Vec::new();
     let references: Vec<_> = elements.iter().filter_map(|value| value.parse_reference()).collect();
     for reference in references {
@@ -53,6 +54,7 @@ pub(super) fn parse_composite_check(
             None => members.push(reference),
         }
     }
+
     let member_count = u8::try_from(members.len().min(MEMBERS_MAX)).unwrap_or(u8::MAX).max(1);
     let raw_least = match mode {
         CompositeMode::AtLeast => table.take_required("least"),
@@ -74,6 +76,7 @@ pub(super) fn parse_composite_check(
         CompositeMode::Any => 1,
         CompositeMode::AtLeast => count.unwrap_or(1),
     };
+
     for probe_key in PROBE_ONLY_KEYS {
         let message = format!("key `{probe_key}` is not valid for a composite check");
         let names: Vec<&str> = members.iter().map(|key| &*key.value).collect();
@@ -83,5 +86,6 @@ pub(super) fn parse_composite_check(
         };
         table.reject_key(probe_key, &message, &hint);
     }
+
     RawComposite { members, min_up, has_port, span }
 }

@@ -73,6 +73,7 @@ fn parse_argument(arg: &ConfigValue<'_>) -> Option<String> {
             return None;
         }
     }
+
     if let Some(name) = EXEC_VARIABLES.iter().find(|name| text.strip_prefix('$') == Some(**name)) {
         let diagnostic = Diagnostic::error(
             arg.span.clone(),

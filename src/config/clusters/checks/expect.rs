@@ -87,17 +87,20 @@ pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> 
     let diagnostics = value.diagnostics();
     let mut table = value.parse_table("`load`")?;
     reject_body_key_for_head(&value.key_span, value.key, method, diagnostics);
+
     let json = table.take("json");
     let prometheus = table.take("prometheus");
     let max = table.take_required("max").and_then(|value| value.parse_number());
     let rate = table.take_bool("rate");
     let client_baseline = take_client_baseline(&mut table);
+
     if rate && client_baseline.is_some() {
         let message = "`load` cannot have both `clients = true` and `rate = true`";
         let hint =
             "remove `rate` if the node reports its current number of clients; otherwise, remove `clients`";
         diagnostics.push(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
     }
+
     let metric = match (json, prometheus) {
         (Some(json), None) => json.parse_string().and_then(|text| {
             validate_json_pointer(text, &json.span, diagnostics)?;

@@ -39,7 +39,9 @@ pub(super) fn parse_tls_settings(
     let sni = table.take("sni").and_then(|value| parse_request_host(&value));
     let verify = table.take_bool("verify");
     *roots = table.take("roots").and_then(|value| value.parse_path());
-    if let Some(roots) = roots.as_ref().filter(|_| !verify) {
+    if let Some(roots) = roots.as_ref()
+        && !verify
+    {
         let diagnostic = Diagnostic::error(roots.span.clone(), "`roots` has no effect with `verify = false`");
         table.report(diagnostic.with_hint("remove `roots`, or set `verify = true`"));
     }

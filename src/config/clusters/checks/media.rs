@@ -23,7 +23,9 @@ pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath
     let live = table.take_bool("live");
     let max_age_value = table.take("max_age");
     let max_age = max_age_value.as_ref().and_then(|value| value.parse_duration());
-    if let Some(value) = max_age_value.filter(|_| !live) {
+    if let Some(value) = max_age_value
+        && !live
+    {
         let diagnostic = Diagnostic::error(value.key_span, "`max_age` has no effect with `live = false`");
         table.report(diagnostic.with_hint("remove `max_age`, or set `live = true`"));
     }
@@ -40,7 +42,10 @@ pub(super) fn parse_whip_check(table: &mut TableReader<'_>, roots: &mut RootsPat
     let path = parse_required_path(table);
     let resource = parse_http_resource(table, path, roots);
     let post = table.take_bool("post");
-    if let Some(value) = raw_path.filter(|_| post && !resource.path.contains(STREAM_PLACEHOLDER)) {
+    if let Some(value) = raw_path
+        && post
+        && !resource.path.contains(STREAM_PLACEHOLDER)
+    {
         let message = "all probes publish to the same `path`; the server may reject its stream name as \
                        already in use";
         let hint = format!("use `{STREAM_PLACEHOLDER}` in place of the stream name");

@@ -73,6 +73,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
     let mut table = value.parse_named_table("check")?;
     let kind_tag = table.take_kind(&CheckKindTag::ALL);
     let port = parse_port(&mut table, kind_tag);
+
     let mut roots = None;
     let mut composite = None;
     let kind = match kind_tag {
@@ -107,6 +108,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
             CheckKind::Composite(CompositeCheck { min_up, components: Vec::new() })
         }
     };
+
     let default_port = match &kind {
         CheckKind::Hls(hls) => default_http_port(&hls.resource),
         CheckKind::Flv(flv) => default_http_port(&flv.resource),
@@ -116,6 +118,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
     let secrets = parse_secret_files(&mut table, &kind);
     let publishes = kind.publishes_stream();
     let proxy_protocol = parse_proxy_protocol(&mut table, &kind);
+
     // A composite check has no timing keys. It gets the defaults, which are never used.
     let mut empty_table = value.empty_table();
     let timing = if composite.is_some() { &mut empty_table } else { &mut table };
@@ -124,6 +127,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
         has_timeout: timing.peek("timeout").is_some(),
         has_rise: timing.peek("rise").is_some(),
     };
+
     let check = HealthCheck {
         key: key.value.clone(),
         kind,

@@ -30,7 +30,7 @@ pub(super) fn read_timing_key<'d, T>(
     publish_default: Option<T>,
     read: impl FnOnce(&mut TableReader<'d>, &'static str) -> T,
 ) -> T {
-    let publish_default = publish_default.filter(|_| table.peek(name).is_none());
+    let publish_default = if table.peek(name).is_none() { publish_default } else { None };
     let value = read(table, name);
     publish_default.unwrap_or(value)
 }

@@ -19,7 +19,9 @@ pub(super) fn parse_rtmp_check(table: &mut TableReader<'_>) -> RtmpCheck {
     let host = table.take("host").and_then(|value| parse_request_host(&value));
     let play = table.take("play").and_then(|value| value.parse_non_empty_string()).map(String::from);
     let raw_publish = table.take("publish");
-    if let Some(value) = raw_publish.as_ref().filter(|_| play.is_some()) {
+    if let Some(value) = raw_publish.as_ref()
+        && play.is_some()
+    {
         let diagnostic =
             Diagnostic::error(value.key_span.clone(), "a check cannot have both `play` and `publish`");
         table.report(

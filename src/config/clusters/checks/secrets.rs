@@ -48,6 +48,7 @@ pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) 
             return CheckSecretFiles { client_identity, ..CheckSecretFiles::default() };
         }
     };
+
     let is_used = settings.iter().any(|setting| setting.contains(KEY_PLACEHOLDER));
     let key = table.take("key_file");
     match &key {
@@ -67,6 +68,7 @@ pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) 
         }
         _ => {}
     }
+
     let passphrase = matches!(kind, CheckKind::Srt(_)).then(|| table.take("passphrase_file")).flatten();
     CheckSecretFiles {
         key: key.and_then(|value| value.parse_path()),

@@ -12,6 +12,7 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
     let streamid = raw_streamid.as_ref().and_then(|value| parse_stream_id(value, raw_publish.is_some()));
     let raw_rejected = table.peek("rejected");
     let passphrase = table.peek("passphrase_file");
+
     if raw_streamid.is_none() && raw_publish.is_none() {
         if let Some(value) = &raw_rejected {
             let diagnostic =
@@ -28,6 +29,7 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
             table.report(diagnostic.with_hint("set `publish` or `streamid`, or remove `passphrase_file`"));
         }
     }
+
     let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
     let mut rejected = table.take_enum("rejected", &variants);
     match raw_rejected {
@@ -41,6 +43,7 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
         }
         _ => {}
     }
+
     SrtCheck {
         streamid,
         on_reject: rejected,

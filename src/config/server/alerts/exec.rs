@@ -35,6 +35,7 @@ pub(super) fn parse_exec_receiver(
         }
         command.push(SecretString(text.to_owned()));
     }
+
     let env_file = table.take("env_file").and_then(|value| value.parse_path());
     let timeout = table.take_duration("timeout");
     let expect = table.take_table("expect", "`expect`").map(|mut table| {
@@ -48,12 +49,16 @@ pub(super) fn parse_exec_receiver(
         }
         parse_expected_response(table, Vec::new())
     });
+
     let value = table.take("body");
     let body = parse_json_body(value.as_ref(), spec)?;
-    if let Some(value) = value.filter(|_| body.has_placeholder(TOKEN_PLACEHOLDER)) {
+    if let Some(value) = value
+        && body.has_placeholder(TOKEN_PLACEHOLDER)
+    {
         let diagnostic = Diagnostic::error(value.span, "`{{token}}` is not available for `exec` receivers");
         table.report(diagnostic.with_hint("put secrets in `env_file`"));
     }
+
     let notifier = ExecReceiverConfig { command, environment: Vec::new(), body, timeout, expect };
     Some(RawDeliveryMethod::Exec { notifier, env_file })
 }

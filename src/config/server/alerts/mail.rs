@@ -22,6 +22,7 @@ pub(super) fn parse_email_receiver(
             })
             .ok()
     });
+
     let tls = table.take_enum("tls", &MailTls::ALL);
     let user_value = table.take("user");
     let user = user_value.as_ref().and_then(|value| value.parse_non_empty_string()).map(str::to_owned);
@@ -37,6 +38,7 @@ pub(super) fn parse_email_receiver(
         }
         _ => {}
     }
+
     let from = table.take_required("from");
     let from = from.and_then(|value| parse_email_address(&value));
     let to = table.take_required("to");
@@ -52,6 +54,7 @@ pub(super) fn parse_email_receiver(
         )
     });
     let to = to.unwrap_or_default().into_iter().map(|to| to.value).collect();
+
     let (host, port) = server?;
     let port = port.unwrap_or(tls.default_port());
     let mail = EmailConfig { host, port, tls, root_certs: None, login: None, from: from?, to };

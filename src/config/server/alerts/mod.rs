@@ -109,6 +109,7 @@ pub(crate) fn parse_delivery(
     let start_index = diagnostics.len();
     let roots_value = (kind != Some(ReceiverKindTag::Exec)).then(|| table.take("roots")).flatten();
     let roots = roots_value.as_ref().and_then(|value| value.parse_path());
+
     let (token, delivery) = match kind {
         Some(ReceiverKindTag::Email) => {
             let password = table.take("password_file").and_then(|value| value.parse_path());
@@ -129,8 +130,13 @@ pub(crate) fn parse_delivery(
         None => (None, None),
     };
     table.finish();
+
     let is_valid = !diagnostics.visit_from(start_index, |reported| diagnostic::has_errors(reported));
-    let delivery = delivery.filter(|_| is_valid)?;
+    if !is_valid {
+        return None;
+    }
+    let delivery = delivery?;
+
     let plaintext_reason = match &delivery {
         RawDeliveryMethod::Http { url, .. } if !url.is_tls => Some("`url` uses `http://`"),
         RawDeliveryMethod::Email { mail, .. } if mail.tls == MailTls::None => Some("`tls = \"none\"` is set"),

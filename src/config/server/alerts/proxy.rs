@@ -29,6 +29,7 @@ pub(super) fn parse_proxy(table: &mut TableReader<'_>) -> ProxySetting {
         }
         return ProxySetting::Direct;
     };
+
     match (&user, &password) {
         (Some(_), None) => table.report_missing("proxy_password_file"),
         (None, Some(_)) => table.report_missing("proxy_user"),
@@ -36,6 +37,7 @@ pub(super) fn parse_proxy(table: &mut TableReader<'_>) -> ProxySetting {
     }
     let user = user.and_then(|value| parse_proxy_user(&value));
     let password_file = password.and_then(|value| value.parse_path());
+
     match value.parse_non_empty_string().map(parse_proxy_url) {
         Some(Ok((host, port))) => {
             ProxySetting::Proxy(value.with_span(RawProxy { host, port, user, password_file }))

@@ -51,6 +51,7 @@ pub fn resolve_alerts(
             let RawProxy { host, port, user, .. } = proxy.clone();
             endpoint.proxy = Some(HttpProxy { host, port, login: user.zip(password) });
         }
+
         let RawReceiver { name, filter, send_resolved, .. } = receiver.clone();
         let runbook = raw.runbook.clone();
         receivers.insert(
@@ -58,6 +59,7 @@ pub fn resolve_alerts(
             Arc::new(AlertReceiver { name, filter, send_resolved, runbook, delivery }),
         );
     }
+
     let RawAlertConfig { timing, database_age, measurements_age, .. } = *raw;
     AlertingConfig {
         timing,
@@ -79,6 +81,7 @@ pub(crate) fn resolve_delivery(
     })?;
     let roots =
         read_optional_file(&raw.roots_file, |path| read_root_certificates(path, read_file, diagnostics))?;
+
     Some(match raw.method.clone() {
         RawDeliveryMethod::Http { url, headers, user, expect, payload } => {
             let value = |_: &str| token.as_ref().map(|token| token.0.clone());

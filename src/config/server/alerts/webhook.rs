@@ -34,10 +34,12 @@ pub(super) fn parse_http_receiver(
         }
         None => None,
     };
+
     let mut headers = table.take("headers").map(|value| parse_header_templates(&value)).unwrap_or_default();
     let has_authorization = headers.iter().any(|(name, _)| name == "authorization");
     let user = (kind == ReceiverKindTag::Webhook).then(|| table.take("user")).flatten();
     let user = user.and_then(|value| parse_basic_auth_user(&value, has_authorization));
+
     let expect = table.take_table("expect", "`expect`").map(|mut table| {
         let status = table.take("status").map(|value| parse_status_ranges(&value));
         let status = status.unwrap_or_else(|| {
@@ -45,9 +47,11 @@ pub(super) fn parse_http_receiver(
         });
         parse_expected_response(table, status)
     });
+
     let payload = parse_payload(table, kind, spec, &headers);
     let url = url?;
     let payload = payload?;
+
     if !url.is_tls && !is_loopback_host(&url.host) {
         if let Some(file) = token_file {
             let diagnostic = Diagnostic::error(file.key_span.clone(), "cannot send a token without TLS");
@@ -59,6 +63,7 @@ pub(super) fn parse_http_receiver(
             table.report(diagnostic.with_hint("use `https://` in `url`"));
         }
     }
+
     let body = if let RawPayload::Body(body, _) = &payload { Some(body) } else { None };
     let templates = body.into_iter().chain(headers.iter().map(|(_, value)| value)).chain([&url.path]);
     let is_used =
@@ -80,6 +85,7 @@ pub(super) fn parse_http_receiver(
         }
         _ => {}
     }
+
     Some(RawDeliveryMethod::Http { url, headers, user, expect, payload })
 }
 

@@ -234,6 +234,7 @@ impl ColumnIndexes {
                 [] => Ok(None),
             }
         };
+
         let address = find_field(LogField::Address, &plain, ADDRESS_NAMES)?
             .ok_or(LogLineError::MissingColumn(LogField::Address))?;
         let last = names.len() - 1;
@@ -242,13 +243,15 @@ impl ColumnIndexes {
         let rtt = named_rtt
             .or((has_standard_shape && !is_non_rtt_name(&names[last])).then_some(last))
             .ok_or(LogLineError::MissingColumn(LogField::Rtt))?;
+
         let is_standard = has_standard_shape && rtt == last;
         let named_cluster = find_field(LogField::Cluster, &plain, CLUSTER_NAMES)?;
         let tentative_cluster = (find_named(&plain, SITE_NAMES).first().copied())
             .or((is_standard && last - address == 2).then_some(address + 1))
             .filter(|_| !selection.is_ignored(LogField::Cluster));
         let standard_time =
-            address.checked_sub(1).filter(|_| is_standard && !selection.is_ignored(LogField::Time));
+            if is_standard && !selection.is_ignored(LogField::Time) { address.checked_sub(1) } else { None };
+
         Ok(ColumnIndexes {
             address,
             rtt,

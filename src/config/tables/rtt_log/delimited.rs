@@ -76,7 +76,7 @@ impl LogHeader {
             options.columns.has_names() || names.last().is_some_and(|name| is_non_rtt_name(name));
         let is_exclusive = columns.is_err() && contradicts_standard_format;
         let is_rtt_doubtful = columns.is_ok_and(|columns| columns.is_rtt_doubtful);
-        let doubtful_rtt_name = names.last().filter(|_| is_rtt_doubtful).map(ToString::to_string);
+        let doubtful_rtt_name = if is_rtt_doubtful { names.last().map(ToString::to_string) } else { None };
         LogHeader { separator, column_count: names.len(), columns, is_exclusive, doubtful_rtt_name }
     }
 
@@ -124,6 +124,7 @@ impl HeaderlessParser {
         if !(has_numbers || options.columns.has_names() || line.contains("rtt") || line.contains("RTT")) {
             return Err(error);
         }
+
         for step in 0..LOG_SEPARATORS.len() {
             let index = (self.separator_index + step) % LOG_SEPARATORS.len();
             let separator = LOG_SEPARATORS[index];
@@ -133,11 +134,13 @@ impl HeaderlessParser {
             let (mut names, values): (Vec<&str>, Vec<Cow<'t, str>>) =
                 fields.into_iter().map(|field| split_key(field, separator)).unzip();
             if separator == b' ' && is_common_log_format(line) && names.len() > 3 {
-                (names[0], names[3]) = ("remote_addr", "time_local");
+                names[0] = "remote_addr";
+                names[3] = "time_local";
             }
             if !has_numbers && names.iter().all(|name| name.is_empty()) {
                 continue;
             }
+
             let columns = resolver.resolve(&names, NameSource::Inline, &options.columns);
             match columns.and_then(|columns| columns.read_sample(&values, options.utc_offset_secs)) {
                 Ok(sample) => {

@@ -145,9 +145,11 @@ impl<'o> LogLineParser<'o> {
             }
             return Ok(None);
         }
+
         if let Some(object) = json::parse_object(trimmed) {
             return self.parse_json(&object, wrappers);
         }
+
         // Keep tabs at either end, because they delimit empty fields.
         let line = line.trim_end_matches(['\n', '\r', ' ']).trim_start_matches(' ');
         let error = match self.parse_text(line) {
@@ -157,6 +159,7 @@ impl<'o> LogLineParser<'o> {
         if trimmed.starts_with('{') {
             return Err(LogLineError::InvalidJson);
         }
+
         // After the first sample, a stray line must not replace a working header with a useless one.
         let header = LogHeader::parse(line, self.options, &mut self.resolver);
         match header.filter(|header| header.is_complete() || !self.has_samples) {
@@ -203,7 +206,7 @@ impl<'o> LogLineParser<'o> {
         object: &json::JsonLogObject,
         wrappers: usize,
     ) -> Result<Option<RttLogSample<'static>>, LogLineError> {
-        let wrapped = json::find_wrapped_line(object).filter(|_| wrappers < WRAPPERS_MAX);
+        let wrapped = if wrappers < WRAPPERS_MAX { json::find_wrapped_line(object) } else { None };
         if let Some((line, true)) = wrapped {
             return match self.parse_unwrapped(line, wrappers + 1) {
                 Ok(sample) => Ok(sample.map(RttLogSample::into_owned)),

@@ -97,6 +97,7 @@ fn parse_part(part: &[u8], is_list_open: bool, on_item: &mut impl FnMut(SrtListI
             &part[items..]
         }
     };
+
     let Some(end) = rest.iter().position(|byte| *byte == b'}') else { return true };
     // A response that is not JSON, such as a proxy's error page, follows the end of the list.
     let trailing = rest[end + 1..].trim_ascii();

@@ -29,6 +29,7 @@ pub(super) fn parse_line<'t>(
             (rest, field, address, Some(second_last))
         }
     };
+
     // Many messages end with an address and a number, so with spaces, a mismatch means another format.
     let has_spaces = separator == b' ';
     let invalid = |field| match has_spaces {
@@ -36,6 +37,7 @@ pub(super) fn parse_line<'t>(
         false => LogLineError::InvalidValue(field),
     };
     let rtt = parse_rtt(rtt).ok_or(invalid(LogField::Rtt))?;
+
     let time = match rest {
         // A syslog prefix directly precedes the address.
         Some(_) if last_word(address_field).len() < address_field.len() => LogTime::Absent,
@@ -55,7 +57,9 @@ pub(super) fn parse_line<'t>(
         }
         None => LogTime::Absent,
     };
-    let cluster = cluster.filter(|_| !options.columns.is_ignored(LogField::Cluster)).map(Cow::Borrowed);
+
+    let cluster =
+        if options.columns.is_ignored(LogField::Cluster) { None } else { cluster.map(Cow::Borrowed) };
     Ok(RttLogSample { address, cluster, is_cluster_tentative: false, rtt, time })
 }
 

@@ -72,7 +72,10 @@ pub(super) fn parse_log_time(field: &str, default_offset_secs: Option<i32>) -> L
 /// Parses a Unix time in seconds, milliseconds, microseconds or nanoseconds into whole seconds.
 fn parse_unix_time(text: &str) -> Option<u32> {
     let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let number: u64 = integer.parse().ok().filter(|_| fraction.bytes().all(|byte| byte.is_ascii_digit()))?;
+    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let number: u64 = integer.parse().ok()?;
     let mut in_each_unit = std::iter::successors(Some(number), |number| Some(number / 1000)).take(4);
     in_each_unit.find(|secs| UNIX_SECS.contains(secs)).map(|secs| secs as u32)
 }

@@ -323,7 +323,8 @@ fn char_string_len(wire: &[u8]) -> Option<usize> {
 /// Returns the total length of the character-strings in `wire`, or `None` unless there are 1 to `max_count`
 /// of them.
 fn char_strings_len(wire: &[u8], max_count: usize) -> Option<usize> {
-    let (mut offset, mut count) = (0, 0);
+    let mut offset = 0;
+    let mut count = 0;
     while offset < wire.len() {
         offset += char_string_len(&wire[offset..])?;
         count += 1;

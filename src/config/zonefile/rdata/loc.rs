@@ -122,7 +122,8 @@ fn encode_size(cm: i64) -> Option<u8> {
     if !(0..=SIZE_CM_MAX).contains(&cm) {
         return None;
     }
-    let (mut digit, mut exponent) = (cm, 0);
+    let mut digit = cm;
+    let mut exponent = 0;
     while digit > 9 {
         digit /= 10;
         exponent += 1;

@@ -37,6 +37,7 @@ const KEYS: [(&str, u16); 9] = [
 pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     out.extend(&fields.parse_number("priority", u16::MAX.into())?.to_be_bytes()[2..]);
     fields.parse_name("target", out)?;
+
     let mut params: BTreeMap<u16, Vec<u8>> = BTreeMap::new();
     let mut mandatory_range = fields.last_range();
     while let Some(token) = fields.next_token() {
@@ -52,6 +53,7 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
                 fields.next_adjacent_string().iter().flat_map(|value| value.unescaped_bytes(fields.text)),
             );
         }
+
         let range = token.start()..fields.last_range().end;
         let param_error = |message: &str| {
             ZoneSyntaxError::new(
@@ -68,6 +70,7 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
         if key == MANDATORY {
             mandatory_range = range.clone();
         }
+
         let is_generic = name.starts_with("key");
         let value = if is_generic && is_valid_param_value(key, &bytes) {
             Some(bytes)
@@ -81,6 +84,7 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
             );
         }
     }
+
     let listed = params.get(&MANDATORY).map_or(&[][..], Vec::as_slice);
     for pair in listed.chunks_exact(2) {
         let key = u16::from_be_bytes([pair[0], pair[1]]);
@@ -93,6 +97,7 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
                 .with_hint("add the key, or remove it from `mandatory` (RFC 9460 §8)"));
         }
     }
+
     for (key, value) in params {
         out.extend(key.to_be_bytes());
         let len = u16::try_from(value.len())
