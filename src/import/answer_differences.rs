@@ -32,6 +32,7 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
     if unanswered.is_empty() {
         return;
     }
+
     let mut rules = std::mem::take(&mut service.rules);
     rules.retain(is_answered);
     if !has_catch_all {
@@ -45,6 +46,7 @@ pub(super) fn ensure_all_clients_answered(service: &mut ImportedService, diagnos
         .map(|index| describe_site(&service.sites[index]));
     let last: Vec<String> = last.collect();
     service.rules = rules;
+
     let outcome = match &last[..last.len().min(MAX_LISTED)] {
         _ if has_catch_all => "the answer from the next matching rule".into(),
         [only] => only.clone(),
@@ -137,6 +139,7 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     let largest = service.sites.iter().map(size).max().unwrap_or(1);
     let limited = service.sites.iter().filter(|site| (1..size(site)).contains(&site.max_answers));
     let Some(min_limit) = limited.map(|site| site.max_answers).min() else { return largest };
+
     let mut warn = |message: String, hint: String| {
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     };
@@ -151,8 +154,12 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         warn(message, hint);
         return largest;
     }
+
     let is_several = |site: &ImportedSite| {
-        let nodes = site.nodes.iter().filter(|_| site.max_answers == 1);
+        if site.max_answers != 1 {
+            return false;
+        }
+        let nodes = site.nodes.iter();
         let mut counts = nodes.map(|node| IpFamily::ALL.map(|family| node.address_count(family)));
         counts.any(|counts| counts.into_iter().any(|count| count > 1))
     };

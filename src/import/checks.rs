@@ -56,6 +56,7 @@ impl OutputChecks {
     ) -> OutputChecks {
         let default_check = HealthCheck::new(&format!("tcp-{default_port}"), CheckKind::Tcp, default_port);
         let mut checks = OutputChecks { probes: Vec::new(), combined: Vec::new(), default_check };
+
         let is_unchecked =
             |service: &&ImportedService| service.sites.iter().any(|site| site.probes.is_empty());
         let unchecked: Vec<&ImportedService> = services.iter().copied().filter(is_unchecked).collect();
@@ -70,6 +71,7 @@ impl OutputChecks {
             diagnostics
                 .push(unchecked.iter().fold(warning, |warning, service| warning.affecting(&service.owner)));
         }
+
         let mut unique_probes: Vec<(ImportedProbe, u32)> = Vec::new();
         for service in services {
             let service_probes =
@@ -86,6 +88,7 @@ impl OutputChecks {
                 checks.convert_probe(&probe, Duration::from_secs(ttl_secs.max(1).into()), diagnostics);
             checks.probes.push((probe.check, output));
         }
+
         for site in services.iter().flat_map(|service| &service.sites).filter(|site| site.probes.len() > 1) {
             let member_keys = checks.member_keys(site);
             if !checks

@@ -119,7 +119,9 @@ impl FlatteningIndex {
         let Some(records) = self.names.get(name).or_else(|| self.find_wildcard(name)) else {
             return Err(self.classify_missing(name, "which does not exist"));
         };
-        if let Some(alias) = records.alias.as_ref().filter(|_| depth < MAX_CNAME_CHAIN) {
+        if let Some(alias) = records.alias.as_ref()
+            && depth < MAX_CNAME_CHAIN
+        {
             let (nodes, ttl_secs) = self.resolve_nodes(alias, depth + 1)?;
             return Ok((nodes, ttl_secs.min(records.ttl_secs.unwrap_or(u32::MAX))));
         }

@@ -204,6 +204,7 @@ fn render_cluster(cluster: &OutputCluster) -> String {
             &format!("[{}, {}]{comment}", round_degrees(location.lat()), round_degrees(location.lon())),
         );
     }
+
     if let Some(region) = region {
         write_key_value(&mut out, "region", &render_string(region));
     }
@@ -214,6 +215,7 @@ fn render_cluster(cluster: &OutputCluster) -> String {
         write_key_value(&mut out, "min_nodes", &min_nodes.to_string());
     }
     write_key_value(&mut out, "ramp", "\"0s\"");
+
     match &nodes[..] {
         [node] if node.target.is_some() => render_override(node)
             .into_iter()
@@ -252,6 +254,7 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
     let keys = |clusters: &[usize], column| {
         render_list(clusters.iter().map(|index| display_name(*index)).collect(), column)
     };
+
     let mut out = format!("[policy.{}]\n", policy.key);
     match policy.is_shared {
         true => out += "# The rules refer to regions; each service lists its own clusters.\n",
@@ -263,12 +266,14 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
     if !policy.ecs {
         out += "ecs = false                 # as in the source configuration; set to true to use EDNS Client Subnet\n";
     }
+
     let share = |share: &[(usize, u16)]| {
         let shares = share
             .iter()
             .map(|(index, tenths)| format!("{} = {}", all_clusters[*index].key, f64::from(*tenths) / 10.0));
         format!("{{ {} }}", shares.collect::<Vec<_>>().join(", "))
     };
+
     let mut rules = &policy.rules[..];
     // A traffic split for all clients needs no rule, unless it also defines the failover order.
     let is_any_order = policy.clusters.len() <= 2
@@ -281,6 +286,7 @@ fn render_policy(policy: &OutputPolicy, all_clusters: &[OutputCluster]) -> Strin
         write_key_value(&mut out, "share", &share(&only.share));
         rules = &[];
     }
+
     for OutputRule { clients, is_exclusive, clusters, share: rule_share } in rules {
         writeln!(out, "[[policy.{}.rule]]", policy.key).expect("writing to a String cannot fail");
         if *clients != ClientMatch::default() {

@@ -66,7 +66,10 @@ pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut
 fn drop_ipv6_only_sites(service: &mut ImportedService, diagnostics: &mut Vec<Diagnostic>) {
     for site in &mut service.sites {
         let first = site.nodes.iter().flat_map(|node| &node.addresses).next();
-        let Some(first) = first.filter(|_| !site.has_family(IpFamily::V4)) else { continue };
+        let Some(first) = first else { continue };
+        if site.has_family(IpFamily::V4) {
+            continue;
+        }
         let message = format!(
             "`{}` returns a CNAME to some clients, but sends other clients to the IPv6-only site \
              at `{first}`",
@@ -123,6 +126,7 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
     if service.rules.is_empty() {
         service.rules.push(ImportedRule::from_nearest(ClientMatch::default(), 0..service.sites.len()));
     }
+
     // The parts of each site with their weights, highest weight first.
     let mut parts: Vec<Vec<(usize, u32)>> = Vec::new();
     for site in std::mem::take(&mut service.sites) {
@@ -130,6 +134,7 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
         parts.push((service.sites.len()..).zip(weights).collect());
         service.sites.extend(sites);
     }
+
     let mut has_lost_weights = false;
     let mut has_raised_shares = false;
     for rule in &mut service.rules {
@@ -154,6 +159,7 @@ pub(super) fn split_sites_by_target(service: &mut ImportedService, diagnostics: 
             rule.tiers.extend(fallbacks.into_iter().map(|(site, _)| vec![site]));
         }
     }
+
     let mut warn = |problem: &str, hint| {
         let message = format!("`{}` {problem}", service.owner);
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
@@ -180,6 +186,7 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
     let (target_nodes, address_nodes): (Vec<ImportedNode>, Vec<ImportedNode>) =
         std::mem::take(&mut site.nodes).into_iter().partition(|node| node.target.is_some());
     let is_only_node = target_nodes.len() == 1 && address_nodes.is_empty();
+
     let mut parts: Vec<(ImportedSite, u32)> = Vec::new();
     if !address_nodes.is_empty() {
         // The IPv6 address of the same machine may be a separate node.
@@ -188,6 +195,7 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
         let weight = weights.fold(0, u32::saturating_add);
         parts.push((ImportedSite { nodes: address_nodes, ..site.clone() }, weight));
     }
+
     for node in target_nodes {
         let Some(target) = &node.target else { continue };
         let same = parts.iter_mut().find(|(part, _)| part.target() == Some(&target.name));
@@ -195,6 +203,7 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
             *weight = weight.saturating_add(node.weight);
             continue;
         }
+
         let has_letters = |name: &&String| name.bytes().any(|byte| byte.is_ascii_alphabetic());
         let name = std::iter::once(&node.name).chain(is_only_node.then_some(&site.name)).find(has_letters);
         let name = name.cloned().unwrap_or_else(|| provider_name(&target.name));
@@ -206,6 +215,7 @@ fn split_site(mut site: ImportedSite) -> Vec<(ImportedSite, u32)> {
             weight,
         ));
     }
+
     parts.sort_by_key(|(_, weight)| Reverse(*weight));
     parts
 }

@@ -47,6 +47,7 @@ pub(super) fn guess_site_location(
             is_guessed: false,
         };
     }
+
     let prefers_site =
         |rule: &&ImportedRule| rule.tiers.first().is_some_and(|group| group[..] == [site_index]);
     let client_matches = || service.rules.iter().filter(prefers_site).map(|rule| &rule.clients);
@@ -67,11 +68,13 @@ pub(super) fn guess_site_location(
         .iter()
         .flat_map(|node| &node.addresses)
         .find_map(|address| locations.lookup(*address).country);
+
     let code =
         preferred_area.as_ref().map(|(code, _)| code.clone()).or_else(|| Some(registered?.to_string()));
     let code = code.or_else(|| Some(continent?.code().to_owned()));
     let default_name =
         code.unwrap_or_else(|| service.owner.to_string().split('.').next().unwrap_or_default().into());
+
     let guess = |(location, comment), is_guessed| LocationGuess {
         location: Some(location),
         comment,
@@ -84,6 +87,7 @@ pub(super) fn guess_site_location(
     if let Some(city) = named.city() {
         return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
     }
+
     let candidate = preferred_area.map(|(code, point)| {
         (
             point,

@@ -100,7 +100,9 @@ impl LedgerBalance {
     pub(super) fn warnings(&self) -> Vec<Diagnostic> {
         let mut tables: BTreeMap<&str, Vec<(&str, LeftoverGroup)>> = BTreeMap::new();
         for (key, parents) in &self.leftovers {
-            if let Some(first) = parents.values().next().filter(|_| parents.len() > MAX_WARNINGS_PER_KEY) {
+            if let Some(first) = parents.values().next()
+                && parents.len() > MAX_WARNINGS_PER_KEY
+            {
                 let count = parents.values().map(|group| group.count).sum();
                 tables.entry("").or_default().push((key.as_str(), LeftoverGroup { count, ..first.clone() }));
                 continue;
@@ -159,12 +161,14 @@ impl LedgerBalance {
         if !value.any_scalar(&is_unread) {
             return false;
         }
+
         let is_match =
             |patterns: &str| patterns.split_whitespace().any(|glob| matches_glob(position.path, glob));
         if let Some(&(_, reason)) = rules.irrelevant.iter().find(|(patterns, _)| is_match(patterns)) {
             self.irrelevant_reasons.insert(reason);
             return false;
         }
+
         let mut unread_children = LedgerBalance::default();
         let has_leftovers = if value.is_read() || value.any_scalar(&SourceValue::is_read) {
             self.collect_children(value, position, rules)
@@ -182,6 +186,7 @@ impl LedgerBalance {
             self.irrelevant_reasons.append(&mut unread_children.irrelevant_reasons);
             false
         };
+
         if has_leftovers {
             self.incomplete_spans.extend([position.span.clone(), value.span.clone()]);
         }

@@ -140,6 +140,7 @@ pub fn import_config(
     let loader = ImportFileLoader::new(fs, options.root.clone());
     let view = options.view.as_deref();
     let mut diagnostics = Vec::new();
+
     let mut import_each =
         |read: &dyn Fn(&Path, &ImportFileLoader<'_>, &mut Vec<Diagnostic>) -> ImportModel| {
             let mut merged = ImportModel::default();
@@ -168,6 +169,7 @@ pub fn import_config(
         ImportFormat::Dnscontrol => dnscontrol::import_files(files, view, &loader, &mut diagnostics),
     };
     diagnostics.extend(loader.diagnostics());
+
     reject_duplicate_zones(&model.zones, &mut diagnostics);
     cname_flattening::flatten_targets(&mut model.zones, &mut diagnostics);
     unsupported::drop_unsupported(&mut model.zones, &mut diagnostics);
@@ -177,6 +179,7 @@ pub fn import_config(
     if has_errors(&diagnostics) {
         return Err(diagnostics);
     }
+
     let balance = loader.ledger.close();
     diagnostics.extend(balance.warnings());
     for zone in &mut model.zones {
@@ -184,6 +187,7 @@ pub fn import_config(
         zonefile::remove_signing_records(zone, &mut diagnostics);
     }
     external_targets::drop_cname_conflicts(&mut model.zones, &mut diagnostics);
+
     // The new steerdns.toml is in a different directory, where relative paths would resolve differently.
     model.databases.iter_mut().for_each(|(path, _)| *path = current_dir.join(&*path));
     if let Some((path, _)) = model.databases.iter().find(|(_, exists)| !exists) {
@@ -196,11 +200,13 @@ pub fn import_config(
              subdivisions of some countries but has no ASN data (see docs/geoip.md)";
         diagnostics.push(global_warning(message).with_hint(hint));
     }
+
     let mut service_sources: Vec<ServiceSource> =
         model.zones.iter().flat_map(|zone| &zone.services).map(ServiceSource::new).collect();
     let mut config =
         lower::lower_model(model, *port, &BuiltinTable::Countries.load_locations(), &mut diagnostics);
     shared_policies::merge_equivalent_policies(&mut config);
+
     let source_path = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));
     let banner = emit::format_banner(format.cli_name(), source_path);
     let mut output_files =
@@ -209,6 +215,7 @@ pub fn import_config(
         output_files
             .push((PathBuf::from("zones/clusters.toml"), emit::render_clusters_toml(&config, &banner)));
     }
+
     let mut written_zones = Vec::new();
     let mut written_services = HashSet::<&Name>::new();
     for (zone, services) in &config.zones {
@@ -223,6 +230,7 @@ pub fn import_config(
         };
         written_zones.push(zone);
         written_services.extend(services.iter().map(|service| &service.owner));
+
         let origin = zone.origin.to_string();
         // Only the root keeps its trailing dot. A file name cannot contain a slash (as in RFC 2317 zones).
         let origin = if origin == "." { origin } else { origin.trim_end_matches('.').replace('/', "\\047") };
@@ -232,10 +240,12 @@ pub fn import_config(
             output_files.push((format!("zones/{origin}.toml").into(), text));
         }
     }
+
     if written_zones.is_empty() {
         diagnostics.push(Diagnostic::global_error(NO_ZONE_MESSAGE));
         return Err(diagnostics);
     }
+
     service_sources.retain(|service| written_services.contains(service.owner()));
     let summary = ImportSummary::new(&written_zones, &service_sources, &balance, &diagnostics);
     Ok(ImportOutput { files: output_files, diagnostics, summary })

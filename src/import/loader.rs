@@ -176,7 +176,8 @@ pub(super) fn resolve_relative_to(parent: &Path, path: &str) -> PathBuf {
 
 /// Returns whether `name` matches a pattern with `*` and `?`.
 pub(super) fn matches_glob(name: &str, pattern: &str) -> bool {
-    let (name, pattern): (Vec<char>, Vec<char>) = (name.chars().collect(), pattern.chars().collect());
+    let name: Vec<char> = name.chars().collect();
+    let pattern: Vec<char> = pattern.chars().collect();
     matches_glob_by(&pattern, &name, |wanted, found| wanted == '?' || wanted == found)
 }
 

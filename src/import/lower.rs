@@ -120,6 +120,7 @@ pub(super) fn lower_model(
         split_sites_by_target(service, diagnostics);
         simplify_service(service);
     }
+
     let services: Vec<&ImportedService> = model.zones.iter().flat_map(|zone| &zone.services).collect();
     let checks = OutputChecks::from_services(&services, default_port, diagnostics);
     let mut config = OutputConfig {
@@ -130,6 +131,7 @@ pub(super) fn lower_model(
         zones: Vec::new(),
         databases: model.databases,
     };
+
     let mut first_span: Option<SourceSpan> = None;
     for mut zone in model.zones {
         let services = std::mem::take(&mut zone.services);
@@ -140,6 +142,7 @@ pub(super) fn lower_model(
             .collect();
         config.zones.push((zone, output_services));
     }
+
     config.checks = checks.into_list();
     config.make_cluster_keys_unique();
     if let Some(span) = first_span {
@@ -165,11 +168,13 @@ impl OutputConfig {
         });
         let clusters: Vec<usize> = clusters.collect();
         let unique_clusters = dedup_in_order(clusters.iter().copied());
+
         let ipv6 = choose_ipv6_setting(service, diagnostics);
         let has = |family| service.sites.iter().any(|site| site.has_family(family));
         let families = IpFamily::ALL.into_iter().filter(|family| has(*family));
         let families: Vec<IpFamily> =
             families.filter(|family| *family == IpFamily::V4 || ipv6 != Some("off")).collect();
+
         let rules = if unique_clusters.len() == 1 { &[][..] } else { &service.rules };
         let convert_rule = |rule: &ImportedRule| {
             let mut seen = BTreeSet::new();
@@ -191,6 +196,7 @@ impl OutputConfig {
         rules.pop_if(|last| {
             last.clients == ClientMatch::default() && last.clusters[0].len() == unique_clusters.len()
         });
+
         let policy = OutputPolicy {
             key: String::new(),
             rules,
@@ -209,6 +215,7 @@ impl OutputConfig {
             self.policies.push(OutputPolicy { key, ..policy });
             self.policies.len() - 1
         });
+
         OutputService {
             owner: service.owner.clone(),
             policy,
@@ -242,11 +249,14 @@ impl OutputConfig {
             let existing = &mut self.clusters[same];
             existing.check = existing.check.take().or_else(|| check.cloned());
             // A target that several sites point to is named after its provider instead of any one site.
-            if let Some(target) = site.target().filter(|_| existing.site.name != site.name) {
+            if let Some(target) = site.target()
+                && existing.site.name != site.name
+            {
                 existing.key = sanitize_key(&provider_name(target), "site");
             }
             return same;
         }
+
         let LocationGuess { location, comment, default_name, is_guessed } =
             guess_site_location(service, site_index, locations);
         let service_name = service.owner.to_string();

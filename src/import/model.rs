@@ -283,6 +283,7 @@ pub(super) fn add_service(
     let Some(other) = services.iter_mut().find(|other| other.owner == service.owner) else {
         return services.push(service);
     };
+
     let span = service.span.clone();
     let probes: Vec<ImportedProbe> = service.sites.iter().flat_map(|site| &site.probes).cloned().collect();
     if !other.merge_other_family(service) {
@@ -301,6 +302,7 @@ pub(super) fn add_service(
         );
         return;
     }
+
     let is_kept = |probe: &ImportedProbe| {
         other.sites.iter().flat_map(|site| &site.probes).any(|kept| kept.check == probe.check)
     };
@@ -353,7 +355,8 @@ impl ImportedService {
         else {
             return false;
         };
-        (self.sites, self.rules) = (sites, rules);
+        self.sites = sites;
+        self.rules = rules;
         true
     }
 
@@ -395,6 +398,7 @@ impl ImportedService {
                 None => self.sites.push(site),
             }
         }
+
         for (rule, other) in self.rules.iter_mut().zip(other.rules) {
             let mut known: Vec<usize> = rule.site_indexes().collect();
             rule.tiers.resize(rule.tiers.len().max(other.tiers.len()), Vec::new());

@@ -62,9 +62,11 @@ pub(super) fn import_file(
         diagnostics.push(diagnostic);
         return model;
     }
+
     let Some(span) = clauses.first().map(|clause| clause.key_span.clone()) else { return model };
     let root = SourceValue::new(span, SourceContent::Table(clauses));
     loader.ledger.track(&root, &LEDGER_RULES);
+
     let clauses_named = |key: &'static str| {
         root.entries().iter().filter(move |clause| clause.key == key).map(|clause| &clause.value)
     };
@@ -74,6 +76,7 @@ pub(super) fn import_file(
     let directory = resolve_relative_to(config, server("zonesdir").unwrap_or_default());
     let list = server("zonelistfile").map_or_else(|| DEFAULT_ZONE_LIST.into(), |list| directory.join(list));
     let added = load_zone_list(&list, loader, diagnostics);
+
     for zone_config in clauses_named("zone").chain(&added) {
         let name = zone_config.get_str("name").unwrap_or_default();
         let zone_settings = expand_patterns(zone_config, &patterns);
@@ -84,6 +87,7 @@ pub(super) fn import_file(
             values.iter().copied().for_each(SourceValue::consume);
             values.pop()
         };
+
         let loaded =
             Name::parse(name, Some(&Name::root())).map_err(|reason| reason.to_string()).and_then(|origin| {
                 let file = lookup("zonefile").and_then(SourceValue::as_str).ok_or("`zonefile` is not set")?;
@@ -100,6 +104,7 @@ pub(super) fn import_file(
                 continue;
             }
         };
+
         for (key, hint) in UNSUPPORTED_SETTINGS {
             lookup(key)
                 .into_iter()
@@ -115,6 +120,7 @@ pub(super) fn import_file(
         );
         model.zones.extend(zone.map(|(zone, _)| zone));
     }
+
     settings.report(diagnostics);
     model
 }
@@ -123,7 +129,8 @@ pub(super) fn import_file(
 /// unread, so that the import warns about it.
 fn expand_patterns<'v>(zone_config: &'v SourceValue, patterns: &[&'v SourceValue]) -> Vec<&'v SourceEntry> {
     let mut pending: Vec<&SourceEntry> = zone_config.entries().iter().rev().collect();
-    let (mut settings, mut pattern_count) = (Vec::new(), 0);
+    let mut settings = Vec::new();
+    let mut pattern_count = 0;
     while let Some(entry) = pending.pop() {
         let pattern = (entry.key == "include-pattern" && pattern_count < MAX_PATTERNS_PER_ZONE).then(|| {
             patterns.iter().copied().find(|pattern| pattern.peek_str("name") == entry.value.peek_text())
@@ -200,6 +207,7 @@ fn load_with_includes(
             continue;
         }
         warn_extra_values(&tokens, &span, diagnostics);
+
         let mut tokens = tokens.into_iter();
         while let Some(token) = tokens.next() {
             // Only settings that are not imported, such as `notify`, have more than one value.

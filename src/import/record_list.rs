@@ -40,8 +40,8 @@ impl ImportedZoneBuilder {
     ) {
         if *owner == self.origin {
             // Some providers flatten an apex CNAME into the addresses of its target.
-            if let Some(target) =
-                Name::parse(data, Some(&Name::root())).ok().filter(|_| record_type == "CNAME")
+            if let Some(target) = Name::parse(data, Some(&Name::root())).ok()
+                && record_type == "CNAME"
             {
                 return self.services.push(alias_service(owner.clone(), target, ttl_secs, span));
             }
@@ -60,6 +60,7 @@ impl ImportedZoneBuilder {
             other.owner == service.owner
                 && families(other).into_iter().zip(families(&service)).any(|(first, other)| first && other)
         };
+
         // An A and an AAAA record that alias the same profile are the same service.
         if let Some(first) = self.services.iter().find(|other| conflicts(other)) {
             let addresses = |service: &ImportedService| -> Vec<_> {
@@ -85,6 +86,7 @@ impl ImportedZoneBuilder {
             }
             return;
         }
+
         if service.sites.iter().all(|site| site.nodes.is_empty()) {
             let message = format!("`{}` has no usable addresses", service.owner);
             return diagnostics.push(
@@ -107,6 +109,7 @@ impl ImportedZoneBuilder {
         let origin = self.origin.clone();
         let span = self.span.clone();
         let subdomain = |label: &[u8]| origin.prepend_label(label).unwrap_or_else(|| origin.clone());
+
         // A nameserver's name must not be steered, because it could then be a CNAME.
         let is_steered = |label: &str| {
             self.services
@@ -115,10 +118,12 @@ impl ImportedZoneBuilder {
         };
         let label = unique_key("ns1", is_steered);
         let server = subdomain(label.as_bytes());
+
         if !self.apex_types.contains("SOA") {
             let data = format!("{server} {} 1 3600 900 1209600 300", subdomain(b"hostmaster"));
             self.add_record(&origin, 3600, "SOA", &data, &span);
         }
+
         if !self.apex_types.contains("NS") {
             self.add_record(&origin, 3600, "NS", &server.to_string(), &span);
             let line_prefix = format!("{server} ");
@@ -137,6 +142,7 @@ impl ImportedZoneBuilder {
             let warning = Diagnostic::warning(span.clone(), message).with_hint(hint);
             diagnostics.push(warning.adding_placeholders(1 + usize::from(needs_address)));
         }
+
         let records = zonefile::parse_record_lines(&origin, &self.lines, diagnostics)?;
         Some(ImportedZone { origin, span, records, original: None, services: self.services })
     }

@@ -98,7 +98,7 @@ impl PathRelocator {
         let found = self.resolve_path(path, exists);
         let is_etc = path.parent().is_some_and(|parent| ETC_DIRS.iter().any(|etc| parent == Path::new(etc)));
         let is_copied = found == path && is_etc && self.root.is_none() && !self.is_installed();
-        let config_dir = self.config_dir.as_ref().filter(|_| is_copied && self.may_be_foreign(path));
+        let config_dir = if is_copied && self.may_be_foreign(path) { self.config_dir.as_ref() } else { None };
         config_dir.map_or(found, |(given, _)| given.clone())
     }
 

@@ -20,6 +20,7 @@ pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
         let are_distinct = names.len() == policy.clusters.len();
         are_distinct && names.iter().all(|region| !region.is_empty() && !keys.contains(region))
     };
+
     let is_equivalent = |a: &OutputPolicy, b: &OutputPolicy| {
         let same = |left: &[usize], right: &[usize]| {
             left.len() == right.len() && left.iter().zip(right).all(|(a, b)| regions[*a] == regions[*b])
@@ -33,6 +34,7 @@ pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
                 a.clients == b.clients && a.is_exclusive == b.is_exclusive && same_tier_count && same_tiers
             })
     };
+
     let has_no_shares = |policy: &OutputPolicy| policy.rules.iter().all(|rule| rule.share.is_empty());
     // A shared policy lists no clusters, so it would exclude those with a `target`: a CDN is only used if the
     // policy names it.
@@ -46,6 +48,7 @@ pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
             && has_nodes(policy)
     };
     let may_share: Vec<bool> = config.policies.iter().map(may_share).collect();
+
     let first = |index: usize| {
         let policy = &config.policies[index];
         let earlier = (0..index).find(|candidate| {
@@ -61,6 +64,7 @@ pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
         .map(|(_, first)| *first)
         .collect();
     let retained: Vec<usize> = (0..canonical.len()).filter(|index| canonical[*index] == *index).collect();
+
     for service in config.zones.iter_mut().flat_map(|(_, services)| services) {
         let first = canonical[service.policy];
         if shared.contains(&first) {
@@ -76,6 +80,7 @@ pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
             config.clusters[*cluster].region = Some(regions[*cluster].clone());
         }
     }
+
     let mut index = 0;
     config.policies.retain(|_| {
         index += 1;

@@ -15,12 +15,14 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
     if let Some(last) = catch_all {
         service.rules.truncate(last + 1);
     }
+
     let referenced: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
     let is_used = |index: &usize| {
         let is_reached = service.rules.is_empty() || referenced.contains(index);
         is_reached && !service.sites[*index].nodes.is_empty()
     };
     let retained: Vec<usize> = (0..service.sites.len()).filter(is_used).collect();
+
     for rule in &mut service.rules {
         for group in &mut rule.tiers {
             *group = group
@@ -34,11 +36,13 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
         }
     }
     service.rules.retain(|rule| !rule.tiers.is_empty());
+
     let mut index = 0;
     service.sites.retain(|_| {
         index += 1;
         retained.contains(&(index - 1))
     });
+
     for site in &mut service.sites {
         let max_weight = site.nodes.iter().map(|node| u64::from(node.weight)).max().unwrap_or(0);
         let mut seen = BTreeSet::new();
@@ -59,6 +63,7 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
         site.nodes.retain(|node| !node.addresses.is_empty() || node.target.is_some());
         site.min_nodes = site.min_nodes.min(site.nodes.len());
     }
+
     service.rules = merge_rules(std::mem::take(&mut service.rules));
 }
 

@@ -71,6 +71,7 @@ impl ImportSummary {
         let record_names: HashSet<&Name> = records().map(|record| &record.owner).collect();
         let service_spans: HashSet<_> =
             services.iter().flat_map(|service| &service.spans).map(span_key).collect();
+
         let mut inexact_spans: HashSet<_> = balance.incomplete_spans.iter().map(span_key).collect();
         let mut inexact_names = HashSet::<&Name>::new();
         let mut seen = HashSet::new();
@@ -86,6 +87,7 @@ impl ImportSummary {
                 summary.approximated_settings += 1;
                 continue;
             }
+
             inexact_names.extend(&effect.names);
             inexact_spans.extend(span.clone());
             // A duplicate is not shown, so it is not counted.
@@ -94,12 +96,14 @@ impl ImportSummary {
                 summary.omitted += if is_new { count } else { 0 };
                 continue;
             }
+
             let changed = effect.names.iter().filter(|name| record_names.contains(*name));
             summary.approximated_names.extend(changed.cloned());
             if is_new && effect.names.is_empty() && span.is_none_or(|span| !service_spans.contains(&span)) {
                 summary.approximated_settings += 1;
             }
         }
+
         let exact = records().filter(|record| {
             record.rtype != rtype::SOA && !summary.approximated_names.contains(&record.owner)
         });

@@ -21,6 +21,7 @@ pub(super) fn drop_unsupported(zones: &mut [ImportedZone], diagnostics: &mut Vec
             other => other == rtype::DNAME,
         });
         let cuts: HashMap<Name, u16> = cuts.map(|record| (record.owner.clone(), record.rtype)).collect();
+
         let mut owners = HashSet::new();
         zone.retain_services(|service| {
             let duplicate = (!owners.insert(service.owner.clone()))

@@ -140,6 +140,7 @@ impl VscfParser<'_> {
                 format!("hashes and arrays are nested more than {MAX_NESTING_DEPTH} levels deep"),
             ));
         }
+
         if let Some(included) = self.parse_include(depth)? {
             let mut included = included.into_iter();
             return match (included.next(), included.next()) {
@@ -149,6 +150,7 @@ impl VscfParser<'_> {
                 }
             };
         }
+
         let content = match self.peek() {
             None => return Err(Diagnostic::error(start, "unexpected end of file: expected a value")),
             Some(b'{') => {
@@ -185,6 +187,7 @@ impl VscfParser<'_> {
         let bytes = self.source.text.as_bytes();
         let is_quoted = self.peek() == Some(b'"');
         self.pos += usize::from(is_quoted);
+
         let mut text = Vec::new();
         while let Some(&byte) = bytes.get(self.pos) {
             match byte {
@@ -205,6 +208,7 @@ impl VscfParser<'_> {
                 }
             }
         }
+
         if is_quoted {
             if self.peek().is_none() {
                 let span = SourceSpan { source: self.source.clone(), range: start..start + 1 };
@@ -214,6 +218,7 @@ impl VscfParser<'_> {
         } else if self.pos == start {
             return Err(Diagnostic::error(self.span_at_cursor(1), "expected a string"));
         }
+
         let span = SourceSpan { source: self.source.clone(), range: start..self.pos };
         Ok((String::from_utf8_lossy(&text).into_owned(), span))
     }

@@ -51,6 +51,7 @@ pub(super) fn parse_zone(
     let mut syntax_diagnostics = Vec::new();
     let NormalizedZoneFile { source, mut includes } =
         normalize_zone_file(source, origin, origin, dialect.syntax, &mut syntax_diagnostics);
+
     let mut include = |include_path: &str, parent: &str| {
         let path = directory.map(|directory| directory.join(include_path)).filter(|path| loader.exists(path));
         let text = loader
@@ -64,9 +65,11 @@ pub(super) fn parse_zone(
         includes.splice(0..0, normalized.includes);
         Ok(normalized.source)
     };
+
     let (file, foreign) =
         parse_zone_file_with_dialect(&source, origin, dialect, &mut include, &mut zone_diagnostics);
     diagnostics.append(&mut syntax_diagnostics);
+
     // The text can be preserved only if it holds all records, with none in an included file.
     let is_self_contained =
         !has_errors(&zone_diagnostics) && file.spans.iter().all(|span| Arc::ptr_eq(&span.source, &source));
@@ -246,7 +249,7 @@ pub(super) fn record_address(record: &Record) -> Option<IpAddr> {
 
 pub(super) fn cname_target(record: &Record) -> Option<Name> {
     let (_, raw) = render::format_record(record);
-    Name::parse(&raw, None).ok().filter(|_| record.rtype == rtype::CNAME)
+    if record.rtype == rtype::CNAME { Name::parse(&raw, None).ok() } else { None }
 }
 
 /// Parses `owner ttl type data` lines, skipping invalid ones with a warning. Returns `None`, with a warning,
@@ -297,6 +300,7 @@ fn filter_valid_records(
         related: None,
         ..diagnostic
     }));
+
     let is_valid = |span: &SourceSpan| {
         let same = |other: &SourceSpan| Arc::ptr_eq(&span.source, &other.source) && span.range == other.range;
         !errors.iter().filter_map(|diagnostic| diagnostic.span.as_ref()).any(same)
@@ -304,6 +308,7 @@ fn filter_valid_records(
     let records = file.records.into_iter().zip(file.spans);
     let records = records.filter(|(record, span)| record.rtype == rtype::SOA || is_valid(span));
     let (records, spans): (Vec<Record>, Vec<SourceSpan>) = records.unzip();
+
     let has_soa = records.iter().any(|record| record.rtype == rtype::SOA && record.owner == file.origin);
     for diagnostic in errors {
         let span = diagnostic.span.as_ref().map(&map_span);
@@ -385,11 +390,13 @@ fn render_records(zone: &ImportedZone, banner: &str) -> String {
     records.iter().for_each(|record| *counts.entry(record.ttl_secs).or_default() += 1);
     let default_ttl_secs =
         counts.iter().rev().max_by_key(|(_, count)| **count).map_or(3600, |(ttl_secs, _)| *ttl_secs);
+
     let mut sorted: Vec<&Record> = records.iter().collect();
     sorted.sort_by_key(|record| (record.rtype != rtype::SOA, record.owner != *origin));
     let owners: Vec<String> =
         sorted.iter().map(|record| format_relative_name(&record.owner, origin)).collect();
     let width = owners.iter().map(String::len).filter(|len| *len <= 40).max().unwrap_or(1).max(8);
+
     let mut out = format!("; {banner}\n\n$ORIGIN {origin}\n$TTL {default_ttl_secs}\n\n");
     for (record, owner) in sorted.into_iter().zip(&owners) {
         let ttl =

@@ -38,6 +38,7 @@ pub(crate) fn apply_journal(
     if !loader.exists(journal) {
         return;
     }
+
     let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
     let serial = soa.and_then(|soa| BindByteReader(soa.rdata.last_chunk::<20>()?).read_u32());
     let changes = loader
@@ -45,6 +46,7 @@ pub(crate) fn apply_journal(
         .ok()
         .zip(serial)
         .and_then(|((bytes, _), serial)| parse_transactions_since(&bytes, serial));
+
     let path = format_value(&journal.to_string_lossy());
     let span = zone.span.clone();
     let warning = |message: String, hint: &str| Diagnostic::warning(span.clone(), message).with_hint(hint);
@@ -59,6 +61,7 @@ pub(crate) fn apply_journal(
     if changes.is_empty() {
         return;
     }
+
     let message = format!(
         "journal `{path}` contains {} not yet written to the zone file",
         format_count(changes.len(), "change")
@@ -66,6 +69,7 @@ pub(crate) fn apply_journal(
     let hint = "the imported zone file includes the changes from the journal; import again if the zone changes \
                 before the cutover";
     diagnostics.push(warning(message, hint).advisory());
+
     // The master file parser validates the new records and drops signatures.
     let text = bind_raw::format_records(&apply_transactions(std::mem::take(&mut zone.records), changes));
     let lines: Vec<_> = text.lines().map(|line| (line.to_owned(), span.clone())).collect();
@@ -111,7 +115,8 @@ fn parse_transactions_since(journal: &[u8], serial: u32) -> Option<Vec<JournalTr
     while !reader.0.is_empty() {
         let len = reader.read_u32()?;
         reader.read_bytes(if has_counts { 4 } else { 0 })?;
-        let (old_serial, _) = (reader.read_u32()?, reader.read_u32()?);
+        let old_serial = reader.read_u32()?;
+        let _new_serial = reader.read_u32()?;
         let mut body = BindByteReader(reader.read_bytes(len as usize)?);
         let mut records = Vec::new();
         while !body.0.is_empty() {

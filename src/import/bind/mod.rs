@@ -115,9 +115,11 @@ pub(super) fn load_zones(
     let table = named_conf::build_ledger_table(&statements, &file_start);
     table.get("options").into_iter().for_each(SourceValue::recognize_table);
     loader.ledger.track(&table, &LEDGER_RULES);
+
     let view = select_view(&statements, view, diagnostics);
     let options = statements.iter().find(|statement| statement.has_keyword("options"));
     [view, options].into_iter().flatten().for_each(consume_disabled_features);
+
     let mut zones = Vec::new();
     let mut settings = UnsupportedSettings::default();
     for declaration in statements
@@ -150,6 +152,7 @@ pub(super) fn load_zones(
             }
         }
     }
+
     settings.report(diagnostics);
     (directory, zones)
 }
@@ -232,6 +235,7 @@ fn select_view<'s>(
             && !is_recursive
             && lists.into_iter().all(|list| matches_all_clients(&list.block, statements, &mut 0))
     };
+
     let last = views.last()?;
     let view = match (requested, views.iter().find(is_public)) {
         (Some(requested), _) => {
@@ -258,6 +262,7 @@ fn select_view<'s>(
             last
         }
     };
+
     for other in views.iter().filter(|other| !std::ptr::eq(**other, *view)) {
         let zones: Vec<&str> = other
             .block
@@ -280,6 +285,7 @@ fn select_view<'s>(
             diagnostics.push(Diagnostic::warning(other.span.clone(), message).with_hint(hint).omitting(1));
         }
     }
+
     // The warning about another view already says that all clients get this one.
     let is_only_view =
         views.iter().all(|other| std::ptr::eq(*other, *view) || other.find_child("zone").is_none());

@@ -152,6 +152,7 @@ impl NamedConfParser<'_> {
             let mut statement =
                 BindStatement { args: Vec::new(), block: Vec::new(), span: span.clone(), marker };
             let mut is_closed = false;
+
             // PowerDNS accepts a zone statement without the final `;`.
             let ends_statement = |token: &BindToken, is_closed| {
                 *token == BindToken::CloseBrace
@@ -180,13 +181,14 @@ impl NamedConfParser<'_> {
                     BindToken::Semicolon | BindToken::CloseBrace => break,
                 }
             }
+
             if statement.has_keyword("include") {
                 statement.warn_extra_arguments(self.diagnostics);
                 statements.extend(self.parse_include(&statement, depth));
                 continue;
             }
-            if let Some(directory) =
-                statement.find_child("directory").filter(|_| statement.has_keyword("options"))
+            if let Some(directory) = statement.find_child("directory")
+                && statement.has_keyword("options")
             {
                 directory.consume();
                 self.directory = resolve_relative_to(self.main_path, directory.arg(1));

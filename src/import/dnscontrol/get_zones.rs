@@ -26,6 +26,7 @@ pub(super) fn parse_zones(
         ))
         .with_hint(FORMATS_HINT));
     }
+
     let mut zones: Vec<(ImportedZoneBuilder, Vec<DnsControlRecord>)> = Vec::new();
     let mut ttl_secs = DEFAULT_TTL_SECS;
     for (line, span) in zonefile::lines_with_spans(source) {
@@ -45,10 +46,12 @@ pub(super) fn parse_zones(
             zones.push((ImportedZoneBuilder::new(origin, span), Vec::new()));
             continue;
         }
+
         // A real comment has a space after the `;`. A commented-out non-DNS record does not.
         if line.trim_start().is_empty() || line == ";" || line.trim_start().starts_with("; ") {
             continue;
         }
+
         if zones.is_empty() {
             zones.push((
                 ImportedZoneBuilder::new(zonefile::infer_origin(source, diagnostics)?, span.clone()),
@@ -80,10 +83,11 @@ fn parse_record_line(
     } else {
         parse_name(head.next()?, origin)?
     };
-    let ttl_secs = head
-        .next()
-        .map_or(Some(ttl_secs), |raw| parse_seconds(raw).ok())
-        .filter(|_| head.next().is_none())?;
+    let ttl_secs = head.next().map_or(Some(ttl_secs), |raw| parse_seconds(raw).ok())?;
+    if head.next().is_some() {
+        return None;
+    }
+
     let (record_type, data) = rest.trim_start().split_once(' ')?;
     let (data, comment) = data
         .split_once(" ; CF_")
@@ -92,8 +96,11 @@ fn parse_record_line(
     let mut meta = BTreeMap::new();
     for (marker, key) in [("PROXY_ON", "cloudflare_proxy"), ("CNAME_FLATTEN_ON", "cloudflare_cname_flatten")]
     {
-        meta.extend(comment.contains(marker).then(|| (key.to_owned(), "on".to_owned())));
+        if comment.contains(marker) {
+            meta.insert(key.to_owned(), "on".to_owned());
+        }
     }
+
     let mut fields = data.split_whitespace();
     let data = match record_type {
         "A" | "AAAA" => fields.next()?.into(),
@@ -110,11 +117,13 @@ fn parse_record_line(
         let (key, value) = field.split_once('=').unwrap_or((field, "on"));
         meta.insert(key.to_owned(), value.to_owned());
     }
+
     let mut alias_type = None;
     if record_type == "R53_ALIAS" {
         meta.remove("zone_id");
         alias_type = meta.remove("atype");
     }
+
     Some(DnsControlRecord {
         owner,
         ttl_secs,

@@ -52,6 +52,7 @@ pub(super) fn parse_zones(
         Diagnostic::error(root.span.clone(), "missing required key `domains`").with_hint(FORMATS_HINT)
     })?;
     root.warn_non_integers(&["ttl"], diagnostics);
+
     let split_tag = |domain: &SourceValue| {
         let raw = domain.get_str("name").unwrap_or_default();
         let (name, zone_tag) = raw.split_once('!').unwrap_or((raw, ""));
@@ -62,6 +63,7 @@ pub(super) fn parse_zones(
         (name.to_ascii_lowercase(), zone_tag.to_owned())
     };
     let tagged_names: Vec<(String, String)> = domains.elements().iter().map(split_tag).collect();
+
     let mut zones = Vec::new();
     for (domain, (zone_name, zone_tag)) in domains.elements().iter().zip(&tagged_names) {
         let has_requested_tag =
@@ -84,6 +86,7 @@ pub(super) fn parse_zones(
             );
             continue;
         };
+
         let list = |key: &str| domain.get(key).map(SourceValue::elements).unwrap_or_default();
         let mut report_if = |setting, hint, is_set: bool| {
             is_set.then(|| settings.record_setting(setting, hint, &origin, &domain.span))
@@ -112,6 +115,7 @@ pub(super) fn parse_zones(
             "steerdns does not proxy traffic, so the origin addresses will be visible to clients",
             is_proxied,
         );
+
         let mut zone = ImportedZoneBuilder::new(origin.clone(), domain.span.clone());
         let ttl_secs =
             domain.get("meta").and_then(|meta| meta.get_number("ns_ttl")).unwrap_or(DEFAULT_TTL_SECS);
@@ -124,6 +128,7 @@ pub(super) fn parse_zones(
                 &server.span,
             );
         }
+
         let records = list("records").iter().filter_map(|record| {
             let parsed = parse_record(record, &origin);
             if parsed.is_none() {
@@ -145,12 +150,14 @@ pub(super) fn parse_zones(
 fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord> {
     let record_type = record.get_str("type")?;
     let target = record.get_str("target").unwrap_or_default();
+
     let numbers = |keys: &str| {
         keys.split(' ').map(|key| record.get_str(key).unwrap_or("0")).collect::<Vec<_>>().join(" ")
     };
     let text = |key: &str| record.get_str(key).unwrap_or_default();
     let string = |key: &str| quote_character_string(text(key).as_bytes());
     let host = || Some(parse_name(if target.is_empty() { "." } else { target }, origin)?.to_string());
+
     let data = match record_type {
         _ if !text("zonfefilepartial").is_empty() => {
             // The same data is repeated in keys that start with the type, such as `dskeytag`.
@@ -205,10 +212,12 @@ fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord>
         }
         _ => target.into(),
     };
+
     if is_provider_specific(record_type) && record_type != "R53_ALIAS" {
         // The warning about the type covers the whole record.
         record.consume();
     }
+
     let meta = record.get("meta").map(SourceValue::entries).unwrap_or_default().iter();
     let mut meta: BTreeMap<String, String> =
         meta.filter_map(|entry| Some((entry.key.clone(), entry.value.as_str()?.into()))).collect();
@@ -216,6 +225,7 @@ fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord>
     if let Some(value) = alias.and_then(|alias| alias.get_str(EVALUATE_HEALTH_KEY)) {
         meta.insert(EVALUATE_HEALTH_KEY.into(), value.into());
     }
+
     Some(DnsControlRecord {
         owner: parse_name(record.get_str("name")?, origin)?,
         ttl_secs: record.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(DEFAULT_TTL_SECS),

@@ -112,6 +112,7 @@ fn add_records(
         } else {
             ttl_secs
         };
+
         let is_on = |value: &str| !["", "off", "false"].contains(&value);
         for key in meta
             .iter()
@@ -126,6 +127,7 @@ fn add_records(
                 &span,
             );
         }
+
         let is_routed = meta.contains_key("r53_weight") || meta.contains_key("r53_health_check_id");
         if ["A", "AAAA", "R53_ALIAS"].contains(&&*record_type) || is_routed {
             let id = meta.get("r53_set_identifier");
@@ -162,6 +164,7 @@ fn add_records(
             zone.add_record(&owner, ttl_secs, &record_type, &data, &span);
         }
     }
+
     let sets: Vec<SourceValue> = sets.values().map(|(set, span)| SourceValue::from_json(set, span)).collect();
     route53::add_record_sets(zone, &sets, route53_refs, diagnostics);
 }

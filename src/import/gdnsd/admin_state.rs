@@ -41,6 +41,7 @@ impl GdnsdAdminState {
         let Some(path) = paths.into_iter().find(|path| loader.exists(path)) else {
             return GdnsdAdminState::default();
         };
+
         let parsed = loader
             .read_text(&path)
             .map_err(Diagnostic::global_error)
@@ -53,6 +54,7 @@ impl GdnsdAdminState {
             }
         };
         loader.ledger.track(&states, &LEDGER_RULES);
+
         let verdict =
             |state: &SourceValue| match state.peek_text()?.split('/').next()?.to_ascii_uppercase().as_str() {
                 // gdnsd still returns what is DOWN to clients that have nothing else.
@@ -68,6 +70,7 @@ impl GdnsdAdminState {
                 diagnostics.push(entry.value.warning(message, hint).omitting(1));
             }
         }
+
         let entries = states
             .entries()
             .iter()

@@ -64,13 +64,15 @@ impl GeoMapLevel {
             GeoMapLevel::Continent(continent) => clients.continents.push(continent),
             GeoMapLevel::Country(continent, country) => {
                 clients.countries.push(country);
-                clients.continents.extend(is_other_continent(country, continent).then_some(continent));
+                if is_other_continent(country, continent) {
+                    clients.continents.push(continent);
+                }
             }
             GeoMapLevel::Subdivision(continent, subdivision) => {
                 clients.subdivisions.push(subdivision);
-                clients
-                    .continents
-                    .extend(is_other_continent(subdivision.country(), continent).then_some(continent));
+                if is_other_continent(subdivision.country(), continent) {
+                    clients.continents.push(continent);
+                }
             }
         }
         clients
@@ -109,6 +111,7 @@ pub(super) fn build_rules(
     if let Some(geo_map) = map.get("map") {
         builder.add_level_rules(geo_map, GeoMapLevel::World);
     }
+
     // All other clients get the nearest datacenter or, without coordinates, the first of `datacenters` that
     // is up.
     if builder.rules.last().is_none_or(|last| last.clients != ClientMatch::default()) {
@@ -121,6 +124,7 @@ pub(super) fn build_rules(
         };
         builder.rules.push(rule);
     }
+
     if datacenters.skips_first
         && builder.rules.iter().any(|rule| rule.tiers.iter().any(|group| group.len() > 1))
     {

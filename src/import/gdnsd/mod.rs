@@ -69,10 +69,12 @@ pub(super) fn import_file(
             return ImportModel::default();
         }
     };
+
     loader.ledger.track(&root, &LEDGER_RULES);
     root.get("options").into_iter().for_each(SourceValue::recognize_table);
     root.warn_non_integers(&["zones_default_ttl", "interval", "timeout", "port"], diagnostics);
     warn_proxy_listeners(&root, diagnostics);
+
     let directory = parent_directory(&config).join("zones");
     let names = loader.file_names(&directory);
     if names.is_empty() {
@@ -82,6 +84,7 @@ pub(super) fn import_file(
                 .with_hint("gdnsd zone files must be in the `zones` directory next to the `config` file"),
         );
     }
+
     let default_ttl_secs = root.get("options").and_then(|options| options.get_number("zones_default_ttl"));
     let dialect = ZoneDialect {
         vendor_types: &["DYNA", "DYNC"],
@@ -91,6 +94,7 @@ pub(super) fn import_file(
     let mut resources = GdnsdResolver::new(&root, &config, loader, diagnostics);
     let mut model = ImportModel::default();
     let mut reported = HashMap::new();
+
     for name in names {
         // File names cannot contain the slashes of RFC 2317 zones, so gdnsd uses `@`.
         let Ok(origin) = Name::parse(&name.replace('@', "/"), Some(&Name::root())) else {
@@ -103,6 +107,7 @@ pub(super) fn import_file(
             );
             continue;
         };
+
         let path = directory.join(&name);
         let source = match loader.read_text(&path) {
             Ok(source) => source,
@@ -119,6 +124,7 @@ pub(super) fn import_file(
         else {
             continue;
         };
+
         for entry in &dynamic_entries {
             let mut new_diagnostics = Vec::new();
             let service = build_service(entry, &mut resources, &mut new_diagnostics);
@@ -137,6 +143,7 @@ pub(super) fn import_file(
         }
         model.zones.push(zone);
     }
+
     model.databases = resources.into_databases();
     model
 }

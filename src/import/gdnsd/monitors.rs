@@ -24,15 +24,18 @@ pub(super) fn convert_service_type(
         }
         return None;
     };
+
     let unsupported = |problem: &str, hint: &str| {
         let diagnostic = service_type
             .reject(format!("service type `{}` is not imported: {problem}", format_value(type_name)), hint);
         Some(diagnostic)
     };
+
     let seconds = |key, default| service_type.get_number::<u64>(key).unwrap_or(default).clamp(1, 255);
     let interval = seconds("interval", 10);
     let timeout = service_type.get_number::<f64>("timeout").filter(|timeout| timeout.is_finite());
     let timeout = timeout.map(|timeout| timeout.clamp(0.05, 255.0));
+
     let mut port = service_type.get_number::<u16>("port");
     let (kind, warning) = match service_type.get_str("plugin").unwrap_or_default() {
         "http_status" => {
@@ -74,6 +77,7 @@ pub(super) fn convert_service_type(
         _ => (None, unsupported("unknown plugin", "add an `exec` health check manually")),
     };
     diagnostics.extend(warning);
+
     let fall = service_type.get_number("down_thresh").unwrap_or(10);
     let timeout = timeout.map_or(Duration::from_secs(interval) / 2, Duration::from_secs_f64);
     let interval = Duration::from_secs(interval);

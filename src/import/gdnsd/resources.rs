@@ -82,6 +82,7 @@ impl<'a> GdnsdResolver<'a> {
         let mut ecs = self.uses_ecs;
         self.datacenter_visits = 0;
         let routing = self.resolve_resource(plugin, resource, only_datacenter, &mut ecs, 0, diagnostics);
+
         let Some(SiteRouting { sites, rules }) = routing else {
             let message = format!(
                 "resource `{}` is not defined, or its plugin generates addresses dynamically",
@@ -100,6 +101,7 @@ impl<'a> GdnsdResolver<'a> {
             );
             return None;
         }
+
         let probes = sites.iter().flat_map(|site| &site.probes);
         let state_change = probes.map(|probe| probe.detection_time.saturating_sub(probe.check.timeout)).min();
         Some(ResolvedResource {
@@ -132,6 +134,7 @@ impl<'a> GdnsdResolver<'a> {
             );
             return Some(SiteRouting::from_failover_order(sites));
         }
+
         let value = plugin_config.get("resources")?.get(resource)?;
         // A resource inherits the settings of its plugin.
         let scope_of = |key: &str| if value.get(key).is_some() { value } else { plugin_config };
@@ -142,6 +145,7 @@ impl<'a> GdnsdResolver<'a> {
             .get("datacenters")
             .map(SourceValue::string_elements)
             .unwrap_or_default();
+
         let mut routing = SiteRouting::default();
         let mut sites_by_datacenter: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         let skips_first = scope_of("skip_first").is_enabled("skip_first");
@@ -160,6 +164,7 @@ impl<'a> GdnsdResolver<'a> {
                 dcmap_entry.consume();
                 continue;
             }
+
             let first = routing.sites.len();
             let mut inner = match self.resolve_nested(dcmap_entry, ecs, depth, diagnostics) {
                 Some(inner) if map.is_none() || inner.is_client_independent() => inner,
@@ -171,19 +176,23 @@ impl<'a> GdnsdResolver<'a> {
                     0,
                 )),
             };
+
             let mut keys = vec![format!("{plugin}/{resource}/{datacenter}")];
             keys.extend(map.map(|(name, _)| format!("{plugin}/{name}/{datacenter}")));
             self.admin_state.apply_datacenter_state(&keys, dcmap_entry, &mut inner.sites, diagnostics);
+
             let location = map.and_then(|(_, map)| geoip_map::datacenter_location(map, datacenter));
             inner.sites.iter_mut().for_each(|site| site.location = location.or(site.location));
             routing.append_fallback(inner);
             sites_by_datacenter.insert(datacenter, (first..routing.sites.len()).collect());
         }
-        let Some((_, map)) = map.filter(|_| only_datacenter.is_none()) else { return Some(routing) };
+
+        let (Some((_, map)), None) = (map, only_datacenter) else { return Some(routing) };
         let nets = self.load_nets(map, diagnostics);
         let sites = |datacenter: &str| sites_by_datacenter.get(datacenter).cloned().unwrap_or_default();
         let datacenters = geoip_map::DatacenterSites { sites: &sites, skips_first };
         let rules = geoip_map::build_rules(map, nets.as_ref(), &datacenters, diagnostics);
+
         if let Some(database) = map.get_str("geoip2_db") {
             let path = self.geoip_dir.join(database);
             let exists = self.loader.exists(&path);

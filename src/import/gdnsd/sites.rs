@@ -331,7 +331,7 @@ fn parse_hostname(text: &str) -> Option<Name> {
     let (_, last_label) =
         text.trim_end_matches('.').rsplit_once('.').or_else(|| Some(("", text.strip_suffix('.')?)))?;
     let is_hostname = !text.contains([':', '/']) && !last_label.bytes().all(|byte| byte.is_ascii_digit());
-    Name::parse(text, Some(&Name::root())).ok().filter(|_| is_hostname)
+    if is_hostname { Name::parse(text, Some(&Name::root())).ok() } else { None }
 }
 
 /// Returns the first of `addresses` and its enclosing `scopes` that sets `key`.

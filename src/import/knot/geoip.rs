@@ -42,10 +42,12 @@ pub(super) fn add_geoip_services(
         Ok(names) => names,
         Err(diagnostic) => return diagnostics.push(diagnostic),
     };
+
     loader.ledger.track(&names, &LEDGER_RULES);
     // Knot requires the keys of each entry to match the mode, so they imply it.
     module.get("mode").into_iter().for_each(SourceValue::consume);
     names.warn_non_integers(&["weight"], diagnostics);
+
     let keys =
         module.get("geodb-key").map(SourceValue::string_elements).unwrap_or_else(|| vec!["country/iso_code"]);
     let ttl_secs =
@@ -56,6 +58,7 @@ pub(super) fn add_geoip_services(
             ));
             DEFAULT_GEOIP_TTL_SECS
         });
+
     for entry in names.entries() {
         // Names are absolute, even without a trailing dot.
         let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else {
@@ -63,6 +66,7 @@ pub(super) fn add_geoip_services(
             diagnostics.push(entry.value.reject(message, SKIPPED_ENTRY_HINT));
             continue;
         };
+
         let mut service =
             ImportedService { ecs, ..ImportedService::new(owner.clone(), ttl_secs, &entry.key_span) };
         attribute_to_name(&owner, diagnostics, |diagnostics| {
@@ -154,6 +158,7 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
                 .iter()
                 .any(|family| answer.address_count(*family) > 0 && static_node.address_count(*family) > 0)
     };
+
     if let ([site], []) = (&mut service.sites[..], &service.rules[..]) {
         static_nodes.retain(|static_node| !site.nodes.iter().any(|node| overrides(node, static_node)));
         for (number, node) in (1..).zip(static_nodes) {
@@ -161,12 +166,14 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
         }
         return;
     }
+
     if static_nodes.is_empty() {
         return;
     }
     if service.rules.iter().all(|rule| rule.clients != ClientMatch::default()) {
         service.rules.push(ImportedRule::from_failover_order(ClientMatch::default(), []));
     }
+
     let sites = &service.sites;
     let rules = &mut service.rules;
     let lacks = |rule: &ImportedRule, static_node: &ImportedNode| {
@@ -178,6 +185,7 @@ fn add_zone_fallback(service: &mut ImportedService, zone: &mut ImportedZone) {
             rule.add_fallback(sites.len());
         }
     }
+
     let mut site =
         ImportedSite { name: "elsewhere".into(), is_routed_by_family: true, ..ImportedSite::default() };
     for (number, node) in (1..).zip(static_nodes) {
@@ -209,6 +217,7 @@ fn parse_answer_nodes(
                 .push(Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint).omitting(1));
             continue;
         }
+
         for (number, value) in (1..).zip(entry.value.elements()) {
             let name = u32::to_string(&number);
             let text = value.as_str().unwrap_or_default();
@@ -241,6 +250,7 @@ fn parse_client_match(answer: &SourceValue, keys: &[&str]) -> Result<(usize, Cli
         clients.prefixes.get_or_insert_default().push(prefix);
         return Ok((prefix.prefix_len().into(), clients));
     }
+
     let Some((geo, text)) = answer.get("geo").and_then(|geo| Some((geo, geo.as_str()?))) else {
         return Err(answer.reject("expected an entry with one `geo`, `net` or `weight`", SKIPPED_ENTRY_HINT));
     };
@@ -250,6 +260,7 @@ fn parse_client_match(answer: &SourceValue, keys: &[&str]) -> Result<(usize, Cli
             let message = format!("{} has more fields than `geodb-key`", geo.describe());
             return Err(geo.reject(message, SKIPPED_ENTRY_HINT));
         };
+
         specificity += 1;
         let key = key.trim_start_matches("(id)").trim();
         let parsed = match key {

@@ -62,6 +62,7 @@ pub(super) fn import_file(
         diagnostics.push(diagnostic);
         return ImportModel::default();
     }
+
     // A section can appear several times, in several files.
     let section = |name: &str| -> Vec<&SourceValue> {
         let entries =
@@ -71,6 +72,7 @@ pub(super) fn import_file(
     section("server").into_iter().for_each(SourceValue::recognize_table);
     let templates = section("template");
     let ecs = section("server").iter().any(|server| server.is_enabled("edns-client-subnet"));
+
     let mut model = ImportModel::default();
     let mut settings = UnsupportedSettings::default();
     for zone_config in section("zone") {
@@ -80,6 +82,7 @@ pub(super) fn import_file(
             diagnostics.push(zone_config.reject(message, "the zone is not imported"));
             continue;
         };
+
         let template = find_item(&templates, zone_config.peek_str("template").unwrap_or("default"));
         if let (Some(reference), Some(_)) = (zone_config.get("template"), template) {
             reference.consume();
@@ -93,6 +96,7 @@ pub(super) fn import_file(
         };
         // If a setting with one value is repeated, the last one applies.
         let lookup_text = |key: &str| lookup(key)?.string_elements().pop();
+
         let file = file_pattern::expand_file_pattern(lookup_text("file").unwrap_or("%s.zone"), domain);
         let path = Path::new(lookup_text("storage").unwrap_or(DEFAULT_STORAGE_DIR)).join(file);
         let source = match loader.read_text(&resolve_relative_to(config, &path.to_string_lossy())) {
@@ -110,6 +114,7 @@ pub(super) fn import_file(
             zone_config.consume();
             continue;
         };
+
         for (key, hint) in UNSUPPORTED_SETTINGS {
             if let Some(value) = lookup(key) {
                 value.consume();
@@ -118,10 +123,13 @@ pub(super) fn import_file(
         }
         for key in ["zonefile-sync", "zonefile-load"] {
             let is_journal_newer = matches!(lookup_text(key), Some("-1" | "none" | "difference-no-serial"));
-            if let Some(value) = lookup(key).filter(|_| is_journal_newer) {
+            if let Some(value) = lookup(key)
+                && is_journal_newer
+            {
                 settings.record_setting(key, JOURNAL_HINT, &origin, &value.span);
             }
         }
+
         for value in lookup("module").map(SourceValue::elements).unwrap_or_default() {
             let Some(name) = value.as_str() else { continue };
             let (kind, id) = name.split_once('/').unwrap_or((name, ""));
@@ -140,9 +148,12 @@ pub(super) fn import_file(
                 }
             }
         }
+
         let is_signed = lookup_text("dnssec-signing")
             .is_some_and(|text| ["on", "true"].iter().any(|on| text.eq_ignore_ascii_case(on)));
-        if let Some(signing) = lookup("dnssec-signing").filter(|_| is_signed) {
+        if let Some(signing) = lookup("dnssec-signing")
+            && is_signed
+        {
             let message =
                 format!("zone `{origin}` is signed by Knot DNS, but its DNSSEC keys are not imported");
             diagnostics.push(signing.reject(
@@ -153,6 +164,7 @@ pub(super) fn import_file(
         }
         model.zones.push(zone);
     }
+
     settings.report(diagnostics);
     model
 }

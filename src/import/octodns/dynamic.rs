@@ -72,6 +72,7 @@ fn convert_dynamic(
         }
         service.sites.push(site);
     }
+
     service.rules = convert_rules(dynamic, pools, diagnostics);
     let mut used: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
     let default = parse_default_site(record, probe, diagnostics);
@@ -85,6 +86,7 @@ fn convert_dynamic(
              Constellix; Route 53 returns no answer to such clients";
         diagnostics.push(dynamic.warning(message, hint));
     }
+
     for (_, pool) in pools.iter().enumerate().filter(|(index, _)| !used.contains(index)) {
         let message = format!("no rule for `{}` uses pool `{}`", service.owner, format_value(&pool.key));
         diagnostics.push(pool.value.reject(message, "the pool is not imported"));
@@ -106,6 +108,7 @@ fn convert_rules(
             continue;
         };
         let sites = follow_fallbacks(pool, pools, diagnostics);
+
         let [subnets, geos] =
             ["subnets", "geos"].map(|key| rule.get(key).map(SourceValue::elements).unwrap_or_default());
         let mut prefixes = Vec::new();
@@ -118,6 +121,7 @@ fn convert_rules(
                 )),
             }
         }
+
         let mut matches: Vec<ClientMatch> =
             geos.iter().filter_map(|geo| parse_geo_code(geo, diagnostics)).collect();
         if !prefixes.is_empty() {
@@ -129,6 +133,7 @@ fn convert_rules(
             matches.into_iter().map(|clients| ImportedRule::from_failover_order(clients, sites.clone())),
         );
     }
+
     rules.sort_by_key(|ImportedRule { clients, .. }| {
         [
             clients.prefixes.is_none(),
@@ -191,9 +196,11 @@ fn add_last_resort(
             nodes.iter().filter(|node| !matches!(node.override_state, Some(("down", _)))).peekable();
         served.peek().is_some() && served.all(|node| has_endpoint(&default, node))
     };
+
     let mut fallbacks: Vec<usize> = (0..service.sites.len()).filter(is_repeated).collect();
     let mut default = force_up_unprobed_nodes(default, &service.sites);
     default.nodes.retain(|node| !fallbacks.iter().any(|index| has_endpoint(&service.sites[*index], node)));
+
     let used: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
     let mut partly_repeated = Vec::new();
     for index in used {
@@ -207,6 +214,7 @@ fn add_last_resort(
         if !pool.nodes.iter().any(is_shared) {
             continue;
         }
+
         default.nodes.retain(|node| !has_endpoint(pool, node));
         partly_repeated.push(index);
         let message = format!(
@@ -218,12 +226,14 @@ fn add_last_resort(
              move them to a separate cluster";
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     }
+
     if !default.nodes.is_empty() {
         // All clusters of a service return the same number of addresses, and a pool's weights need that to be 1.
         default.max_answers = usize::from(service.sites.iter().any(|site| site.nodes.len() > 1));
         fallbacks.push(service.sites.len());
         service.sites.push(default);
     }
+
     fallbacks.extend(partly_repeated);
     for rule in &mut service.rules {
         fallbacks.iter().for_each(|site| rule.add_fallback(*site));
@@ -365,6 +375,7 @@ fn convert_health_check(
         Some(host) => host.as_str().unwrap_or_default(),
         None => name.trim_start_matches("*.").trim_end_matches('.'),
     };
+
     let kind = match protocol.as_str() {
         "TCP" => {
             // octoDNS ignores the path of a TCP check.
@@ -384,6 +395,7 @@ fn convert_health_check(
             return None;
         }
     };
+
     // octoDNS uses this port for every protocol, even plain HTTP.
     let port = port.unwrap_or(443);
     let key = match kind {

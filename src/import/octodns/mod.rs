@@ -58,6 +58,7 @@ pub(super) fn import_file(
             return model;
         }
     };
+
     // A zone can have a record that is named `providers`.
     let is_record = |value: &SourceValue| value.peek_str("type").is_some();
     if root.get("providers").is_none_or(|providers| providers.elements().iter().any(is_record)) {
@@ -73,10 +74,12 @@ pub(super) fn import_file(
         model.zones.extend(zone::import_zone(&name, &span, &zone_files, loader, diagnostics));
         return model;
     }
+
     root.warn_non_integers(&["default_ttl"], diagnostics);
     loader.ledger.track(&root, &CONFIG_LEDGER_RULES);
     let config = OctoDnsConfig { file, current_dir, root: &root, loader };
     let zones = root.get("zones").map(SourceValue::entries).unwrap_or_default();
+
     for entry in zones {
         for name in config.zone_names(entry, zones, diagnostics) {
             // `alias` names another zone with the same records.

@@ -93,6 +93,7 @@ impl OctoDnsConfig<'_> {
                 processors.reject(message, "the records are imported as they appear in the YAML files"),
             );
         }
+
         let mut files = Vec::new();
         let mut missing = Vec::new();
         let providers = self.yaml_providers(zone, diagnostics);
@@ -111,6 +112,7 @@ impl OctoDnsConfig<'_> {
                 });
             }
         }
+
         if !files.iter().any(|file| matches!(file.root.content, SourceContent::Table(_))) {
             return Err(match missing.is_empty() {
                 true => "no records found in any YamlProvider directory".into(),
@@ -118,11 +120,14 @@ impl OctoDnsConfig<'_> {
             });
         }
         missing.retain(|provider| !provider.ignores_missing_zones);
-        if let Some(sources) = zone.get("sources").filter(|_| !missing.is_empty()) {
+        if let Some(sources) = zone.get("sources")
+            && !missing.is_empty()
+        {
             let hint = "only the records from the zone's other sources are imported";
             diagnostics
                 .push(sources.warning(describe_missing_files(&missing, name), hint).omitting(missing.len()));
         }
+
         let targets = zone
             .get("targets")
             .map(|targets| targets.string_elements().into_iter().map(str::to_owned).collect());
@@ -211,7 +216,9 @@ impl OctoDnsConfig<'_> {
         let zone_name = |name: &String| {
             let path = directory.join(name);
             let stem = provider.split_extension.and_then(|extension| name.strip_suffix(extension));
-            if let Some(stem) = stem.filter(|_| self.loader.is_directory(&path)) {
+            if let Some(stem) = stem
+                && self.loader.is_directory(&path)
+            {
                 return Some(format!("{stem}."));
             }
             let stem = name.strip_suffix("yaml").filter(|stem| stem.matches('.').count() > 1)?;
@@ -274,7 +281,9 @@ impl OctoDnsConfig<'_> {
                 paths.extend(names.map(|name| split.join(name)));
             }
             let zone_file = directory.join(format!("{stem}.yaml"));
-            paths.extend(Some(zone_file).filter(|path| provider.has_zone_files && self.loader.exists(path)));
+            if provider.has_zone_files && self.loader.exists(&zone_file) {
+                paths.push(zone_file);
+            }
         }
         paths
     }

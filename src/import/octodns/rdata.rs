@@ -11,6 +11,7 @@ pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<Str
         let is_name = matches!(record_type, "CNAME" | "DNAME" | "NS" | "PTR");
         return Ok(if is_name { qualify_name(text) } else { text.to_owned() });
     }
+
     let keys = field_keys(record_type, value)
         .filter(|_| matches!(value.content, SourceContent::Table(_)))
         .ok_or_else(|| format!("{} is not supported as a value of this type", value.describe()))?;
@@ -32,6 +33,7 @@ pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<Str
             (_, _, Some(text)) => encode_name(text),
         });
     }
+
     if matches!(record_type, "HTTPS" | "SVCB") {
         for param in value.get("svcparams").map(SourceValue::entries).unwrap_or_default() {
             let text = param.value.string_elements().join(",");

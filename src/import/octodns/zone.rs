@@ -107,6 +107,7 @@ fn build_zone(
             return None;
         }
     };
+
     let mut lines: Vec<(String, SourceSpan)> = Vec::new();
     let mut services: Vec<ImportedService> = Vec::new();
     let records = published_records(zone_files, diagnostics);
@@ -148,6 +149,7 @@ fn build_zone(
             add_static_values(record, &owner, &mut lines, diagnostics);
         }
     }
+
     // octoDNS leaves the SOA to the provider, and often the nameservers too.
     lines.push(("@ 3600 SOA ns1 hostmaster 1 3600 900 1209600 300".into(), file_start.clone()));
     if !records.iter().any(|record| record.name.is_empty() && record.record_type() == "NS") {
@@ -162,6 +164,7 @@ fn build_zone(
         let warning = Diagnostic::warning(file_start.clone(), message).with_hint(hint);
         diagnostics.push(warning.adding_placeholders(1 + usize::from(needs_address)));
     }
+
     let records = zonefile::parse_record_lines(&origin, &lines, diagnostics)?;
     Some(ImportedZone { origin, span: file_start, records, original: None, services })
 }
@@ -182,10 +185,12 @@ fn add_static_values(
         let hint = "the record is not imported; replace it with a service or a standard record";
         return diagnostics.push(record.value.reject(message, hint));
     }
+
     if record.values().is_empty() {
         let message = format!("the {} record for `{owner}` has no `value`", format_value(record_type));
         diagnostics.push(record.value.reject(message, "the record is not imported"));
     }
+
     for value in record.values() {
         let data = match value.as_str().filter(|_| matches!(record_type, "TXT" | "SPF")) {
             Some(text) if record.escapes_semicolons => Ok(rdata::format_text(&text.replace("\\;", ";"))),
@@ -243,12 +248,14 @@ fn parse_records<'v>(file: &'v OctoDnsZoneFile, diagnostics: &mut Vec<Diagnostic
     let entries = file.root.entries();
     let last_indexes: HashMap<&str, usize> =
         entries.iter().map(|entry| entry.key.as_str()).zip(0..).collect();
+
     let mut records = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         let name = format_owner(&entry.key);
         let warning = |message: String, hint: &str| {
             Diagnostic::warning(entry.key_span.clone(), message).with_hint(hint)
         };
+
         if last_indexes[entry.key.as_str()] != index {
             entry.value.consume();
             diagnostics.push(
@@ -270,6 +277,7 @@ fn parse_records<'v>(file: &'v OctoDnsZoneFile, diagnostics: &mut Vec<Diagnostic
             diagnostics
                 .push(warning(format!("`{name}` has no records"), "the name is not imported").omitting(1));
         }
+
         for value in entry.value.elements() {
             if value.get_str("type").is_none() {
                 let message = format!("a record for `{name}` has no `type`");

@@ -47,6 +47,7 @@ impl<'e> LuaCheckOptions<'e> {
             backup_selector: None,
             unknown_keys: Vec::new(),
         };
+
         let seconds = |seconds: f64| Duration::from_secs_f64(seconds.clamp(0.05, 3600.0));
         for (key, value) in entries {
             let (text, number) = match value {

@@ -76,6 +76,7 @@ fn load_zones_dir(
              this file",
         ));
     }
+
     let load = |name: &str| {
         if !name.ends_with(".yaml") && !name.ends_with(".yml") {
             return Err(Diagnostic::warning(
@@ -92,6 +93,7 @@ fn load_zones_dir(
         }
         root.get("zone").cloned().ok_or_else(|| Diagnostic::warning(root.span, "missing required key `zone`"))
     };
+
     let mut zones = Vec::new();
     for name in names {
         match load(&name) {
@@ -152,6 +154,7 @@ fn build_zone(
         names.iter().map(|name| (normalize_name(&name.key), &name.value)).collect();
     let mut records: BTreeMap<String, Vec<RawGeoipRecord<'_>>> =
         definitions.into_iter().map(|(name, value)| (name, parse_records(value, ttl_secs))).collect();
+
     let mut lines = Vec::new();
     for (name, name_records) in &records {
         for record in name_records.iter().filter(|record| !record.is_steerable() && record.weight.is_some()) {
@@ -201,6 +204,7 @@ fn build_zone(
             ));
         }
     }
+
     let parsed = zonefile::parse_record_lines(&origin, &lines, diagnostics)?;
     let services = domain.get("services").map(SourceValue::entries).unwrap_or_default();
     let external_names = external_continent_names(services, &origin);
@@ -208,6 +212,7 @@ fn build_zone(
         let alias = RawGeoipRecord { record_type: "cname", data: name, ttl_secs, weight: None, span };
         records.entry(normalize_name(name)).or_insert_with(|| vec![alias]);
     }
+
     let mut zone = ImportedZone {
         origin,
         span: domain.span.clone(),
@@ -220,6 +225,7 @@ fn build_zone(
         .map(|(name, name_records)| (name.clone(), name_records.iter().any(RawGeoipRecord::is_steerable)));
     let geoip_names = GeoipNames::new(geoip_names, CustomMapping::from_config(domain, root));
     warn_dangling_mappings(&geoip_names, services, &zone.origin, diagnostics);
+
     for entry in services {
         let Ok(owner) = Name::parse(&entry.key, Some(&Name::root())) else {
             let message = format!("invalid domain name `{}`", format_value(&entry.key));
@@ -285,6 +291,7 @@ fn build_zone(
                 service.rules.push(ImportedRule::from_failover_order(match_clients, site));
             }
         }
+
         if service.sites.is_empty() {
             let message = format!(
                 "service `{}` does not resolve to any address in this file",
@@ -309,6 +316,7 @@ fn build_zone(
         service.ttl_secs = service.ttl_secs.max(1);
         zone.services.push(service);
     }
+
     // A name with weighted addresses returns one at a time, even if no service points to it.
     for entry in names {
         let name_records = &records[&normalize_name(&entry.key)];
@@ -451,7 +459,8 @@ fn build_site(
     for record in records {
         let weight = if site.max_answers == 1 { record.weight.unwrap_or(DEFAULT_WEIGHT) } else { 1 };
         let Some(ip) = record.address() else {
-            let target = Name::parse(record.data, Some(&Name::root())).ok().filter(|_| record.is_cname());
+            let target =
+                if record.is_cname() { Name::parse(record.data, Some(&Name::root())).ok() } else { None };
             let node = target.map(|target| ImportedNode::from_hostname("1", target, record.span.clone()));
             if let Some(node) = node {
                 site.nodes.push(ImportedNode { weight, ..node });

@@ -116,6 +116,7 @@ impl<'v> GeoipNames<'v> {
             tokens.collect::<BTreeSet<&str>>()
         };
         let answer = |client: GeoipClient<'_>| self.resolve_name(formats, client);
+
         let asns: Vec<u32> = if uses("as") {
             tokens().iter().filter_map(|token| token.parse().ok()).collect()
         } else {
@@ -128,6 +129,7 @@ impl<'v> GeoipNames<'v> {
         };
         let is_region_ambiguous = self.is_region_ambiguous(formats);
         let default_name = answer(GeoipClient::default());
+
         let mut specific_rules = Vec::new();
         let mut country_rules = Vec::new();
         let mut continent_rules = Vec::new();
@@ -144,6 +146,7 @@ impl<'v> GeoipNames<'v> {
                 country: Some(country),
                 ..GeoipClient::default()
             };
+
             let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
             for country in &members {
                 let country_name = answer(client(*country));
@@ -175,6 +178,7 @@ impl<'v> GeoipNames<'v> {
                     }
                 }
             }
+
             let most_common =
                 counts.iter().max_by_key(|(_, count)| **count).map_or(default_name, |(name, _)| *name);
             for country in members {
@@ -193,6 +197,7 @@ impl<'v> GeoipNames<'v> {
                 ));
             }
         }
+
         let mut rules = merge_asn_rules(specific_rules, all_countries.len());
         rules.extend(country_rules);
         rules.extend(continent_rules);
@@ -319,6 +324,7 @@ impl<'v> GeoipNames<'v> {
                 expanded += part;
                 continue;
             }
+
             let country = client.country.map(|country| country.to_string());
             let value = match part.get(..2) {
                 Some("cn") => client.continent.map(|continent| continent.code().to_owned()),
@@ -338,6 +344,7 @@ impl<'v> GeoipNames<'v> {
                 _ => None,
             };
             expanded += &value.map_or(UNKNOWN.into(), |value| value.to_ascii_lowercase());
+
             let placeholder_len = UNSUPPORTED_PLACEHOLDERS
                 .iter()
                 .filter(|other| part.starts_with(**other))

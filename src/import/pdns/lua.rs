@@ -86,6 +86,7 @@ const SYMBOLS: [&str; 12] = ["==", "{", "}", "(", ")", "[", "]", ",", ";", "=", 
 fn tokenize(text: &str) -> Result<Vec<LuaToken>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
+
     while let Some(first) = rest.chars().next() {
         let len = if rest.starts_with("--") {
             rest.find('\n').unwrap_or(rest.len())
@@ -198,6 +199,7 @@ impl LuaParser {
             if !self.consume_if("if") {
                 return Ok(statements);
             }
+
             self.enter_nesting()?;
             let mut arms = Vec::new();
             loop {
@@ -262,6 +264,7 @@ impl LuaParser {
         self.expr_count += 1;
         let token = self.peek().cloned().ok_or("unexpected end of input")?;
         self.pos += 1;
+
         let expr = match token {
             LuaToken::Str(text) => LuaExpr::Str(text),
             LuaToken::Number(number) => LuaExpr::Number(number),
@@ -298,6 +301,7 @@ impl LuaParser {
             },
             other => return Err(format!("unexpected {}", other.describe())),
         };
+
         self.depth -= 1;
         Ok(expr)
     }

@@ -43,6 +43,7 @@ pub(super) fn build_service(
         sites,
         rules,
     };
+
     if entry.type_name == "ALIAS" {
         let Some(target) = entry.fields.first().and_then(|name| Name::parse(name, None).ok()) else {
             return skip(
@@ -53,6 +54,7 @@ pub(super) fn build_service(
         let nodes = vec![ImportedNode::from_hostname("1", target, entry.span.clone())];
         return Some(service(vec![ImportedSite { nodes, ..ImportedSite::default() }], Vec::new()));
     }
+
     let [record_type, snippet @ ..] = &entry.fields[..] else {
         return skip(format!("the LUA record for `{owner}` is incomplete"), "the record is not imported");
     };
@@ -64,6 +66,7 @@ pub(super) fn build_service(
             "only A, AAAA and CNAME records can be steered; add a static record to the zone file",
         );
     }
+
     let mut converter = LuaConverter {
         entry,
         sites: Vec::new(),
@@ -77,6 +80,7 @@ pub(super) fn build_service(
     if let Some(last) = rules.last_mut() {
         last.widen_default_route();
     }
+
     match result {
         Ok(_)
             if rules
@@ -133,6 +137,7 @@ impl LuaConverter<'_> {
         if self.blocks_visited > MAX_RULES {
             return Err("the Lua code has too many conditions".into());
         }
+
         for (index, statement) in statements.iter().enumerate() {
             match statement {
                 LuaStatement::Return(expr) => {
@@ -208,6 +213,7 @@ impl LuaConverter<'_> {
             }
             return Ok(());
         }
+
         let sites = self.add_selection_sites(expr)?;
         if self.rules.len() + client_matches.len() > MAX_RULES {
             return Err("the Lua code has too many conditions".into());
@@ -232,6 +238,7 @@ impl LuaConverter<'_> {
                 _ => Err("the Lua code returns a value of an unsupported type".into()),
             };
         };
+
         let argument = |index: usize| arguments.get(index).ok_or(format!("`{name}` is missing an argument"));
         let max_arguments = match name.as_str() {
             "ifportup" | "ifurlup" => 3,
@@ -245,6 +252,7 @@ impl LuaConverter<'_> {
                 arguments.len()
             ));
         }
+
         let site = match name.as_str() {
             "pickclosest" => {
                 return Ok(vec![self.add_site_per_address(&collect_strings(argument(0)?)?, &[])?]);
@@ -345,6 +353,7 @@ impl LuaConverter<'_> {
             let hint = "the option is not imported; review the health check in zones/clusters.toml";
             self.warn(message, hint);
         }
+
         let (key, kind, port) = match port_or_url {
             LuaExpr::Number(port) if (1.0..=65_535.0).contains(port) => {
                 (format!("tcp-{port}"), CheckKind::Tcp, *port as u16)
@@ -368,6 +377,7 @@ impl LuaConverter<'_> {
         let check = build_check(&key, kind, port, (options.interval, options.timeout, options.fall));
         let detection_time = options.interval * options.failures + options.timeout;
         let probes = [ImportedProbe { check, span: self.entry.span.clone(), detection_time }];
+
         let is_grouped = table_entries(values).iter().any(|(_, value)| matches!(value, LuaExpr::Table(_)));
         let groups: Vec<&LuaExpr> = if is_grouped {
             table_entries(values).iter().map(|(_, group)| group).collect()
@@ -386,6 +396,7 @@ impl LuaConverter<'_> {
                         `all_down` (see docs/routing.md)";
             self.warn(message, hint);
         }
+
         let groups = groups.into_iter().map(|group| match options.selector {
             "pickclosest" => self.add_site_per_address(&collect_strings(group)?, &probes),
             selector => {

@@ -100,6 +100,7 @@ impl PdnsImporter<'_> {
         if let Some(ttl_secs) = settings.get_number::<u32>("default-ttl") {
             self.dialect.default_ttl_secs = Some(ttl_secs);
         }
+
         let load_setting_file = |key: &str, diagnostics: &mut Vec<Diagnostic>| {
             let span = &settings.get(key)?.span;
             let loaded = loader.read_text(&resolve_relative_to(Path::new(&*span.source.path), text(key)?));
@@ -111,6 +112,7 @@ impl PdnsImporter<'_> {
         if let Some(zones) = load_setting_file("geoip-zones-file", diagnostics) {
             geoip_backend::import_zones(&zones, loader, model, diagnostics);
         }
+
         if text("bind-config").is_none() && text("geoip-zones-file").is_none() {
             let message = "no zones found: neither `bind-config` nor `geoip-zones-file` is set";
             diagnostics.push(Diagnostic::error(settings.span.clone(), message).with_hint(DATABASE_HINT));
@@ -122,6 +124,7 @@ impl PdnsImporter<'_> {
             ));
         }
         report_other_backends(&settings, diagnostics);
+
         if let Some(databases) = settings.get("geoip-database-files") {
             for entry in split_list(databases) {
                 // `mmdb:/path;language=en`
@@ -136,6 +139,7 @@ impl PdnsImporter<'_> {
                 }
             }
         }
+
         let ecs = is_on("edns-subnet-processing");
         model.zones.iter_mut().flat_map(|zone| &mut zone.services).for_each(|service| service.ecs = ecs);
     }

@@ -43,6 +43,7 @@ pub(super) fn import_zone(
     let origin = zonefile::infer_origin(source, diagnostics)
         .map_err(|diagnostic| diagnostics.push(diagnostic))
         .ok()?;
+
     // Blank the Route 53-specific lines, so that all other lines keep their line numbers.
     let mut standard = String::new();
     let mut records = Vec::<(Json, _)>::new();
@@ -81,12 +82,14 @@ pub(super) fn import_zone(
         }
         standard.push('\n');
     }
+
     let standard = Arc::new(SourceFile { path: source.path.clone(), text: standard });
     let (mut zone, _) =
         zonefile::parse_zone(&standard, &origin, ZoneDialect::default(), None, loader, diagnostics)?;
     let mut records: Vec<SourceValue> =
         records.iter().map(|(record, span)| SourceValue::from_json(record, span)).collect();
     records.iter().for_each(|record| loader.ledger.track(record, &LEDGER_RULES));
+
     // Aliases can also point to static addresses.
     let mut static_sets = BTreeMap::<_, Vec<Json>>::new();
     for (record, address) in
@@ -101,6 +104,7 @@ pub(super) fn import_zone(
             &zone.span,
         )
     }));
+
     let mut builder = ImportedZoneBuilder::new(origin, zone.span.clone());
     add_record_sets(&mut builder, &records, references, diagnostics);
     zone.services = builder.into_services();
@@ -162,6 +166,7 @@ fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Js
         }
         _ => return None,
     };
+
     let mut attributes = parse_attributes(routing)?;
     let mut attribute = |key: &str| attributes.remove(key);
     match attribute("routing") {
@@ -179,6 +184,7 @@ fn parse_record_line(fields: &[&str], routing: &str, origin: &Name) -> Option<Js
     }
     record["SetIdentifier"] = attribute("identifier").into();
     record["HealthCheckId"] = attribute("healthCheckId").into();
+
     // Nothing reads the other attributes, so they are reported as not imported.
     for (key, value) in attributes {
         record[format!("{key}=")] = value.into();

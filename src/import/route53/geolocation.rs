@@ -23,6 +23,7 @@ pub(super) fn sort_and_add_fallbacks(routing: &mut SiteRouting) {
         is_set.iter().position(|is_set| *is_set).unwrap_or(is_set.len())
     };
     routing.rules.sort_by_key(|rule| rank(&rule.clients));
+
     let wider = |clients: &ClientMatch| -> Vec<usize> {
         let country =
             clients.subdivisions.first().map(Subdivision::country).or(clients.countries.first().copied());
@@ -41,6 +42,7 @@ pub(super) fn sort_and_add_fallbacks(routing: &mut SiteRouting) {
             .flat_map(ImportedRule::site_indexes)
             .collect()
     };
+
     let fallbacks: Vec<Vec<usize>> = routing.rules.iter().map(|rule| wider(&rule.clients)).collect();
     for (rule, wider) in routing.rules.iter_mut().zip(fallbacks) {
         wider.into_iter().for_each(|site| rule.add_fallback(site));

@@ -25,6 +25,7 @@ impl Route53Converter<'_> {
     ) {
         let Some(id) = record.get_str("HealthCheckId") else { return };
         clear_unchecked_marks(site);
+
         let Some(check) = self.checks.iter().find(|check| check.peek_str("Id") == Some(id)) else {
             let message = format!("health check `{}` not found in the input files", format_value(id));
             diagnostics.push(
@@ -40,6 +41,7 @@ impl Route53Converter<'_> {
             return diagnostics
                 .push(check.reject(message, "pass the complete output of `aws route53 list-health-checks`"));
         };
+
         let is_inverted = config.is_enabled("Inverted");
         // Route 53 treats a disabled check as healthy, or as unhealthy if it is also `Inverted`.
         let override_state = match (config.is_enabled("Disabled"), is_inverted) {
@@ -63,6 +65,7 @@ impl Route53Converter<'_> {
             site.nodes.iter_mut().for_each(|node| node.override_state.clone_from(&override_state));
             return config.consume();
         }
+
         let Some(probe) = self.convert_health_check(config, diagnostics) else { return check.consume() };
         if let Some(endpoint) = self.describe_other_endpoint(config, site) {
             let message = format!("health check `{}` probes {endpoint}", format_value(id));
@@ -105,7 +108,10 @@ impl Route53Converter<'_> {
     fn static_ipv4_addresses(&self, host: &Name) -> Option<BTreeSet<IpAddr>> {
         let record =
             self.address_records.get(host)?.iter().find(|record| record.peek_str("Type") == Some("A"))?;
-        let values = record.get("ResourceRecords").filter(|_| !super::has_routing_policy(record))?;
+        let values = record.get("ResourceRecords")?;
+        if super::has_routing_policy(record) {
+            return None;
+        }
         values.elements().iter().map(|value| value.peek_str("Value")?.parse().ok()).collect()
     }
 
@@ -139,6 +145,7 @@ impl Route53Converter<'_> {
                 return None;
             }
         };
+
         let interval = Duration::from_secs(config.get_number("RequestInterval").unwrap_or(30));
         let fall: u32 = config.get_number("FailureThreshold").unwrap_or(3);
         let name = host

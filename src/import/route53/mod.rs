@@ -110,10 +110,12 @@ pub(super) fn import_files(
             Err(reason) => diagnostics.push(Diagnostic::global_error(reason)),
         }
     }
+
     for root in &mut roots {
         root.remove_null_entries();
         root.warn_non_integers(&INTEGER_KEYS, diagnostics);
     }
+
     // `jq --slurp` wraps the output of several commands in a list.
     let is_table = |value: &SourceValue| ALL_LISTS.iter().any(|(key, _)| value.get(key).is_some());
     let roots = roots.iter().flat_map(|root| match root.elements() {
@@ -126,6 +128,7 @@ pub(super) fn import_files(
         |list_keys| roots.iter().filter_map(|root| find_list(root, list_keys)).flatten().cloned().collect();
     let references =
         Route53References { checks: collect_all(CHECK_LIST), cidr_blocks: collect_all(CIDR_LIST) };
+
     let mut model = ImportModel::default();
     for root in &roots {
         // SDKs list 300 records at a time, and the CLI stops at `--max-items`.
@@ -139,6 +142,7 @@ pub(super) fn import_files(
             diagnostics.push(Diagnostic::error(root.span.clone(), message).with_hint(hint));
             continue;
         }
+
         let records = find_list(root, RECORD_LIST).unwrap_or_default();
         let Some(soa) = records.iter().find(|record| record.get_str("Type") == Some("SOA")) else {
             let is_empty = matches!(&root.content, SourceContent::List(list) if list.is_empty());
@@ -166,6 +170,7 @@ pub(super) fn import_files(
         add_record_sets(&mut builder, records, &references, diagnostics);
         model.zones.extend(builder.build(diagnostics));
     }
+
     model.zones.extend(
         exports.iter().filter_map(|source| cli53::import_zone(source, &references, loader, diagnostics)),
     );
@@ -276,10 +281,12 @@ pub(super) fn add_record_sets(
         checks,
         cidr_blocks,
     };
+
     let is_steered =
         |record: &&SourceValue| has_routing_policy(record) || record.get("AliasTarget").is_some();
     let steered = converter.address_records.iter().filter(|(_, records)| records.iter().any(is_steered));
     let owners: BTreeSet<&Name> = steered.map(|(owner, _)| owner).collect();
+
     for record in records {
         let (Some(owner), Some(record_type)) = (record_owner(record), record.get_str("Type")) else {
             diagnostics
@@ -295,10 +302,13 @@ pub(super) fn add_record_sets(
             .into_iter()
             .filter(|flag| flag.peek_text() == Some("false"))
             .for_each(SourceValue::consume);
+
         if is_address_record(record) && owners.contains(&owner) {
             continue;
         }
-        if let Some(target) = alias_target(record).filter(|_| record_type == "CNAME") {
+        if let Some(target) = alias_target(record)
+            && record_type == "CNAME"
+        {
             // An alias has the data of its target record, so both names point to the same host. Without a routing
             // policy, the health of the target makes no difference.
             evaluates_target_health(record);
@@ -315,6 +325,7 @@ pub(super) fn add_record_sets(
             );
             continue;
         }
+
         let ttl_secs = record.get_number("TTL").unwrap_or(DEFAULT_TTL_SECS);
         for value in record.get("ResourceRecords").map(SourceValue::elements).unwrap_or_default() {
             zone.add_record(
@@ -336,6 +347,7 @@ pub(super) fn add_record_sets(
             );
         }
     }
+
     for owner in owners {
         let service =
             attribute_to_name(owner, diagnostics, |diagnostics| converter.build_service(owner, diagnostics));
@@ -371,12 +383,14 @@ fn report_record_problems(
             record.reject(format!("the {record_type} record for `{owner}` has no values"), "not imported"),
         );
     }
+
     if has_values && record.get("TTL").is_none() {
         diagnostics.push(record.warning(
             format!("the {record_type} record for `{owner}` has no `TTL`"),
             "the record is imported with a default TTL; review the TTL in the generated files",
         ));
     }
+
     if !has_routing_policy(record)
         && record.get("AliasTarget").is_none()
         && record.get_str("HealthCheckId").is_some()

@@ -143,6 +143,7 @@ impl Route53Converter<'_> {
             self.apply_health_check(record, &mut site, diagnostics);
             return SiteRouting::from_failover_order(vec![site]);
         };
+
         let evaluates_health = evaluates_target_health(record);
         self.aliases_followed.set(self.aliases_followed.get() + 1);
         let is_followed = depth < MAX_ALIAS_DEPTH && self.aliases_followed.get() <= MAX_ALIASES_FOLLOWED;
@@ -150,6 +151,7 @@ impl Route53Converter<'_> {
         let record_type = record.get_str("Type").unwrap_or_default();
         let target_records =
             target.as_ref().map(|target| self.find_records(target, record_type)).unwrap_or_default();
+
         if target_records.is_empty() {
             // The alias points outside the zone, for example to a load balancer, a distribution or a bucket.
             if let Some(target) = target.filter(|target| !self.address_records.contains_key(target)) {
@@ -172,6 +174,7 @@ impl Route53Converter<'_> {
             record.consume();
             return SiteRouting::default();
         }
+
         let mut routing = self.convert_record_set(owner, &target_records, depth + 1, diagnostics);
         let is_checked = routing.sites.iter().any(|site| !site.probes.is_empty());
         if evaluates_health == Some(false) && is_checked && has_routing_policy(record) {
@@ -245,6 +248,7 @@ impl Route53Converter<'_> {
                 self.merge_health_checks(owner, record, &mut merged, site, diagnostics);
                 continue;
             };
+
             merged.max_answers = 1;
             let mut weights = site.nodes.iter().map(|node| node.weight).filter(|weight| *weight > 0);
             let first = weights.next();
@@ -256,6 +260,7 @@ impl Route53Converter<'_> {
          review each `weight` in zones/clusters.toml",
                 ));
             }
+
             // The weight applies to the record, regardless of how many addresses it has.
             let node = match &site.nodes[..] {
                 [node @ ImportedNode { target: Some(target), .. }] => {
@@ -277,6 +282,7 @@ impl Route53Converter<'_> {
                 add_node(&mut merged.nodes, node);
             }
         }
+
         SiteRouting::from_failover_order(if merged.nodes.is_empty() { Vec::new() } else { vec![merged] })
     }
 
@@ -335,8 +341,8 @@ impl Route53Converter<'_> {
         {
             let is_in_collection = block.peek_str("CollectionId").zip(collection).is_none_or(|(a, b)| a == b);
             // An invalid block stays unread, so that it is reported.
-            if let Some(prefix) =
-                block.peek_str("CidrBlock").and_then(Prefix::parse).filter(|_| is_in_collection)
+            if let Some(prefix) = block.peek_str("CidrBlock").and_then(Prefix::parse)
+                && is_in_collection
             {
                 prefixes.push(prefix);
                 let keys = ["CidrBlock", "LocationName", "CollectionId"];

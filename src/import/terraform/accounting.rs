@@ -154,11 +154,13 @@ pub(super) fn account_for_resources(
             skipped.entry(resource_type).or_default().push(resource);
             continue;
         };
+
         // With the type as the key, warnings name it and all resources of the type share them.
         let entry =
             SourceEntry { key: resource_type.into(), key_span: value.span.clone(), value: value.clone() };
         ledger.track(&SourceValue::new(value.span.clone(), SourceContent::Table(vec![entry])), rules);
     }
+
     for (resource_type, resources) in skipped {
         let addresses = format_truncated_list(resources.iter().map(|resource| &resource.address));
         let (message, hint) = if is_supported_type(resource_type) {

@@ -46,9 +46,10 @@ pub(super) fn import_records(
             string_attr(value, "type") == Some("CNAME") && string_attr(value, "set_identifier").is_none();
         let target = string_list_attr(value, "records").pop();
         let is_profile = attribute_to_name(&owner, diagnostics, |diagnostics| {
-            target.filter(|_| is_plain_cname).is_some_and(|target| {
-                traffic_managers.try_add_service(zone, &owner, target, value, diagnostics)
-            })
+            is_plain_cname
+                && target.is_some_and(|target| {
+                    traffic_managers.try_add_service(zone, &owner, target, value, diagnostics)
+                })
         });
         if is_profile {
             // The service has the profile's TTL.
@@ -61,6 +62,7 @@ pub(super) fn import_records(
             records.entry(zone.origin.clone()).or_default().push(record);
         }
     }
+
     let references = collect_references(state, &records);
     for (origin, records) in records {
         route53::add_record_sets(
@@ -123,6 +125,7 @@ fn record_to_cli_json(value: &SourceValue, owner: &Name) -> Json {
         "TXT" | "SPF" => json!({ "Value": format!("\"{}\"", separate_txt_strings(data)) }),
         _ => json!({ "Value": data }),
     };
+
     let block = |key: &str| nested_blocks(value, key).first();
     let attr = |key: &str, attribute: &str| string_attr(block(key)?, attribute);
     let alias = attr("alias", "name").map(|name| {
@@ -146,6 +149,7 @@ fn record_to_cli_json(value: &SourceValue, owner: &Name) -> Json {
     });
     let networks = block("cidr_routing_policy")
         .map(|policy| json!({ "LocationName": string_attr(policy, "location_name"), "CollectionId": string_attr(policy, "collection_id") }));
+
     json!({
         "Name": route53::decimal_escapes_to_octal(&owner.to_string()), "Type": record_type, "TTL": string_attr(value, "ttl"), "AliasTarget": alias,
         "ResourceRecords": string_list_attr(value, "records").into_iter().map(data).collect::<Vec<_>>(),

@@ -26,6 +26,7 @@ pub(super) fn import_record_set(
     let value = &resource.value;
     let record_type = string_attr(value, "type").unwrap_or_default();
     let ttl_secs = value.get_number("ttl").unwrap_or(0);
+
     let Some(policy) = nested_blocks(value, "routing_policy").first() else {
         let rrdatas = string_list_attr(value, "rrdatas");
         if rrdatas.is_empty() && resource.pending.is_empty() {
@@ -46,6 +47,7 @@ pub(super) fn import_record_set(
         }
         return;
     };
+
     if !["A", "AAAA", "CNAME"].contains(&record_type) {
         let message = format!(
             "the {record_type} record for `{owner}` has a `routing_policy`, which is not supported for \
@@ -74,12 +76,14 @@ fn apply_routing_policy(
     let wrr = nested_blocks(policy, "wrr");
     let has_checked_targets = failover.is_some()
         || geo.iter().chain(wrr).any(|item| !nested_blocks(item, "health_checked_targets").is_empty());
+
     let mut groups = Vec::new();
     if let Some(failover) = failover {
         let targets = nested_blocks(failover, "primary");
         service.sites.push(build_site("primary", &[], targets, probe.as_ref(), failover, diagnostics));
         groups.push(vec![0]);
     }
+
     let item = |name: &str, item: &SourceValue, diagnostics: &mut Vec<Diagnostic>| {
         let unchecked = string_list_attr(item, "rrdatas");
         let targets = nested_blocks(item, "health_checked_targets");
@@ -90,6 +94,7 @@ fn apply_routing_policy(
         }
         site
     };
+
     let first = service.sites.len();
     for block in geo {
         let region = string_attr(block, "location").unwrap_or_default();
@@ -98,6 +103,7 @@ fn apply_routing_policy(
             ..item(region, block, diagnostics)
         });
     }
+
     if !wrr.is_empty() {
         let sites = (1..).zip(wrr).map(|(number, block)| item(&format!("item-{number}"), block, diagnostics));
         let mut sites: Vec<ImportedSite> = sites.collect();
@@ -106,7 +112,10 @@ fn apply_routing_policy(
         service.sites.push(pools::merge_weighted_sites(weights.zip(sites).collect(), policy, diagnostics));
     }
     pools::share_health_check(&mut service.sites);
-    groups.extend((first < service.sites.len()).then(|| (first..service.sites.len()).collect()));
+    if first < service.sites.len() {
+        groups.push((first..service.sites.len()).collect());
+    }
+
     let trickle_ratio =
         failover.and_then(|failover| failover.get_number::<f64>("trickle_ratio")).unwrap_or(0.0);
     if trickle_ratio >= 1.0 {
@@ -123,6 +132,7 @@ fn apply_routing_policy(
         tiers: groups,
         ..ImportedRule::default()
     });
+
     if policy.is_enabled("enable_geo_fencing")
         || failover.is_some_and(|block| block.is_enabled("enable_geo_fencing_for_backups"))
     {
@@ -159,7 +169,9 @@ fn build_site(
         consume_attrs(balancer, "load_balancer_type ip_protocol port network_url region");
     }
     // Cloud DNS gets the health of the backends from the load balancer.
-    if let Some(balancer) = balancers.first().filter(|_| probe.is_none()) {
+    if let Some(balancer) = balancers.first()
+        && probe.is_none()
+    {
         let port = balancer
             .get_number("port")
             .filter(|port| *port > 0 && string_attr(balancer, "ip_protocol") != Some("udp"));
@@ -187,6 +199,7 @@ fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) 
         ));
         return None;
     };
+
     // The provider derives `type` from the block that is set.
     consume_attrs(check, "type");
     let kind = match key {
@@ -211,6 +224,7 @@ fn convert_health_check(check: &SourceValue, diagnostics: &mut Vec<Diagnostic>) 
             )
         }
     };
+
     let number = |key: &str, default: u32| check.get_number(key).unwrap_or(default);
     let timing =
         (number("check_interval_sec", 5), number("timeout_sec", 5), number("unhealthy_threshold", 2));

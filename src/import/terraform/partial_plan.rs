@@ -97,7 +97,7 @@ fn collect_configured_resources(module: &Json, prefix: &str, found: &mut Vec<Str
     for resource in json_elements(&module["resources"]) {
         let is_importable =
             resource["mode"] == "managed" && resource["type"].as_str().is_some_and(is_supported_type);
-        let address = resource["address"].as_str().filter(|_| is_importable && is_single(resource));
+        let address = if is_importable && is_single(resource) { resource["address"].as_str() } else { None };
         found.extend(address.map(|address| format!("{prefix}{address}")));
     }
     for (name, call) in module["module_calls"].as_object().into_iter().flatten() {

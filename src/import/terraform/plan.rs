@@ -62,6 +62,7 @@ pub(super) fn fill_unknown_values(
         }
         by_resource.entry(strip_index(&instance.address)).or_default().push(index);
     }
+
     // Other resources, such as a zone's DNSSEC settings, reuse the zone's ID.
     let ids = instances
         .iter()
@@ -69,6 +70,7 @@ pub(super) fn fill_unknown_values(
         .filter(|(_, instance)| instance.resource_type == "aws_route53_zone")
         .filter_map(|(index, instance)| Some((instance.values["id"].as_str()?.to_owned(), index)));
     let ids: HashMap<String, usize> = ids.collect();
+
     let mut is_filled = false;
     // Names are filled in a second pass, because a record's name depends on its zone.
     for fills_names in [false, true] {
@@ -86,9 +88,11 @@ pub(super) fn fill_unknown_values(
             filler.fill_block(&mut values, unknown, resolver.resource_expressions(&instances[index]), "");
             let pending = filler.pending;
             is_filled |= values != instances[index].values;
-            (instances[index].values, instances[index].pending) = (values, pending);
+            instances[index].values = values;
+            instances[index].pending = pending;
         }
     }
+
     if is_filled {
         let message = format!(
             "plan `{}` creates resources that have no IDs yet, so links between resources are \
@@ -182,6 +186,7 @@ impl<'p> ReferenceResolver<'p> {
             json_elements(&expression["references"]).iter().filter_map(Json::as_str).collect();
         let is_indexed = references.iter().any(|reference| ["each.key", "count.index"].contains(reference));
         let module_parts = split_address(module);
+
         let mut previous = "";
         for reference in references {
             // Terraform lists `a.b[0]` and `a.b` after `a.b[0].id`.
@@ -190,6 +195,7 @@ impl<'p> ReferenceResolver<'p> {
             if rest.is_some_and(|rest| rest.starts_with(['.', '['])) || *followed > MAX_REFERENCES_FOLLOWED {
                 continue;
             }
+
             match (&split_address(reference)[..], &module_parts[..]) {
                 ([("var", _), (name, _), ..], [parent @ .., _, (call, index)]) => {
                     let argument = &self.module_config(parent)["module_calls"][call]["expressions"][name];
@@ -271,7 +277,9 @@ impl UnknownValueFiller<'_> {
             let value = values.entry(key).or_insert(Json::Null);
             let is_blocks =
                 json_elements(unknown).iter().any(Json::is_object) && expression.get("references").is_none();
-            if let Some(blocks) = value.as_array_mut().filter(|_| is_blocks) {
+            if let Some(blocks) = value.as_array_mut()
+                && is_blocks
+            {
                 // The blocks of a set are ordered differently than in the configuration, so match them by
                 // their constants.
                 let mut configured: BTreeMap<usize, &Json> =
@@ -287,6 +295,7 @@ impl UnknownValueFiller<'_> {
                 }
                 continue;
             }
+
             let is_listed = |list: &str| list.split_whitespace().any(|listed| listed == key);
             let is_configured = !expression.is_null()
                 || is_listed(NEVER_COMPUTED_ATTRIBUTES)
@@ -310,6 +319,7 @@ impl UnknownValueFiller<'_> {
         if is_complete(value) {
             return true;
         }
+
         let mut referenced = Vec::new();
         let address = &self.instance.address;
         self.resolver.collect_references(
@@ -319,6 +329,7 @@ impl UnknownValueFiller<'_> {
             &mut 0,
             &mut referenced,
         );
+
         let placeholder = |instance: &&RawResourceInstance| {
             if is_id {
                 Some(instance.values["id"].clone())
@@ -331,6 +342,7 @@ impl UnknownValueFiller<'_> {
         };
         found.dedup();
         found.retain(|resolved| !json_elements(value).contains(resolved));
+
         match value {
             Json::Array(elements) => {
                 let holes: Vec<&mut Json> = elements.iter_mut().filter(|element| element.is_null()).collect();

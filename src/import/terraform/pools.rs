@@ -94,6 +94,7 @@ pub(super) fn merge_weighted_sites(
              address",
             ));
         }
+
         let is_only_node = site.nodes.len() == 1;
         for mut node in site.nodes {
             // A node with weight 0 is drained later, which an `up` override would prevent.
@@ -107,6 +108,7 @@ pub(super) fn merge_weighted_sites(
             shares.push((weight * f64::from(node.weight) / sum.max(1.0), node));
         }
     }
+
     let is_same = |pair: &[Vec<ImportedProbe>]| {
         pair[0].iter().map(|probe| &probe.check).eq(pair[1].iter().map(|probe| &probe.check))
     };
@@ -119,6 +121,7 @@ pub(super) fn merge_weighted_sites(
             ),
         );
     }
+
     let mut merged = ImportedSite {
         max_answers: 1,
         probes: probes.into_iter().next().unwrap_or_default(),

@@ -171,6 +171,7 @@ fn load_instances(
     if bytes.starts_with(b"PK") {
         return Err(reject("is a binary Terraform plan, not JSON"));
     }
+
     let (source, _) = encoding::decode_zone_file(&path, bytes).map_err(reject)?;
     let text = source.text.trim_start_matches('\u{feff}');
     let root: Json = serde_json::from_str(text).map_err(|error| match text {
@@ -182,6 +183,7 @@ fn load_instances(
         }
         _ => reject(&format!("is not valid JSON: {error}")),
     })?;
+
     let mut found = Vec::new();
     if root["errored"] == true {
         let message = format!("plan `{}` is incomplete, because planning failed", format_value(&path));
@@ -204,6 +206,7 @@ fn load_instances(
     } else {
         return Err(reject("is not a state or plan from Terraform 0.12 or later"));
     }
+
     accounting::warn_unknown_format_keys(&root, &source.path, diagnostics);
     Ok(found)
 }

@@ -74,6 +74,7 @@ impl TerraformZones {
             claimed: HashSet::new(),
             view: if is_private_view { ZoneVisibility::Private } else { ZoneVisibility::Public },
         };
+
         let mut groups: BTreeMap<ZoneReference, Vec<&TerraformResource>> = BTreeMap::new();
         for &record in records {
             groups.entry(ZoneReference::from_record(record)).or_default().push(record);
@@ -84,6 +85,7 @@ impl TerraformZones {
         let defined = definitions.iter().filter(|zone| zone.visibility == zones.view);
         let defined: Vec<Name> = defined.map(|zone| zone.origin.clone()).collect();
         let known = [&options.zones[..], &defined[..]].concat();
+
         let mut members: Vec<Vec<&TerraformResource>> = vec![Vec::new(); definitions.len()];
         let mut undefined = Vec::new();
         for (reference, records) in groups {
@@ -103,9 +105,11 @@ impl TerraformZones {
                 }
             }
         }
+
         for (zone, records) in definitions.iter().zip(members) {
             zones.add_defined_zone(zone, &records, diagnostics);
         }
+
         for zone in &undefined {
             let is_rival = |other: &&UndefinedZone<'_>| {
                 other.origin == zone.origin && other.reference.provider == zone.reference.provider

@@ -53,10 +53,12 @@ pub(super) fn convert_geographic_routing(
                 );
             }
         }
+
         let client_matches =
             ranks.into_iter().enumerate().filter_map(|(rank, clients)| Some((rank, clients?)));
         ranked.extend(client_matches.map(|(rank, clients)| (rank, routing.clone().restrict_to(&clients))));
     }
+
     ranked.sort_by_key(|(rank, _)| *rank);
     let mut combined = SiteRouting::default();
     ranked.into_iter().for_each(|(_, routing)| combined.append_rules(routing));
@@ -82,6 +84,7 @@ pub(super) fn convert_performance_routing(
             ));
             continue;
         }
+
         let target = string_attr(endpoint, "target_resource_id").and_then(|id| state.find_by_id(id));
         let region =
             string_attr(endpoint, "endpoint_location").or_else(|| string_attr(&target?.value, "location"));
@@ -91,6 +94,7 @@ pub(super) fn convert_performance_routing(
         } else {
             routing.sites.iter_mut().for_each(|site| site.location = site.location.or(location));
         }
+
         if has_choice && routing.sites.len() > 1 {
             diagnostics.push(endpoint.warning(
                 "Traffic Manager fails over within the endpoint's nested profile first, but steerdns may fail \
@@ -108,6 +112,7 @@ pub(super) fn convert_performance_routing(
         locations.push(location);
         routings.push(routing);
     }
+
     SiteRouting::from_nearest(routings)
 }
 

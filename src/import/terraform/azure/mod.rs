@@ -55,6 +55,7 @@ pub(super) fn import_record_set(
         .trim_start_matches("azurerm_private_dns_")
         .trim_end_matches("_record")
         .to_ascii_uppercase();
+
     let mut rdatas = format_rdatas(&record_type, value);
     // An alias takes its data from another resource: a profile, a public IP address or a record set.
     if let Some(id) = string_attr(value, "target_resource_id") {
@@ -71,6 +72,7 @@ pub(super) fn import_record_set(
                 .map(String::from),
         );
     }
+
     if rdatas.is_empty() && resource.pending.is_empty() {
         diagnostics.push(value.reject(
             format!("the {record_type} record for `{owner}` has no data in the input files"),

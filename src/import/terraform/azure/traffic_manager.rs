@@ -129,6 +129,7 @@ impl<'s> TrafficManagers<'s> {
                 "the endpoint is not imported; also pass the state file that contains the profile",
             ));
         }
+
         let state = self.state;
         let nested = state
             .managed_resources(&ENDPOINT_TYPES)
@@ -141,6 +142,7 @@ impl<'s> TrafficManagers<'s> {
             if self.used.contains(&profile.index) {
                 continue;
             }
+
             let value = &profile.value;
             let name = profile_fqdn(profile).unwrap_or_default();
             let origin = default_zone.cloned().or_else(|| parse_fqdn(TRAFFIC_MANAGER_DOMAIN));
@@ -155,6 +157,7 @@ impl<'s> TrafficManagers<'s> {
                 );
                 continue;
             };
+
             let message = format!(
                 "no record in the input files points to `{}`, so the profile is imported as service \
                  `{owner}`",
@@ -195,9 +198,11 @@ impl<'s> TrafficManagers<'s> {
         let mut endpoints = self.endpoints.get(&Some(profile.index)).cloned().unwrap_or_default();
         self.part_spans.push(value.span.clone());
         self.part_spans.extend(endpoints.iter().map(|endpoint| endpoint.value.span.clone()));
+
         // Only the outermost profile's TTL applies, and only the MultiValue method uses `max_return`.
         nested_blocks(value, "dns_config").iter().for_each(|dns_config| consume_attrs(dns_config, "ttl"));
         consume_attrs(value, "max_return");
+
         if depth > MAX_PROFILE_DEPTH || self.profiles_followed > MAX_PROFILES_FOLLOWED {
             diagnostics.push(value.reject(
                 "profile references are circular or nested too deeply",
@@ -214,6 +219,7 @@ impl<'s> TrafficManagers<'s> {
             ));
             return SiteRouting::default();
         }
+
         let method = string_attr(value, "traffic_routing_method").unwrap_or_default();
         endpoints.sort_by_key(|endpoint| {
             endpoint.value.get_number::<u32>("priority").filter(|priority| *priority > 0).unwrap_or(u32::MAX)
@@ -221,14 +227,18 @@ impl<'s> TrafficManagers<'s> {
         let mut routings: Vec<(&SourceValue, SiteRouting)> = Vec::new();
         for endpoint in endpoints {
             let routing = self.convert_endpoint(endpoint, value, depth, diagnostics);
-            routings.extend((!routing.sites.is_empty()).then_some((&endpoint.value, routing)));
+            if !routing.sites.is_empty() {
+                routings.push((&endpoint.value, routing));
+            }
         }
+
         // Nested profiles have their own health checks, so a profile without other endpoints probes nothing.
         let monitor = value.get("monitor_config");
         monitor
             .into_iter()
             .filter(|monitor| !monitor.any_scalar(&SourceValue::is_read))
             .for_each(SourceValue::consume);
+
         let mut combined = SiteRouting::default();
         match method {
             "Priority" => {
@@ -298,6 +308,7 @@ impl<'s> TrafficManagers<'s> {
             ));
             return SiteRouting::default();
         }
+
         if let Some(child) = self.nested_profile(value) {
             let mut routing = self.convert_profile(child, depth + 1, diagnostics);
             let min_children = string_attr(value, "minimum_child_endpoints min_child_endpoints")
@@ -314,6 +325,7 @@ impl<'s> TrafficManagers<'s> {
             }
             return routing;
         }
+
         let target = string_attr(value, "target").or_else(|| {
             let target = self.state.resolve_reference(
                 string_attr(value, "target_resource_id")?,
@@ -333,6 +345,7 @@ impl<'s> TrafficManagers<'s> {
             ));
             return SiteRouting::default();
         };
+
         let mut site = ImportedSite { name: name.into(), ..ImportedSite::default() };
         pools::parse_node(name, target, value, diagnostics)
             .into_iter()
@@ -370,6 +383,7 @@ fn convert_monitor(
             None,
         ),
     };
+
     if let Some(http) = pools::http_settings_mut(&mut kind) {
         pools::set_expected_statuses(
             http,
@@ -386,6 +400,7 @@ fn convert_monitor(
             );
         }
     }
+
     let number = |key: &str, default: u32| monitor.get_number(key).unwrap_or(default);
     let fall = number("tolerated_number_of_failures", 3).saturating_add(1);
     let timing = (number("interval_in_seconds", 30), number("timeout_in_seconds", 10), fall);

@@ -81,6 +81,7 @@ pub(super) fn build_service(
         ));
         return None;
     }
+
     let mut pools =
         BalancerPools { state, balancer, ids: Vec::new(), sites: Vec::new(), unmonitored: Vec::new() };
     let mut default_sites = pools.find_or_add_sites(
@@ -88,6 +89,7 @@ pub(super) fn build_service(
             .concat(),
         diagnostics,
     );
+
     let has_geo_pools =
         ["region_pools", "country_pools"].iter().any(|key| balancer.get(key).is_some_and(is_set));
     let policy =
@@ -116,11 +118,13 @@ pub(super) fn build_service(
                 .warning(format!("unsupported `steering_policy` value `{}`", format_value(policy)), outcome),
         );
     }
+
     let is_weighted = !["off", "geo", "proximity", "dynamic_latency"].contains(&policy);
     let listed_count = pools.sites.len();
     let fallback_id = string_attr(balancer, "fallback_pool_id fallback_pool");
     let fallback = pools.find_or_add_sites(fallback_id.as_slice(), diagnostics).pop();
     pools.force_unmonitored_pools_up();
+
     let steering = nested_blocks(balancer, "random_steering").first();
     // Cloudflare ignores the weights unless the policy uses them.
     let unused_weights = if is_weighted { "default_weight" } else { "default_weight pool_weights" };
@@ -138,6 +142,7 @@ pub(super) fn build_service(
         pools.sites.push(pools::merge_weighted_sites(sites, balancer, diagnostics));
         default_sites = vec![pools.sites.len() - 1];
     }
+
     rules.push(match policy {
         "proximity" | "dynamic_latency" => ImportedRule::from_nearest(ClientMatch::default(), default_sites),
         _ => ImportedRule::from_failover_order(ClientMatch::default(), default_sites),
@@ -164,6 +169,7 @@ pub(super) fn build_service(
             pools.sites[fallback].max_answers = 1;
         }
     }
+
     let ttl_secs = balancer.get_number("ttl").filter(|ttl_secs| *ttl_secs > 0).unwrap_or(30);
     // steerdns has no data centers whose location could replace the client's.
     nested_blocks(balancer, "location_strategy").iter().for_each(|strategy| consume_attrs(strategy, "mode"));
@@ -222,11 +228,13 @@ fn build_geo_rules(
             None => diagnostics.push(unknown_location(code)),
         }
     }
+
     let region_pools = pool_lists(balancer, "region_pools", "region");
     let is_unknown = |code: &&str| regions::CLOUDFLARE_REGIONS.iter().all(|(region, ..)| region != code);
     diagnostics.extend(region_pools.iter().map(|(code, _)| *code).filter(is_unknown).map(unknown_location));
     let pool_ids_for =
         |code: &str| region_pools.iter().find(|(region, _)| *region == code).map(|(_, ids)| ids);
+
     for (code, continent, area_codes) in regions::CLOUDFLARE_REGIONS {
         let clients = match area_codes {
             "" => ClientMatch { continents: vec![continent], ..ClientMatch::default() },
@@ -248,6 +256,7 @@ fn build_geo_rules(
             None => {}
         }
     }
+
     if !region_pools.is_empty() {
         let message = format!(
             "the conversion of Cloudflare regions ({}) is approximate, because they are groups of \

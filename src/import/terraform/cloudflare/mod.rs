@@ -37,12 +37,14 @@ pub(super) fn import_resource(
              public and the servers receive all traffic",
         ));
     }
+
     if resource.resource_type == BALANCER_TYPES[0] {
         if let Some(service) = balancer::build_service(owner, value, state, diagnostics) {
             zone.add_service(service, diagnostics);
         }
         return;
     }
+
     let record_type = string_attr(value, "type").unwrap_or_default();
     let ttl_secs = value.get_number("ttl").filter(|ttl_secs| *ttl_secs > 1).unwrap_or(AUTOMATIC_TTL_SECS);
     for fields in nested_blocks(value, "data") {
@@ -51,6 +53,7 @@ pub(super) fn import_resource(
             consume_attrs(fields, "service proto");
         }
     }
+
     match format_rdata(record_type, value) {
         Some(data) if record_type == "CNAME" && data == "@" => {
             zone.add_record(&owner, ttl_secs, record_type, &zone.origin.to_string(), &value.span)
@@ -80,7 +83,9 @@ fn format_rdata(record_type: &str, value: &SourceValue) -> Option<String> {
     };
     // The provider computes these attributes from each other, and from `data`.
     consume_attrs(value, "content value priority");
-    if let Some(fields) = nested_blocks(value, "data").first().filter(|_| !keys.is_empty()) {
+    if let Some(fields) = nested_blocks(value, "data").first()
+        && !keys.is_empty()
+    {
         let field = |key: &str| match (record_type, key, fields.get_str(key)) {
             ("CAA", "value", text) => quote_character_string(text.unwrap_or_default().as_bytes()),
             (_, "value", text) => text.unwrap_or_default().into(),

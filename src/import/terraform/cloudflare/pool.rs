@@ -32,6 +32,7 @@ pub(super) fn convert_pool(
             "clients are distributed by weight only",
         ));
     }
+
     let point =
         pool.get_number("latitude").zip(pool.get_number("longitude")).filter(|point| *point != (0.0, 0.0));
     let mut site = ImportedSite {
@@ -40,6 +41,7 @@ pub(super) fn convert_pool(
         min_nodes: pool.get_number("minimum_origins").unwrap_or(1),
         ..ImportedSite::default()
     };
+
     let origins = nested_blocks(pool, "origins");
     let weights = pools::to_integer_weights(
         &origins.iter().map(|origin| origin.get_number("weight").unwrap_or(1.0)).collect::<Vec<_>>(),
@@ -61,6 +63,7 @@ pub(super) fn convert_pool(
             ImportedNode { weight: if site.max_answers == 1 { weight } else { 1 }, override_state, ..node },
         );
     }
+
     let monitor = string_attr(pool, "monitor")
         .and_then(|id| state.resolve_reference(id, pool, "the monitor is not imported", diagnostics));
     let mut hosts: Vec<Option<&str>> =
@@ -127,6 +130,7 @@ fn convert_monitor(
             return None;
         }
     };
+
     let allows_insecure = monitor.is_enabled("allow_insecure");
     if matches!(kind, CheckKind::Https(..)) && !allows_insecure {
         let hint = "the health check is imported with `verify = false`, because Cloudflare origin \
@@ -139,6 +143,7 @@ fn convert_monitor(
             ),
         );
     }
+
     if let Some(http) = pools::http_settings_mut(&mut kind) {
         let codes: Vec<&str> =
             string_attr(monitor, "expected_codes").into_iter().flat_map(|codes| codes.split(',')).collect();
@@ -157,6 +162,7 @@ fn convert_monitor(
         // Cloudflare uses these attributes only for HTTP and HTTPS.
         consume_attrs(monitor, "method expected_codes header follow_redirects probe_zone");
     }
+
     let number =
         |key: &str, default: u32| monitor.get_number(key).filter(|value| *value > 0).unwrap_or(default);
     // Cloudflare retries immediately after a timeout. Here, retries count as failures.
@@ -164,6 +170,7 @@ fn convert_monitor(
     let tries = monitor.get_number::<u32>("retries").unwrap_or(2).saturating_add(1);
     let mut probe =
         pools::build_probe(kind, port, (number("interval", 60), number("timeout", 5), rounds), monitor);
-    (probe.check.fall, probe.check.rise) = (rounds.max(tries), number("consecutive_up", 1));
+    probe.check.fall = rounds.max(tries);
+    probe.check.rise = number("consecutive_up", 1);
     Some(probe)
 }
