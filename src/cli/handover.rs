@@ -41,6 +41,7 @@ pub(super) fn complete_handover(
     let keepalive = WatchdogKeepalive::start();
     let delay = server.config_receiver().borrow().shutdown_delay;
     let suspended = server.suspend();
+
     let started = run_unless_stopped(
         runtime,
         suspended.start_successor(&mut successor),
@@ -63,6 +64,7 @@ pub(super) fn complete_handover(
         }
         return Ok(None);
     };
+
     let job = successor.kill();
     // A suspended server cannot respond to `/readyz`, so it resumes even for `shutdown_delay`. Answers without
     // health checks are better than none, so a failed load is not fatal.
@@ -90,6 +92,7 @@ pub(super) fn complete_handover(
             break;
         }
     }
+
     systemd::notify_stopping();
     suspended.stop();
     Ok(None)

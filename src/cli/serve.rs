@@ -64,8 +64,10 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
     let program = find_program_path();
     let predecessor = PredecessorProcess::connect()
         .map_err(|error| format!("cannot connect to the process to replace: {error}"))?;
+
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(signal_error)?;
     let _entered = runtime.enter();
+
     // Install this before loading the configuration, which can take seconds. An early SIGHUP would otherwise
     // terminate the process.
     let mut hangup = signal(SignalKind::hangup()).map_err(signal_error)?;
@@ -78,6 +80,7 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
         None => start_without_predecessor(&config, sockets),
     };
     let mut server = server.map_err(|error| error.to_string())?;
+
     let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     let result = loop {
@@ -92,6 +95,7 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
             None => return Ok(()),
         }
     };
+
     systemd::notify_stopping();
     server.stop();
     result
@@ -137,6 +141,7 @@ fn serve(
     tracing::info!(target: "steerdns::cli::serve", "answering on {}", addresses.join(", "));
     fd_store::store_sockets(server.sockets());
     systemd::notify_ready(&server.status_line());
+
     // On `systemctl reload`, systemd sends SIGCONT in addition to ExecReload= (ReloadSignal= in
     // packaging/debian/steerdns.service), and waits for these notifications.
     let mut sigcont = signal(SignalKind::from_raw(Signal::CONT.as_raw())).map_err(signal_error)?;
@@ -167,6 +172,7 @@ fn serve(
             systemd::notify_ready(&status);
         }
     };
+
     let mut settings = server.config_receiver().clone();
     let log_levels = async {
         while settings.changed().await.is_ok() {
@@ -174,6 +180,7 @@ fn serve(
         }
         std::future::pending().await
     };
+
     runtime.block_on(async {
         tokio::select! {
             () = reloads => Ok(None),

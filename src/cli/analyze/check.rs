@@ -88,6 +88,7 @@ impl CheckArgs {
             &diagnostics,
             self.format.to_render_format(std::io::stdout().is_terminal()),
         );
+
         let has_severity =
             |lowest: Severity| diagnostics.iter().any(|diagnostic| diagnostic.severity >= lowest);
         let (result, exit_code) = if summary.is_none() || has_severity(Severity::Error) {
@@ -104,6 +105,7 @@ impl CheckArgs {
         } else {
             ("Configuration is valid", ExitCode::SUCCESS)
         };
+
         if self.format == DiagnosticFormatArg::Full {
             text += summary.as_deref().unwrap_or_default();
             text += &format!("configuration file: {}\n", self.config.path().display());
@@ -116,6 +118,7 @@ impl CheckArgs {
             }
             text.push('\n');
         }
+
         print_stdout(text);
         exit_code
     }
@@ -215,6 +218,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
         format_count(nodes, "node"),
         format_count(targets.count(), "probe target"),
     ];
+
     let edition = match loaded.server.edition {
         Edition::LATEST => format!("edition {}", Edition::LATEST),
         older => format!(
@@ -225,6 +229,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
     };
     let mut lines = vec![counts.join(", "), edition];
     lines.extend(stored_nodes.describe(plan));
+
     for database in &loaded.geo_data.databases {
         let metadata = database.info();
         let built = format_rfc3339(Duration::from_secs(metadata.build_epoch));
@@ -251,6 +256,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
         };
         lines.push(format!("{}: geofeed, {entries}{skipped}", feed.name));
     }
+
     lines.push(format!(
         "{}, {}",
         match plan.policies.len() {
@@ -274,6 +280,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
             mapped.memory_bytes() as f64 / 1e6,
         ));
     }
+
     if loaded.expectations.passed > 0 {
         // Users' copies of packaging/ci/steerdns-review match this line.
         let verb = if loaded.expectations.passed == 1 { "holds" } else { "hold" };
@@ -287,6 +294,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
             .as_ref()
             .and_then(|xdp_config| check_xdp_support(xdp_config, &loaded.server.listen).ok()),
     );
+
     let timings = loaded.timings;
     lines.push(format!(
         "load time: {:.2}s reading files, {:.2}s processing GeoIP data, {:.2}s compiling",

@@ -153,6 +153,7 @@ fn describe_finding(origin: &Name, finding: &DelegationFinding, survey: &Delegat
             "repeat the check on another machine",
         ),
     };
+
     let severity = if finding.is_error() { Severity::Error } else { Severity::Note };
     Diagnostic { severity, ..Diagnostic::global_error(message) }.with_hint(hint)
 }

@@ -111,6 +111,7 @@ impl DiffArgs {
         };
         let server = ControlClient::new(self.config.explicit_path.clone());
         let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
+
         // Both versions get the same nodes, so that only the configuration differs.
         let stored = live.as_ref().and_then(LiveServer::inventory_nodes).unwrap_or_else(|| {
             let mut stored = StoredNodes::read(&new.state_dir);
@@ -122,12 +123,14 @@ impl DiffArgs {
         });
         old.add_stored_nodes(&stored);
         new.add_stored_nodes(&stored);
+
         let weights = if self.live { AnswerWeights::fetch(&server)? } else { AnswerWeights::AddressSpace };
         let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), weights.by_cluster());
         if !change.is_empty() || old.effective_settings != new.effective_settings {
             change.broken.extend(self.find_regressions(&old, &new));
         }
         let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights));
+
         change.compare_effective_settings(&old.effective_settings, &new.effective_settings);
         change.compare_settings(&old.settings, &new.settings);
         change.broken.extend(new.newly_masked_names(&old));
@@ -139,6 +142,7 @@ impl DiffArgs {
                 DynamicZones::from_journal(&journal, &old.plan).describe_lost_records(&old.plan, &new.plan),
             );
         }
+
         if let Some(notes) = &notes {
             notes.print_header(self.format);
         }
@@ -154,6 +158,7 @@ impl DiffArgs {
                 print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
             }
         };
+
         let reasons = self.threshold_violations(&change);
         for reason in &reasons {
             eprintln!("steerdns: {reason}");
@@ -205,6 +210,7 @@ impl DiffArgs {
                 .filter(|(name, _)| !already_slow.contains_key(name))
                 .map(|(_, message)| message),
         );
+
         let is_new = |message: &&String| !old.failed_expectations.contains(message);
         regressions.extend(
             new.failed_expectations
@@ -212,6 +218,7 @@ impl DiffArgs {
                 .filter(is_new)
                 .map(|message| format!("failed expectation: {message}")),
         );
+
         let before = ImpactBaseline::new(
             &old.simulation.snapshot,
             &old.locations,
@@ -228,6 +235,7 @@ impl DiffArgs {
                     FailureDomain::ALL.into_iter().flat_map(|kind| kind.selectors(&version.plan.inventory));
                 simulator.simulate_each(targets.collect())
             });
+
         let old_failures: HashMap<String, ImpactScore> =
             old_failures.into_iter().map(|failure| (failure.target.to_string(), failure.sums)).collect();
         for SimulatedFailure { target, sums } in &new_failures {
@@ -241,6 +249,7 @@ impl DiffArgs {
                 ));
             }
         }
+
         new_failures.retain(|failure| failure.sums.overload > 0.0);
         for killed in new_simulator.most_severe(new_failures) {
             let existed = old_failures.contains_key(&killed.to_string());
@@ -342,6 +351,7 @@ impl ConfigVersion {
         let queries = Cell::default();
         let effective_settings = Cell::default();
         let masked_names = Cell::default();
+
         let adjust = |validated: &mut ValidatedConfig| {
             let all = validated.expectations.iter().map(|raw| &raw.expectation);
             // An expectation with a different answer to the same query replaces the old one.
@@ -363,6 +373,7 @@ impl ConfigVersion {
             let all = validated.parts.zones.iter();
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
         };
+
         let loaded = ConfigLoader {
             working_copy: tree,
             adjust: &adjust,
@@ -373,6 +384,7 @@ impl ConfigVersion {
             render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
         })?;
         let LoadedConfig { server, plan, geo_data, locations, expectations: expected, .. } = loaded;
+
         let plan = Arc::new(plan);
         let locations = locations.unwrap_or_else(LocationTable::new_empty);
         let simulation = SimulationBaseline::new(&plan, &[]);

@@ -107,6 +107,7 @@ impl ExplainArgs {
                 }
             }
         }
+
         let loaded = ConfigLoader::new(self.server.config_path()?).load();
         let LoadedConfig { server, plan, geo_data: geography, locations, .. } =
             loaded.map_err(|diagnostics| {
@@ -118,6 +119,7 @@ impl ExplainArgs {
             _ => add_stored_nodes(plan, &server.state),
         };
         let (plan, dynamic) = add_dynamic_nodes(plan, &server.state);
+
         let resolve_selector =
             |down: &NodeSelector| resolve_selector(down, &plan.inventory).map_err(|error| error.to_string());
         let down = self.down.iter().map(resolve_selector).collect::<Result<Vec<NodeSelector>, String>>()?;
@@ -145,6 +147,7 @@ impl ExplainArgs {
                  {peak_percent:.0}% of its capacity before the failure"
             );
         }
+
         let locations = locations.unwrap_or_else(LocationTable::new_empty);
         let (predicted, now) = simulation.predict_snapshot(&down, &locations);
         let snapshot = Snapshot { dynamic: Arc::new(dynamic), ..predicted };

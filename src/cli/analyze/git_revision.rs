@@ -172,7 +172,10 @@ fn read_object(cat_file: &mut GitProcess, name: &str) -> io::Result<Option<GitOb
         [status, size] => ("", status, size.parse().ok()),
         _ => ("", "", None),
     };
-    let Some(size) = size.filter(|_| !header.trim_end().ends_with(" missing")) else { return Ok(None) };
+    let Some(size) = size else { return Ok(None) };
+    if header.trim_end().ends_with(" missing") {
+        return Ok(None);
+    }
     let mut content = Vec::new();
     let read = (&mut cat_file.stdout).take(size + 1).read_to_end(&mut content)?;
     if read as u64 != size + 1 {

@@ -41,6 +41,7 @@ impl LiveNotes {
                 Some(format!("cluster {}: {}", cluster.key, describe_cluster(pools, &nodes.states)?))
             });
         let mut notes = LiveNotes { conditions: conditions.collect(), warnings: Vec::new() };
+
         let warnings = [
             (
                 omitted.load_reports || omitted.reranking,
@@ -65,6 +66,7 @@ impl LiveNotes {
         if overrides.any(|effective| effective.kind == OverrideKind::Up) {
             notes.add_warning("nodes that are forced up stay in rotation even if they fail");
         }
+
         if !unmatched.is_empty() {
             let keys: Vec<&str> = unmatched.iter().take(MAX_LISTED_CLUSTERS).map(|key| &**key).collect();
             let more = if unmatched.len() > keys.len() { " and other clusters" } else { "" };

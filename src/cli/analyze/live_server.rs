@@ -134,6 +134,7 @@ fn approximate_state(status: &ServerStatus) -> LiveState {
     for cluster in &status.clusters {
         targets.extend(cluster.targets.iter().map(|target| to_health(&cluster.cluster, target)));
     }
+
     let active = status.overrides.iter().filter(|entry| entry.begins_in_s.is_none());
     let overrides = active.map(|entry| LiveOverride {
         covered_addresses: Default::default(),
@@ -144,6 +145,7 @@ fn approximate_state(status: &ServerStatus) -> LiveState {
         why: Arc::clone(&entry.why),
         ends_in_ms: None,
     });
+
     let omitted = OmittedState {
         scheduled_overrides: status.overrides.iter().any(|entry| entry.begins_in_s.is_some()),
         warming_up: status.warming,

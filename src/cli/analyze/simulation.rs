@@ -156,7 +156,8 @@ impl FailureSimulator<'_> {
         let inventory = &self.baseline.snapshot.plan.inventory;
         let is_down =
             |target: &ProbeTarget| kill.iter().any(|selector| selector.matches_target(inventory, target));
-        let (health, clusters) = (&mut *self.health.borrow_mut(), self.affected_clusters(kill));
+        let health = &mut *self.health.borrow_mut();
+        let clusters = self.affected_clusters(kill);
         self.baseline.publisher.simulate_failure_in_clusters(health, &clusters, is_down, self.baseline.now)
     }
 

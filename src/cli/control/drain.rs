@@ -87,9 +87,11 @@ impl DrainArgs {
             change.print_message(&format!("keeping the existing override: {}", line.trim_end()));
             return Ok(entry);
         }
+
         let reply = self.set.request_override(target, verdict)?;
         change.print_outcome(&reply);
         let ChangeOutcome { outcome, resolved: parameters } = parse_reply(&reply)?;
+
         let resolved = match &parameters {
             Some(parameters) => parameters.target.as_deref(),
             None => legacy::parse_override_target(&outcome),
@@ -101,6 +103,7 @@ impl DrainArgs {
             (None, None) => self.set.at.is_none(),
         };
         let entries = fetch_overrides(server, resolved, verdict)?.into_iter().filter(has_requested_start);
+
         match entries.max_by_key(|entry| entry.fleet) {
             Some(entry) if entry.fleet == is_in_fleet => Ok(entry),
             Some(_) => Err(format!(

@@ -210,6 +210,7 @@ fn export_as_toml(overrides: &[OverrideStatus]) -> String {
             );
             continue;
         }
+
         let new_nodes: Vec<(&str, &str)> = entry
             .nodes
             .iter()

@@ -53,6 +53,7 @@ impl DemoDir {
             }
             _ => {}
         }
+
         for dir in list_demo_dirs(&root).into_iter().filter(|dir| has_crashed(dir)) {
             let _ = fs::remove_dir_all(dir);
         }
@@ -64,6 +65,7 @@ impl DemoDir {
                 created => break created.map(|()| DemoDir(dir)).map_err(write_error)?,
             }
         };
+
         let log = learn::generate_access_log();
         for (name, text) in
             EXAMPLE_FILES.into_iter().chain([("geoip/carrier.csv", CARRIER_GEOFEED), ("access.log", &log)])

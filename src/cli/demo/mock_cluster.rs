@@ -39,7 +39,8 @@ impl MockNodeSet {
                     mocks.insert(key.clone(), self.runtime.block_on(MockNode::start(hosts))?);
                 }
                 for (address, server) in node.addresses.iter_mut().zip(&mocks[&key].addresses) {
-                    (address.probe_ip, address.probe_port) = (server.ip(), Some(server.port()));
+                    address.probe_ip = server.ip();
+                    address.probe_port = Some(server.port());
                 }
             }
         }

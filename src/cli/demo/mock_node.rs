@@ -89,6 +89,7 @@ async fn run_listener(
             }
             continue;
         };
+
         if current == MockNodeState::Killed {
             listening = None;
             continue;

@@ -67,6 +67,7 @@ impl DemoArgs {
             Ok(demo_dir) => demo_dir,
             Err(message) => return report_failure(message),
         };
+
         match self.start_servers(demo_dir.config_path()) {
             Ok((server, nodes)) => {
                 let player = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
@@ -100,9 +101,11 @@ impl DemoArgs {
         if !has_ipv6 {
             print_stdout("IPv6 is not available on this machine; the demo uses IPv4 only.\n");
         }
+
         let start_error = |error: io::Error| format!("cannot start the mock nodes: {error}");
         let nodes = MockNodeSet::new(has_ipv6).map_err(|error| StartError(start_error(error)))?;
         let nodes = Arc::new(nodes);
+
         let loader_nodes = Arc::clone(&nodes);
         let loader: ConfigLoadFn = Arc::new(move |_| {
             let attached = Cell::new(Ok(()));
@@ -154,6 +157,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
         inventory.clusters.len(),
         server.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" and "),
     ));
+
     let file = demo_dir.config_path();
     let (hint, flag) = match is_first {
         true => ("from any directory that does not contain your own steerdns.toml".to_owned(), String::new()),
@@ -182,6 +186,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
          Configuration (reloaded automatically when you edit it): {}\n",
         file.parent().unwrap_or(&file).display(),
     ));
+
     if let Some(player) = player.and_then(|player| player.local_addr().ok()) {
         print_stdout(format_args!("Video player with live failover: http://{player}/\n"));
     }
@@ -209,6 +214,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
     else {
         return;
     };
+
     let mut reading = true;
     loop {
         let line = tokio::select! {
@@ -220,6 +226,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
             reading = false; // Standard input is closed. Keep serving until a signal arrives.
             continue;
         };
+
         let mut tokens = line.split_whitespace();
         let (key, state) = match (tokens.next(), tokens.next()) {
             (Some("kill"), Some(key)) => (key, MockNodeState::Killed),
@@ -248,6 +255,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
                 continue;
             }
         };
+
         tokio::select! {
             () = change_node_state(server, nodes, key, state) => {}
             _ = term.recv() => return,

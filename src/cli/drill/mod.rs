@@ -141,18 +141,21 @@ impl DrillArgs {
         let loaded = loaded.map_err(|diagnostics| {
             DrillError::Failed(render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
         })?;
+
         let live = self.live.then(|| LiveServer::fetch(&self.server)).transpose()?;
         let state_dir = &loaded.server.state;
         let plan = match &live {
             Some(live) => add_dynamic_nodes(live.add_inventory_nodes(loaded.plan, state_dir), state_dir).0,
             None => add_stored_nodes(loaded.plan, state_dir),
         };
+
         let resolve_all = |targets: &[NodeSelector]| -> Result<Vec<NodeSelector>, DrillError> {
             let results = targets.iter().map(|target| resolve_selector(target, &plan.inventory));
             results.collect::<Result<_, _>>().map_err(|error| DrillError::Usage(error.to_string()))
         };
         let kill = resolve_all(&self.kill)?;
         let down = resolve_all(&self.down)?;
+
         let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
         let (simulation, demand, notes) = match &live {
             Some(live) => {
@@ -168,11 +171,15 @@ impl DrillArgs {
             None => (SimulationBaseline::new(&plan, &down), DemandModel::AddressSpace, None),
         };
         let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
+
         let impacts = self.compute_impacts(&kill, &simulation.failure_simulator(&stage), &plan);
-        if let Some(kind) = self.worst.filter(|_| impacts.is_empty()) {
+        if let Some(kind) = self.worst
+            && impacts.is_empty()
+        {
             return Err(DrillError::Failed(no_failure_reason(kind, &plan.inventory)));
         }
         self.print_impacts(&impacts, notes.as_ref());
+
         let reasons: BTreeSet<String> =
             impacts.iter().flat_map(|(_, impact)| self.threshold_violations(impact)).collect();
         for reason in &reasons {

@@ -100,6 +100,7 @@ impl LiveDrillArgs {
         if !self.yes && !confirm_drill(&preview, &self.length)? {
             return Err(DrillError::Canceled);
         }
+
         // Catch signals only from here on, because Ctrl-C at the prompt must terminate the program.
         let mut signals = StopSignals::new()?;
         let mut monitor = DrillMonitor::new(&preview)?;
@@ -107,6 +108,7 @@ impl LiveDrillArgs {
             () = monitor.find_affected_answers() => {}
             () = signals.recv() => return Err(DrillError::Canceled),
         }
+
         let who = request.who.clone();
         let why = request.why.clone();
         let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
@@ -115,6 +117,7 @@ impl LiveDrillArgs {
             DrillError::Failed("invalid response from the server: missing drill `id`".into())
         })?;
         let path = format!("/drill?{}", to_query_string(&StopDrillRequest { id: Some(id), who, why }));
+
         let mut tick = tokio::time::interval(DRILL_POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut status = DrillStatus::default();
@@ -133,6 +136,7 @@ impl LiveDrillArgs {
                     socket.request_status("DELETE", &path).await?
                 }
             };
+
             status = latest;
             let waited = status.ended_secs.map(|ended| status.elapsed_secs - ended);
             let is_late = waited.is_some_and(|waited| waited > RECOVERY_TIMEOUT.as_secs_f64());
@@ -305,6 +309,7 @@ impl DrillMonitor {
         let ended_secs = status.ended_secs;
         let ttl_secs = description.services.iter().map(|service| u64::from(service.ttl_secs)).min();
         let unanswered = self.queries.iter().map(|stats| stats.unanswered).sum();
+
         let mut report = LiveDrillReport {
             kill: description.kill.clone(),
             not_in_answers: description.not_in_rotation.clone(),

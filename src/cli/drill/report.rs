@@ -87,6 +87,7 @@ impl LiveDrillReport {
                  than the TTL of {ttl_secs}s"
             ));
         }
+
         if self.unanswered > 0 {
             faults.push(format!("{} of {} queries got no answer", self.unanswered, self.queries_sent));
         }
@@ -103,6 +104,7 @@ impl LiveDrillReport {
         } else if self.recovery_s.is_none() {
             faults.push(format!("not all nodes recovered within {}s", RECOVERY_TIMEOUT.as_secs()));
         }
+
         self.passed = faults.is_empty();
         self.faults = faults;
     }

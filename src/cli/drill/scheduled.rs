@@ -165,6 +165,7 @@ fn write_report(
         outcome,
         test_results,
     );
+
     let paths = match path.is_dir() {
         true => {
             let timestamp = format_rfc3339(Duration::from_millis(report_data.until.0)).replace(':', "");
@@ -173,6 +174,7 @@ fn write_report(
         }
         false => vec![path.to_owned()],
     };
+
     for path in paths {
         let text = match path
             .extension()
@@ -183,8 +185,10 @@ fn write_report(
             Some("html" | "htm") => render_report_html(&document),
             Some("json") => {
                 let mut json = json!(report_data);
-                (json["passed"], json["faults"]) = (outcome.faults.is_empty().into(), json!(outcome.faults));
-                (json["drill"], json["alert_tests"]) = (outcome.json.clone(), json!(test_results));
+                json["passed"] = outcome.faults.is_empty().into();
+                json["faults"] = json!(outcome.faults);
+                json["drill"] = outcome.json.clone();
+                json["alert_tests"] = json!(test_results);
                 format!("{json:#}\n")
             }
             _ => document.to_markdown(),
@@ -240,7 +244,7 @@ fn prepend_drill_results(
     let title = "Test alerts".into();
     let columns = vec!["Receiver", "Result"];
     let tests = ReportSection { title, columns, rows: rows.collect(), remarks: Vec::new() };
-    let tests = Some(tests).filter(|tests| !tests.rows.is_empty());
+    let tests = if tests.rows.is_empty() { None } else { Some(tests) };
     ReportDocument {
         title: format!("{} with drill results", report.title),
         findings: failed.chain(passed).chain(report.findings).collect(),

@@ -72,6 +72,7 @@ impl AlertTestArgs {
         let read = load::read_alert_config(config)
             .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full));
         let (alerting, server) = read?;
+
         let receivers: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
         let names: Vec<&str> = receivers.iter().map(|receiver| &*receiver.name).collect();
         if receivers.is_empty() {
@@ -87,6 +88,7 @@ impl AlertTestArgs {
             );
             return Err(format!("unknown receiver `{name}` ({hint})"));
         }
+
         let mut all_accepted = true;
         let tested = self.receiver.as_deref().map_or(names, |name| vec![name]);
         for receiver in receivers.iter().filter(|receiver| tested.contains(&&*receiver.name)) {
@@ -96,6 +98,7 @@ impl AlertTestArgs {
                 print_stdout(format_test_result(&notifier, failure, self.format));
             }
         }
+
         warn_if_not_loaded(config, &server.state, &tested);
         Ok(all_accepted)
     }
@@ -116,6 +119,7 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
             |name: &&str| loaded.as_ref().is_some_and(|loaded| !loaded.contains(&(*name).into()));
         Some(receivers.iter().copied().filter(is_missing).collect())
     };
+
     let Some(mut missing) = find_missing() else { return };
     if !missing.is_empty() {
         std::thread::sleep(RECEIVER_START_TIME);
@@ -127,6 +131,7 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
              run `steerdns reload`"
         );
     }
+
     let is_file_newer = || {
         let file_age = config.metadata().ok()?.modified().ok()?.elapsed().ok()?;
         Some(file_age.as_secs() < fetch_status()?.loaded_s_ago)

@@ -16,6 +16,7 @@ pub(crate) fn format_fleet_status(status: &ServerStatus, use_color: bool) -> Str
             fleet.server, fleet.outside_since
         );
     }
+
     let servers = &fleet.servers;
     let mut rows = vec![
         ["nameserver", "region", "status", "changes", "commit", "config", "geoip", "clock offset", "version"]
@@ -23,6 +24,7 @@ pub(crate) fn format_fleet_status(status: &ServerStatus, use_color: bool) -> Str
             .to_vec(),
     ];
     rows.extend(servers.iter().map(|server| nameserver_row(server, &servers[0])));
+
     let lagging = servers.iter().filter(|server| server.heard && server.lacks > 0).count();
     let unreachable = servers.iter().filter(|server| !server.heard).count();
     let nameservers = format_count(servers.len(), "nameserver");
@@ -39,6 +41,7 @@ pub(crate) fn format_fleet_status(status: &ServerStatus, use_color: bool) -> Str
         (0, _) => format!("{unreachable} of {} nameservers cannot be reached", servers.len()),
         _ => format!("replication is behind on {lagging} of {} nameservers", servers.len()),
     };
+
     let table: String = format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")).collect();
     format!("{headline}\n\n{table}")
 }

@@ -208,6 +208,7 @@ impl HistoryCollection {
         if server.fleet.is_none() {
             return Ok(());
         }
+
         let socket = control::socket_path(&server.state);
         let period = self.period;
         let status =
@@ -223,6 +224,7 @@ impl HistoryCollection {
                 .map(ToString::to_string)
                 .collect(),
         };
+
         let fetches = names.into_iter().filter(|name| !self.has_server(name)).map(|name| {
             let socket = socket.clone();
             let is_running = status.is_ok();
@@ -239,6 +241,7 @@ impl HistoryCollection {
         let mut replies =
             crate::cli::block_on(async { tokio::task::JoinSet::from_iter(fetches).join_all().await })?;
         replies.sort_by(|a, b| a.0.cmp(&b.0));
+
         for (name, log) in replies {
             match log {
                 Ok(log) => self.logs.push(log),
@@ -271,7 +274,9 @@ async fn fetch_peer_history(socket: &Path, server: &str, period: ReportPeriod) -
         [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));
     let mut lines = String::new();
     let mut next = Some(0);
-    while let Some(offset) = next.filter(|_| lines.len() as u64 <= 2 * MAX_HISTORY_BYTES) {
+    while let Some(offset) = next
+        && lines.len() as u64 <= 2 * MAX_HISTORY_BYTES
+    {
         let params = encode_query([
             ("server", server),
             ("since", &since),

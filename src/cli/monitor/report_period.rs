@@ -47,6 +47,7 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
             since_ms + (time_of_day_ms + DAY_MS - since_ms % DAY_MS) % DAY_MS
         }
     };
+
     let format_time = |ms: u64| humanize_rfc3339(&format_rfc3339(Duration::from_secs(ms / 1000)));
     if since_ms >= now_ms {
         return Err(format!(
@@ -62,6 +63,7 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
             format_time(since_ms)
         ));
     }
+
     Ok(ParsedPeriod { period: ReportPeriod { since_ms, until_ms: until_ms.min(now_ms) }, offset_secs })
 }
 
@@ -77,6 +79,7 @@ fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(Ti
     if let Some(ago) = ago {
         return Ok((TimeSpec::Absolute(duration_to_millis(now.saturating_sub(ago))), default_offset_secs));
     }
+
     let parse = || {
         let (local, offset_secs) = split_utc_offset(&normalized, default_offset_secs)?;
         let (day, clock) = match local.split_once([' ', 'T']) {
@@ -94,6 +97,7 @@ fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(Ti
             offset_secs,
         ))
     };
+
     parse().ok_or_else(|| {
         format!(
             "invalid time `{text}`: use a format such as `03:00` (UTC), `03:00+07:00`, `{} 03:00`, or `2h` \

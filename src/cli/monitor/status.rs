@@ -94,6 +94,7 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     if let Some(reason) = &status.udp.why_not_xdp {
         out += &format!("serving UDP with sockets instead of XDP: {reason}\n");
     }
+
     let clusters = status.clusters.iter().map(|cluster| {
         let NodeStateCounts { in_rotation, total: all, other_states: rest } = cluster.count_nodes();
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();

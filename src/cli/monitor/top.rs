@@ -57,12 +57,14 @@ impl TopArgs {
                 request_json(&socket, "GET", &format!("/events?last={EVENT_COUNT}"), String::new()).await?;
             Ok::<StatusSample, String>(StatusSample { time: Instant::now(), status, events })
         };
+
         let mut samples = VecDeque::from([fetch_sample().await?]);
         let mut quit_signal = QuitListener::new()?;
         let no_terminal =
             |error: io::Error| format!("`top` requires a terminal ({error}); use `steerdns status` instead");
         let screen = AlternateScreen::enter().map_err(no_terminal)?;
         let use_color = is_color_enabled();
+
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut error_line = None;
@@ -143,6 +145,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
         format!("{query_rate:.0} queries/s   {}", status_text::format_server_line(status)),
         status.one_line_summary(),
     ];
+
     let then = answer_counts(&first.status);
     let now = answer_counts(status);
     let steered = |key: &str| {
@@ -171,6 +174,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             rest,
         ]
     });
+
     let events = last.events.as_array().into_iter().flatten().rev();
     let events =
         events.map(|event| ["at", "kind", "what"].map(|key| json_str(event, key).to_owned()).to_vec());

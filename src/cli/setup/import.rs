@@ -120,6 +120,7 @@ impl ImportArgs {
         let view = self.view.clone();
         let zones = self.zones.clone();
         let options = ImportOptions { current_dir, default_check_port: self.port, root, view, zones };
+
         let ImportOutput { files, diagnostics: remarks, summary } =
             match import_config(self.source.into(), &self.files, disk, &options) {
                 Ok(imported) => imported,
@@ -133,8 +134,10 @@ impl ImportArgs {
         if let Err(message) = self.write_files(&files) {
             return report_failure(message);
         }
+
         let config = self.into.join("steerdns.toml");
         let loaded = ConfigLoader::new(&config).load();
+
         let mut text = self.format_diagnostics(&remarks);
         if self.format == DiagnosticFormatArg::Full {
             let remarks = if remarks.is_empty() {

@@ -146,6 +146,7 @@ impl InitArgs {
                 location,
             ));
         }
+
         let mut clusters: Vec<InitCluster> = Vec::new();
         for flag in &self.clusters {
             let flag_error = |message| format!("--cluster {}: {message}", format_value(flag));
@@ -156,6 +157,7 @@ impl InitArgs {
                 input::parse_cluster_name(name).map_err(flag_error)?,
                 input::parse_nodes(nodes).map_err(flag_error)?,
             );
+
             let given = locations.iter().rfind(|(name, ..)| *name == key);
             let (location, text) = given
                 .map(|(_, location, text)| (*location, *text))
@@ -171,6 +173,7 @@ impl InitArgs {
                 }
             }
         }
+
         match locations.iter().find(|(key, ..)| clusters.iter().all(|cluster| cluster.key != *key)) {
             Some((key, ..)) => Err(format!("--place {key}: unknown cluster; define it with --cluster")),
             None => Ok(clusters),
@@ -193,6 +196,7 @@ impl InitArgs {
         if starter.services.is_empty() {
             starter.services.push(input::parse_service(init_prompts::DEFAULT_SERVICE)?);
         }
+
         let files = starter.render_files();
         if !self.force {
             init_files::ensure_absent(&self.into, files.iter().map(|(path, _)| &**path))?;
@@ -202,6 +206,7 @@ impl InitArgs {
         if starter.state != PACKAGED_STATE_DIR {
             report += &init_files::gitignore_state_dir(&self.into)?;
         }
+
         let row = |cluster: &InitCluster| {
             let location = match cluster.location {
                 InitLocation::City(city) => format!("{} ({})", city.name, city.country()),
@@ -220,6 +225,7 @@ impl InitArgs {
             report += "\n";
             report.extend(format_table(&rows, false).iter().map(|line| format!("  {line}\n")));
         }
+
         for service in starter.services.iter().filter(|service| service.kind == "tcp") {
             let name = &service.name;
             let port = service.port;
@@ -252,6 +258,7 @@ impl InitArgs {
             Some((_, parent)) if parent.contains('.') => format!("the operator of {parent}"),
             _ => format!("the registrar of {zone}"),
         };
+
         let examples = match starter.nameservers.is_empty() {
             true => format!(
                 ".\nThe addresses are placeholders; replace them with your nameservers' addresses, both \

@@ -41,6 +41,7 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
         names.dedup();
         Ok(names)
     };
+
     let diagnostics =
         match ConfigLoader::from_file_system(FileSystem { read_file: &file, list_dir: &names }, &files[0].0)
             .load()
@@ -51,6 +52,7 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
     if diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Note) {
         return Ok(diagnostics);
     }
+
     let is_in_generated_file = |diagnostic: &Diagnostic| {
         diagnostic
             .span

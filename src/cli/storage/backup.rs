@@ -34,7 +34,7 @@ pub(crate) struct BackupArgs {
 impl BackupArgs {
     /// If the destination is `-`, writes only the archive to standard output.
     pub(crate) fn run(self) -> ExitCode {
-        let output = Some(&*self.to).filter(|output| *output != Path::new("-"));
+        let output = if self.to == Path::new("-") { None } else { Some(&*self.to) };
         let summary = match create_backup(&self.config.path(), output, self.databases) {
             Ok(summary) => summary,
             Err(message) => return report_failure(message),
@@ -42,6 +42,7 @@ impl BackupArgs {
         for path in &summary.unreadable {
             eprintln!("steerdns: the backup omits `{}`, which cannot be read", path.display());
         }
+
         let Some(output) = output else { return ExitCode::SUCCESS };
         if self.format == OutputFormat::Json {
             return print_stdout(format_args!(
@@ -52,6 +53,7 @@ impl BackupArgs {
                 })
             ));
         }
+
         let mut report = format!(
             "backed up {} and {} to {}; keep the backup private, because it may contain keys and tokens\n",
             format_count(summary.config_files, "configuration file"),

@@ -156,6 +156,7 @@ impl KeyZoneArgs {
         let server = Arc::new(server);
         let requested = self.zone.as_ref().map(|name| Name::parse(name, Some(&Name::root())));
         let requested = requested.transpose().map_err(|error| error.to_string())?;
+
         let zone = |(index, zone): (u32, &ServedZone)| {
             let max_ttl_secs = plan.zones.denial_chain(index)?.max_ttl_secs;
             let policy = zone.dnssec.clone()?;
@@ -167,6 +168,7 @@ impl KeyZoneArgs {
             |(_, zone): &(u32, &ServedZone)| requested.as_ref().is_none_or(|name| *name == zone.origin);
         let zones: Vec<ManagedZone> =
             (0..).zip(&plan.served_zones).filter(is_requested).filter_map(zone).collect();
+
         match (zones.is_empty(), requested) {
             (false, _) => Ok(zones),
             (true, Some(name)) if !plan.apexes.contains_key(&name) => {
@@ -237,6 +239,7 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
                 continue;
             }
         };
+
         let parent = zone.query_parent_ds();
         let is_split = keys.iter().any(|held| !held.key.public_key().is_ksk() && held.times.is_active(now));
         for ZoneKey { key, times } in &keys {
@@ -262,6 +265,7 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
             rows.push(vec![zone, tag, algorithm, role.into(), next, rollover_state.into()]);
         }
     }
+
     Ok(format_table(&rows, is_color_enabled()).join("\n") + "\n")
 }
 
@@ -336,6 +340,7 @@ fn import_keys(
         Some(records) => dnssec_key_files::match_private_keys(files, records, &mut output)?,
         None => dnssec_key_files::read_key_pairs(files)?,
     };
+
     let state_dir = access.enter()?;
     for (origin, new) in &keys {
         let key_id = |held: &ZoneKey| (held.key.key_tag(), held.key.public_key().algorithm);
@@ -351,12 +356,14 @@ fn import_keys(
             ));
         }
     }
+
     let now = unix_now().as_secs();
     for (origin, mut new) in keys {
         let is_known = |held: &ZoneKey| new.iter().any(|new| new.key.public_key() == held.key.public_key());
         let mut held = read_zone_keys(&state_dir, &origin)?;
         held.retain(|held| !is_known(held));
         let first_new = held.len();
+
         let index = plan.apexes.get(&origin).copied();
         let ttl_secs =
             index.and_then(|zone| plan.zones.denial_chain(zone)).map_or(86_400, |denial| denial.max_ttl_secs);
@@ -367,6 +374,7 @@ fn import_keys(
                 false => rollover::schedule_new_zsk(*times, now),
             };
         }
+
         let policy = index.and_then(|zone| plan.served_zones[zone as usize].dnssec.as_ref());
         let parent_servers = policy.map_or(&[][..], |policy| &policy.parent_servers);
         let parent = block_on(lookup_parent_ds(&origin, parent_servers, &plan.settings.resolvers))
@@ -380,6 +388,7 @@ fn import_keys(
                  \"two\"` in the zone's `[dnssec]` table"
             );
         }
+
         new.sort_by_key(|held| held.times.created);
         held.extend(new);
         rollover::adopt_imported_keys(&mut held, &origin, parent.as_ref(), now);
@@ -392,6 +401,7 @@ fn import_keys(
             imported.push(format!("key {} for {origin}", key.key_tag()));
         }
     }
+
     Ok(OfflineOutcome { summary: format!("imported {}", imported.join(", ")), output })
 }
 
@@ -407,6 +417,7 @@ fn start_rollover(
     let zone_error = |message: String| format!("{}: {message}", zone.origin);
     let write_error =
         |error: std::io::Error| format!("cannot save the keys in `{}`: {error}", zone.server.state.display());
+
     if roll_zsk && !zone.policy.has_separate_zsk {
         rollover::retire_zsks(&mut held, zone.max_ttl_secs, now).map_err(zone_error)?;
         for ZoneKey { key, times } in &held {
@@ -419,18 +430,22 @@ fn start_rollover(
         );
         return Ok(OfflineOutcome { summary, output });
     }
+
     let flags = if roll_zsk { ZSK } else { KSK };
     // A zone-signing key must use the algorithm of the key-signing key, or some validators would find no
     // signature.
     let ksk = held.iter().rfind(|held| held.key.public_key().is_ksk() && held.times.is_active(now));
-    let algorithm =
-        ksk.filter(|_| roll_zsk).map_or(zone.policy.algorithm, |held| held.key.public_key().algorithm);
+    let algorithm = match ksk {
+        Some(held) if roll_zsk => held.key.public_key().algorithm,
+        _ => zone.policy.algorithm,
+    };
     let new = DnssecKey::generate(algorithm, flags, &held).map_err(|error| error.to_string())?;
     let times = rollover::start_rollover(&mut held, &new, zone.max_ttl_secs, now).map_err(zone_error)?;
     write_key(&state_dir, &zone.origin, &new, &times).map_err(write_error)?;
     for ZoneKey { key, times } in &held {
         write_key(&state_dir, &zone.origin, key, times).map_err(write_error)?;
     }
+
     let summary = format!("started a key rollover for {} (new key {})", zone.origin, new.key_tag());
     let mut output = format!("{summary}; run `steerdns key list` to follow its progress\n");
     if !roll_zsk {

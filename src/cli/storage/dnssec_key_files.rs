@@ -65,6 +65,7 @@ pub(crate) fn match_private_keys(
             }
             None => parse_private_key_file(&text, public.clone()).ok(),
         };
+
         let before = wanted.len();
         // Zones may share a key.
         wanted.retain(|(origin, public)| {
@@ -74,6 +75,7 @@ pub(crate) fn match_private_keys(
         });
         unused += usize::from(wanted.len() == before);
     }
+
     if let Some((origin, public)) = wanted.first() {
         // Caches may hold signatures by any published key, and the parent may have a DS record for it.
         return Err(format!(
@@ -108,6 +110,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
         if entry.contains('(') && !entry.contains([')', '"']) {
             continue;
         }
+
         let record = std::mem::take(&mut entry).replace(['(', ')'], " ");
         // The type follows the owner, TTL and class. RRSIG and NSEC records also have `DNSKEY` in their data.
         let mut tokens =
@@ -126,6 +129,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
             }
         }
     }
+
     match keys.is_empty() {
         true => {
             Err("contains no DNSKEY record with an owner name: use `dig ZONE DNSKEY` without `+short`".into())

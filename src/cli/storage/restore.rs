@@ -63,6 +63,7 @@ impl RestoreArgs {
         let files = plan.file_count(self.replace || self.check);
         let skipped: Vec<PathBuf> =
             plan.skipped_tls_files(self.replace || self.check).into_iter().map(Into::into).collect();
+
         if !self.check {
             let actor = self.attribution.actor();
             let outcome = format!(
@@ -74,6 +75,7 @@ impl RestoreArgs {
                 json!({ "backup": self.from, "why": self.attribution.reason(), "replace": self.replace });
             plan.execute(self.replace, &actor.audit_entry(unix_now(), "restore", &request, &Ok(outcome)))?;
         }
+
         if self.format == OutputFormat::Json {
             return Ok(format!(
                 "{}\n",
@@ -84,6 +86,7 @@ impl RestoreArgs {
                 })
             ));
         }
+
         let files = format_count(files, "file");
         let created_by = format_value(plan.created_by());
         let created_at = format_rfc3339(plan.created_at());
@@ -102,8 +105,10 @@ impl RestoreArgs {
                 )
             }
         };
+
         for path in &skipped {
-            let (path, directory) = (path.display(), path.parent().unwrap_or(Path::new("/")).display());
+            let directory = path.parent().unwrap_or(Path::new("/")).display();
+            let path = path.display();
             output += &format!(
                 "skipped `{path}`: either the certificate or key already exists (use `--replace`), or the \
                  directory is not an allowed destination (use `--into {directory}`)\n"

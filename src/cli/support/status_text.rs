@@ -161,7 +161,7 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let problems = Some(describe_problems(target)).filter(|problems| !problems.is_empty());
     let is_dissenting =
         target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
-    let dissent = target.local.cause.as_ref().filter(|_| is_dissenting);
+    let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
     let dissent = dissent.map(|cause| format!("down only from this nameserver ({cause})"));
     let details: Vec<String> =
         problems.into_iter().chain(dissent).chain(target.clients.map(format_client_count)).collect();

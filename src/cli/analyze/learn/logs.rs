@@ -109,6 +109,7 @@ impl<'i> AccessLogReader<'i> {
         let file_size =
             |path: &Path| fs::metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len());
         let mut progress = LogProgress::new(logs.iter().map(|(_, path)| file_size(path)).sum());
+
         let mut damaged_count = 0;
         for (index, (cluster, path)) in logs.into_iter().enumerate() {
             let name = &paths[index];
@@ -119,6 +120,7 @@ impl<'i> AccessLogReader<'i> {
                 LogScanner { path: name, parser, sink, line_count: 0, has_samples: false, wrong_kind: None };
             let scanned = scanner.scan_file(ProgressReader { log, progress: &mut progress });
             let LogScanner { parser, sink, line_count, has_samples, wrong_kind, .. } = scanner;
+
             self.line_count += line_count;
             self.warnings.extend(sink.finish(name));
             self.warnings.extend(parser.doubtful_rtt_name().map(|column| {
@@ -128,8 +130,10 @@ impl<'i> AccessLogReader<'i> {
                     format_value(column)
                 )
             }));
-            self.warnings
-                .extend(wrong_kind.filter(|_| !has_samples).map(|problem| format!("`{name}` {problem}")));
+            if !has_samples && let Some(problem) = wrong_kind {
+                self.warnings.push(format!("`{name}` {problem}"));
+            }
+
             let Err(error) = scanned else { continue };
             damaged_count += 1;
             // These are the errors of the gzip decoder.
@@ -142,6 +146,7 @@ impl<'i> AccessLogReader<'i> {
                 format_count(line_count, "line")
             ));
         }
+
         let keys: Vec<&str> = self.rules.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         let skipped = self.skipped.format_summary(&paths, &keys);
         let until =
@@ -230,6 +235,7 @@ impl LogScanner<'_> {
         while text.by_ref().take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line)? > 0 {
             let is_cut = line.len() == MAX_LINE_BYTES && !line.ends_with(b"\n");
             line_number += u64::from(!is_continued);
+
             // A user agent in another encoding must not invalidate the line.
             let decoded =
                 std::str::from_utf8(&line).map_or_else(|_| String::from_utf8_lossy(&line), Cow::Borrowed);
@@ -251,6 +257,7 @@ impl LogScanner<'_> {
                 Err(_) if is_continued => {}
                 Err(reason) => self.skip_line(reason, line_number, &decoded),
             }
+
             is_continued = is_cut;
             line.clear();
         }

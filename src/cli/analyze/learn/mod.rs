@@ -143,6 +143,7 @@ impl LearnArgs {
         inventory
             .clusters
             .retain(|cluster| cluster.writer.as_ref().is_none_or(|writer| *writer == cluster.key));
+
         let options = LogParseOptions {
             columns: self.columns.clone().unwrap_or_default(),
             utc_offset_secs: self.utc_offset,
@@ -153,6 +154,7 @@ impl LearnArgs {
         if self.recent.is_some() && samples.newest_timestamp().is_none() {
             summary += "`--recent` has no effect because no log line has a usable timestamp\n";
         }
+
         // One table serves all policies, so it uses the better estimate if any policy does.
         let uses_backbone = policies.iter().any(|policy| policy.distance == DistanceModel::Backbone);
         let model = if uses_backbone { DistanceModel::Backbone } else { DistanceModel::GreatCircle };
@@ -161,6 +163,7 @@ impl LearnArgs {
         summary += &format_learn_summary(&stats, &inventory);
         warnings.extend(warn_about_unmeasured_clusters(&rows, &inventory));
         summary.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+
         if rows.is_empty() {
             return Err(format!("cannot generate a table: no usable RTT samples\n{}", summary.trim_end()));
         }
@@ -173,6 +176,7 @@ impl LearnArgs {
             success_message += "hint: set `rtt_margin = \"5ms\"` in policies that use this table; the \
                                 default of 20ms is intended for sparse tables\n";
         }
+
         let keys: Vec<&str> = inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
         Ok(BuiltTable { table: rtt::format_rtt_table(&rows, &keys, Some(until)), summary, success_message })
     }
@@ -209,6 +213,7 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     if *sampling_ratio > 1 {
         summary += &format!("sampled 1 in {sampling_ratio} networks to limit memory use\n");
     }
+
     let mut add_line = |count: usize, message: &str| {
         if count > 0 {
             summary += &format!("skipped {} {message}\n", format_count(count, "network"));
@@ -216,6 +221,7 @@ fn format_learn_summary(stats: &LearnStats, inventory: &Inventory) -> String {
     };
     add_line(*unlocated, "with an unknown location; a city-level GeoIP database may improve coverage");
     add_line(*mislocated, "whose RTT is impossibly low for the location reported by GeoIP");
+
     if !proxied.is_empty() {
         let keys: Vec<&str> = proxied.iter().map(|id| &*inventory.cluster(*id).key).collect();
         summary += &format!(

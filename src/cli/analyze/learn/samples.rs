@@ -89,8 +89,11 @@ impl<'a> LogSampleSink<'a> {
                 None
             }
         };
-        let unit =
-            self.rules.units[usize::from(cluster.0)].filter(|_| !rtt.is_unit_fixed).unwrap_or(rtt.unit);
+        let unit = if rtt.is_unit_fixed {
+            rtt.unit
+        } else {
+            self.rules.units[usize::from(cluster.0)].unwrap_or(rtt.unit)
+        };
         let rtt_micros = unit.to_micros(rtt.value);
         let sample = AssignedSample { address: sample.address, cluster, rtt_micros, unix_time };
         match self.checker.count_sample(&sample, unit) {

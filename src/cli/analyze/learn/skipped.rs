@@ -169,6 +169,7 @@ fn describe_line_error(error: LogLineError) -> (String, Option<String>) {
     let select = |field: LogField| {
         format!("select the column by name or number with `--columns {}=COLUMN`", field.keyword())
     };
+
     let (reason, hint) = match error {
         LogLineError::UnknownFormat => (
             "in an unknown format".to_owned(),
