@@ -41,6 +41,7 @@ pub async fn send_until_answered<T>(
         Err(_) => UdpSocket::bind((wildcard, 0)).await?,
     };
     socket.connect(to).await?;
+
     let mut buf = [0; MAX_RESPONSE_LEN];
     for timeout in timeouts {
         let deadline = Instant::now() + *timeout;

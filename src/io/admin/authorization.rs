@@ -220,8 +220,10 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 /// ignored.
 fn basic_auth_password(headers: &HeaderMap) -> Option<String> {
     let (scheme, credentials) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let credentials =
-        BASE64_STANDARD.decode(credentials.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let credentials = BASE64_STANDARD.decode(credentials.trim()).ok()?;
     let (_, password) = std::str::from_utf8(&credentials).ok()?.split_once(':')?;
     Some(password.to_owned())
 }

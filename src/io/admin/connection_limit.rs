@@ -48,7 +48,9 @@ impl LimitedListener {
     fn evict_oldest_if_full(&mut self) {
         self.connections.retain(|handle| !handle.evict.is_closed());
         let oldest = self.connections.iter().position(|handle| !handle.streaming.is_set());
-        if let Some(oldest) = oldest.filter(|_| self.free_slots.available_permits() == 0) {
+        if let Some(oldest) = oldest
+            && self.free_slots.available_permits() == 0
+        {
             let _ = self.connections.remove(oldest).evict.send(());
         }
     }
@@ -111,7 +113,8 @@ impl LimitedStream {
             && let Poll::Ready(signal) = Pin::new(eviction).poll(cx)
         {
             // If the listener was dropped instead, the connection keeps its deadline.
-            (self.eviction, self.is_evicted) = (None, signal.is_ok());
+            self.eviction = None;
+            self.is_evicted = signal.is_ok();
         }
         if self.is_evicted {
             return true;

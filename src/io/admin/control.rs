@@ -55,6 +55,7 @@ pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
         }
         _ => ControlBindError::Transient(format!("cannot create state directory `{dir_name}`: {error}")),
     })?;
+
     if path.exists() {
         if UnixStream::connect(path).await.is_ok() {
             return Err(ControlBindError::Fatal(format!(
@@ -67,6 +68,7 @@ pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
             ))
         })?;
     }
+
     let listener = UnixListener::bind(path).map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => ControlBindError::Transient(format!(
             "cannot create the control socket in `{dir_name}`: permission denied"
@@ -78,6 +80,7 @@ pub async fn bind(path: &Path) -> Result<UnixListener, ControlBindError> {
             ControlBindError::Transient(format!("cannot create the control socket in `{dir_name}`: {error}"))
         }
     })?;
+
     let owner_only = std::fs::Permissions::from_mode(0o600);
     std::fs::set_permissions(path, owner_only).map_err(|error| {
         ControlBindError::Transient(format!("cannot set the permissions of `{}`: {error}", path.display()))

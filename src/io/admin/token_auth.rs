@@ -87,6 +87,7 @@ impl TokenAuthenticator {
         if required_role == AdminRole::Read && !access.requires_read_token {
             return Ok(None);
         }
+
         let unauthorized = |message: String| {
             ApiError::new(StatusCode::UNAUTHORIZED, message).with_header(header::WWW_AUTHENTICATE, "Bearer")
         };
@@ -104,6 +105,7 @@ impl TokenAuthenticator {
                 }
             }));
         };
+
         let now = Instant::now();
         match access.authenticate(token) {
             Some(granted) if granted.role.permits(required_role) => Ok(Some(Arc::clone(&granted.name))),

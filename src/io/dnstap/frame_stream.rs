@@ -61,7 +61,8 @@ impl ReaderStream for TcpStream {}
 /// Runs until the queue is closed, and reconnects whenever the connection fails.
 pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters: Arc<DnstapCounters>) {
     // Counts of consecutive failed and short-lived connections.
-    let (mut failures, mut short_lived) = (0, 0);
+    let mut failures = 0;
+    let mut short_lived = 0;
     while !queue.is_closed() {
         let error = match timeout(HANDSHAKE_TIMEOUT, connect_and_handshake(&reader))
             .await
@@ -82,6 +83,7 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
             }
             Err(error) => error,
         };
+
         if failures == 0 && short_lived <= MAX_LOGGED_SHORT_CONNECTIONS {
             tracing::warn!(
                 target: "steerdns::dnstap::stream",

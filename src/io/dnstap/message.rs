@@ -91,6 +91,7 @@ impl DnstapSender {
         let endpoints = &exchange.endpoints;
         let query_time = to_unix_time(exchange.received_at);
         let response_time = to_unix_time(exchange.answered_at);
+
         // A message has one address family, but a proxy may forward an IPv6 client over IPv4, or vice versa.
         let is_same_family = endpoints.peer.is_ipv4() == endpoints.local.is_ipv4();
         let common = DnstapMessage {
@@ -111,6 +112,7 @@ impl DnstapSender {
             query_time_nsec: Some(query_time.subsec_nanos()),
             ..DnstapMessage::default()
         };
+
         self.enqueue_message(DnstapMessage {
             query_message: Some(exchange.query.to_vec()),
             ..common.clone()

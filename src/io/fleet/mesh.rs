@@ -235,7 +235,8 @@ impl FleetMesh {
     /// Returns the servers that the frame was not sent to, because their queue is too long or they run an
     /// older release.
     pub fn broadcast_push(&self, message: Vec<u8>, kind: PushKind) -> Vec<Arc<str>> {
-        let (message, links) = (Arc::<[u8]>::from(message), lock_ignore_poison(&self.links));
+        let message = Arc::<[u8]>::from(message);
+        let links = lock_ignore_poison(&self.links);
         let try_send = |link: &PeerLink| {
             link.accepts_push(kind) && link.send_queue.try_send(Arc::clone(&message)).is_ok()
         };
@@ -303,9 +304,11 @@ impl FleetMesh {
                     continue;
                 }
             };
+
             let canceled = pending.admit(from.ip(), MAX_CONCURRENT_HANDSHAKES);
             // This waits until a canceled handshake has released its file descriptor.
             let Ok(permit) = Arc::clone(&handshake_permits).acquire_owned().await else { return };
+
             let mesh = Arc::clone(&self);
             tokio::spawn(async move {
                 let acceptor = TlsAcceptor::from(Arc::clone(&mesh.tls_config().server));
@@ -338,6 +341,7 @@ impl FleetMesh {
             Entry::Occupied(_) => return,
             Entry::Vacant(entry) => _ = entry.insert(None),
         }
+
         let mesh = Arc::downgrade(self);
         let address = address.to_owned();
         tokio::spawn(async move {
@@ -363,7 +367,8 @@ impl FleetMesh {
                                     "cannot connect to fleet peer {address}: {reason}"
                                 );
                             }
-                            (delay, last_error) = ((2 * delay).min(RECONNECT_BACKOFF.1), reason);
+                            delay = (2 * delay).min(RECONNECT_BACKOFF.1);
+                            last_error = reason;
                         }
                     }
                 }

@@ -55,7 +55,8 @@ impl RpcDispatcher {
 
     /// Registers a request to server `to`. Returns the frame to send and a channel for the reply.
     pub(super) fn start_request(&self, to: &str, payload: &[u8]) -> (Vec<u8>, oneshot::Receiver<Vec<u8>>) {
-        let (id, (sender, reply)) = (self.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let (sender, reply) = oneshot::channel();
         let mut pending = lock_ignore_poison(&self.pending);
         pending.retain(|_, sender| !sender.is_closed());
         pending.insert((to.into(), id), sender);

@@ -121,12 +121,14 @@ impl GitMirror {
                 .args(["init", "--quiet", "--bare", "--template="])
                 .run(limits)?;
         }
+
         remove_stale_locks(&bare, SystemTime::now());
         let refspec = format!("+refs/heads/{branch}:{BRANCH_REF}");
         let args =
             ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--"];
         let fetched = self.git_command().args(args).args([&**repository, &refspec]).run(limits);
         let mut tip = fetched.and_then(|_| self.branch_tip(limits));
+
         if let Err(GitError::Exited { stderr: Some(stderr), .. }) = &tip
             && CORRUPTION_MARKERS.iter().any(|marker| stderr.contains(marker))
             && !self.is_intact(limits)
@@ -184,6 +186,7 @@ impl GitMirror {
         if !self.settings.require_signature {
             return Ok(());
         }
+
         let mut git = self.git_command();
         if let Some(file) = &self.settings.allowed_signers {
             if let Err(error) = File::open(file) {
@@ -205,6 +208,7 @@ impl GitMirror {
                 "gpg.x509.program=/bin/false",
             ]);
         }
+
         git.args(["verify-commit", commit_id]).run(limits).map(drop).map_err(|error| match error {
             GitError::Exited { stderr, .. } => {
                 // Git prints nothing for an unsigned commit.

@@ -106,7 +106,9 @@ async fn fetch_srv_targets(
     }
     complete_targets(&resolver, &mut targets, networks).await?;
     let entries = targets_to_entries(&targets);
-    if let Some(host) = targets.keys().next().filter(|_| entries.is_empty()) {
+    if let Some(host) = targets.keys().next()
+        && entries.is_empty()
+    {
         return Err(format!("none of the SRV targets, such as `{host}`, has an A or AAAA record"));
     }
     let unresolved = targets.iter().filter(|(_, target)| target.addresses.is_empty());
@@ -198,6 +200,7 @@ async fn complete_targets(
             }
         }
     }
+
     for batch in queries.chunks(MAX_CONCURRENT_LOOKUPS) {
         let mut lookups = JoinSet::new();
         for (host, rtype) in batch {

@@ -23,6 +23,7 @@ pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, Da
     let corrupt_archive = |error: io::Error| {
         invalid(format!("cannot unpack the archive: {}", format_value(&error.to_string())))
     };
+
     let bytes = match FileKind::detect(&bytes) {
         None | Some(FileKind::GeoipDatabase) => return Ok(bytes),
         Some(FileKind::Archive(ArchiveFormat::Gzip)) => {
@@ -36,6 +37,7 @@ pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, Da
         None if has_mmdb_marker(&bytes) => return Ok(bytes),
         _ => return Err(invalid("the gzip file contains neither a database nor a tar archive".into())),
     };
+
     let members = find_mmdb_members(&bytes).map_err(corrupt_archive)?;
     match &members[..] {
         [] => Err(invalid("the tar archive contains no `.mmdb` file".into())),

@@ -31,7 +31,7 @@ pub(super) fn assign_countries(inventory: &mut Inventory, geo_data: &GeoData) {
             continue;
         };
         let stated = &node_countries(cluster, lookup) & &possible;
-        cluster.country = stated.first().copied().filter(|_| stated.len() == 1);
+        cluster.country = if stated.len() == 1 { stated.first().copied() } else { None };
     }
 }
 
@@ -63,6 +63,7 @@ pub(super) fn lint_countries(
             }
             continue;
         }
+
         let assumed = likely_country(point);
         let locate = |address: IpAddr| locations.lookup(address).country;
         // Geofeeds take precedence in `locations`, which is much faster to search.
@@ -81,6 +82,7 @@ pub(super) fn lint_countries(
         } else {
             ("ignoring a geofeed that places its nodes in", ignored)
         };
+
         if !others.is_empty() {
             let others = others.iter().map(Country::code).collect::<Vec<_>>().join(" or ");
             let message =

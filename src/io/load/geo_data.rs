@@ -186,6 +186,7 @@ impl GeoData {
                     extract_database(&name, bytes).and_then(|bytes| GeoDatabase::parse(&name, bytes)),
                 )
             };
+
             match result {
                 Ok(database) => {
                     if is_archive {

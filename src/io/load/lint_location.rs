@@ -49,6 +49,7 @@ pub(super) fn lint_cluster_locations(
         {
             continue;
         }
+
         let codes = countries.iter().map(Country::code).collect::<Vec<_>>().join(", ");
         let hint =
             match typo_corrections(location).find(|(point, _)| is_near(*point, IN_COUNTRY_TOLERANCE_KM)) {

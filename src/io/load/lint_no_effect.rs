@@ -94,6 +94,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
     for route in &plan.routes {
         let policy = usize::from(plan.services[route.service.0 as usize].policy.0);
         let (Some(rule_spans), true) = (spans.rules.get(policy), reported.insert(policy)) else { continue };
+
         let unmatched = &plan.maps[usize::from(route.map)].policy_map.unused_rules;
         let policy = &plan.policies[policy];
         let find_rule_span = |rule: u32| rule_spans.get(rule as usize).cloned();
@@ -141,6 +142,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                 }
             });
         }
+
         let last = unmatched
             .explained
             .last()
@@ -170,6 +172,7 @@ fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
     for group in &plan.groups {
         group.candidates.iter().for_each(|id| _ = kinds.entry(*id).or_default().insert(group.kind));
     }
+
     let mut reported = 0;
     for (id, kinds) in kinds {
         let cluster = plan.inventory.cluster(id);
@@ -180,6 +183,7 @@ fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
         diagnostics.extend(kinds.iter().find_map(|kind| {
             note_diluted_weights(cluster, &plan.pool_kinds[usize::from(*kind)], node_spans)
         }));
+
         let find_unused_nodes = |kind: &u16| {
             let sets = &plan.serve_all[usize::from(id.0)][usize::from(*kind)];
             let kind = &plan.pool_kinds[usize::from(*kind)];
@@ -200,6 +204,7 @@ fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
         };
         let Some((kind, nodes)) = kinds.iter().find_map(find_unused_nodes) else { continue };
         let Some(node_span) = node_spans.get(nodes[0]) else { continue };
+
         let node = &cluster.nodes[nodes[0]];
         let others = match nodes.len() {
             1 => String::new(),
@@ -269,7 +274,8 @@ fn min_effective_weight(cluster: &Cluster, node: usize, kind: &PoolKind) -> Opti
             NodeAssignment::new(&trial, kind.family).build_slot_table(kind.answers, |_| MemberSet::ALL);
         table.sets.iter().any(|set| set.intersects(own))
     };
-    let (mut low, mut high) = (cluster.nodes[node].weight, WEIGHT_MAX);
+    let mut low = cluster.nodes[node].weight;
+    let mut high = WEIGHT_MAX;
     if !is_in_rotation(high) {
         return None;
     }
@@ -290,12 +296,14 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
     if !plan.inventory.clusters.iter().any(has_down_override) {
         return;
     }
+
     let snapshot = Snapshot::all_up(Arc::clone(plan));
     let mut reported = HashSet::new();
     let mut counts = HashMap::new();
     for route in &plan.routes {
         let service = &plan.services[route.service.0 as usize];
         let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+
         let is_unanswerable = |(list, number): &(&RankedList, u32)| {
             let placed = ClientMapping {
                 list,
@@ -313,6 +321,7 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         if unanswerable == 0 || !route.is_steering() || !reported.insert(route.service) {
             continue;
         }
+
         let quantifier = if unanswerable == lists.len() { "its" } else { "some" };
         let message = format!(
             "service `{}` returns no {} records to {quantifier} clients because every cluster that they can \

@@ -210,12 +210,14 @@ impl<'a> ConfigLoader<'a> {
                 ConfigLoader { file_system: recording_fs, ..self }.read_and_link_with(file_system)
             });
         let linked_at = Instant::now();
+
         let mut validated = validated.ok_or_else(|| std::mem::take(&mut diagnostics))?;
         (self.adjust)(&mut validated);
         // Only its digests are needed from here on.
         drop(std::mem::take(&mut validated.effective_settings));
         let ValidatedConfig { server, mut parts, expectations, alerts, eviction_hooks, spans, .. } =
             validated;
+
         parts.previous_orders = cache.map(|cache| cache.node_orders()).unwrap_or_default();
         let wanted = collect_map_specs(&parts);
         let unmapped = compile_zones(&wanted, &mut parts);
@@ -226,6 +228,7 @@ impl<'a> ConfigLoader<'a> {
             on_early_plan(&server, plan);
         }
         let zones_time = linked_at.elapsed();
+
         let needs_locations = expectations.iter().any(|raw| raw.expectation.needs_geolocation());
         let mut geo_data = GeoData::new(&server.geoip);
         let cached_geofeeds = cache.map_or(vec![], |cache| cache.geofeeds());
@@ -233,6 +236,7 @@ impl<'a> ConfigLoader<'a> {
         parts.geofeed_prefixes =
             geo_data.geofeeds.iter().flat_map(|feed| &feed.special_prefixes).copied().collect();
         cluster_countries::assign_countries(&mut parts.inventory, &geo_data);
+
         let from_cache = cache.and_then(|cache| {
             let databases = cache.unchanged_databases(
                 &server.state,
@@ -246,6 +250,7 @@ impl<'a> ConfigLoader<'a> {
                 return None;
             }
             geo_data.request_tables = tables;
+
             let mut cached_maps = cache.find_maps(&server.state, fingerprint);
             // The location table is large, so it is read only if a map is missing or an expectation refers to
             // locations.
@@ -259,15 +264,20 @@ impl<'a> ConfigLoader<'a> {
                 })
             };
             let maps = build_maps(&wanted, &parts, fingerprint, get_or_compile)?;
+
             if needs_locations {
                 locations.get_or_init(read_locations).0.as_ref()?;
             }
             let compile_start =
                 compile_start + locations.get().map_or(Duration::ZERO, |(_, elapsed)| *elapsed);
-            let locations =
-                locations.into_inner().and_then(|(locations, _)| locations).filter(|_| needs_locations);
+            let locations = if needs_locations {
+                locations.into_inner().and_then(|(locations, _)| locations)
+            } else {
+                None
+            };
             Some((databases, (maps, locations, compile_start)))
         });
+
         let is_cached = from_cache.is_some();
         let needs_verification = is_cached && !self.assume_databases_unchanged;
         let (databases, cached_maps) = from_cache.unzip();
@@ -277,6 +287,7 @@ impl<'a> ConfigLoader<'a> {
         if has_errors(&diagnostics) {
             return Err(diagnostics);
         }
+
         geo_data.database_files.clone_from(&databases);
         let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
         // `compile_start` is when compilation started.
@@ -299,6 +310,7 @@ impl<'a> ConfigLoader<'a> {
                 compile_start,
             )
         });
+
         let mut plan = unmapped.map(|plan| plan.with_maps(maps)).map_err(|too_large| {
             diagnostics.push(Diagnostic::global_error(too_large.to_string()));
             std::mem::take(&mut diagnostics)
@@ -306,6 +318,7 @@ impl<'a> ConfigLoader<'a> {
         // The plan was started before the geofeeds were read.
         cluster_countries::assign_countries(&mut plan.inventory, &geo_data);
         let plan = Arc::new(plan);
+
         lint_ineffective_settings(&plan, &spans, &mut diagnostics);
         // A server only has the location table when its cached maps are outdated, so it would emit this note
         // on some reloads but not on others.
@@ -323,6 +336,7 @@ impl<'a> ConfigLoader<'a> {
             );
         }
         let results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
+
         let plan = Arc::into_inner(plan).expect("all snapshots should have released the plan");
         let timings = LoadTimings {
             reading: linked_at - started_at,
@@ -330,6 +344,7 @@ impl<'a> ConfigLoader<'a> {
             compiling: zones_time + compile_start.elapsed(),
         };
         let build_times = databases.iter().map(CachedDatabaseInfo::build_info).collect();
+
         let shared_locations =
             if cache.is_some() { locations.take() } else { locations.clone() }.map(Arc::new);
         if let (false, Some(locations)) = (is_cached, &shared_locations) {
@@ -337,6 +352,7 @@ impl<'a> ConfigLoader<'a> {
             let records = geo_data.databases.iter_mut().map(GeoDatabase::take_record_table);
             geo_data.request_tables = Some(RequestTables::new(paths, Arc::clone(locations), records).into());
         }
+
         let cache_update = cache.map(|cache| {
             cache.set_active(&plan, &geo_data);
             let cache = Arc::clone(cache);
@@ -353,6 +369,7 @@ impl<'a> ConfigLoader<'a> {
                 needs_verification,
             }
         });
+
         let emptiness = emptiness.normalize_paths(server.working_copy.as_deref(), &diagnostics);
         Ok(LoadedConfig {
             server,
@@ -610,7 +627,10 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
 /// enough to answer names that are not steered by location. Returns `None` if a file has an error.
 pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
     let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
-    let validated = validated.filter(|_| !has_errors(&diagnostics))?;
+    if has_errors(&diagnostics) {
+        return None;
+    }
+    let validated = validated?;
     let ValidatedConfig { server, mut parts, .. } = validated;
     let wanted = collect_map_specs(&parts);
     let unmapped = compile_zones(&wanted, &mut parts).ok()?;

@@ -39,6 +39,7 @@ impl ConfigLoader<'_> {
             record_spans.borrow_mut().push((file.origin, file.spans.clone()));
             (file.records, file.spans)
         };
+
         let empty_cache = ClustersParseCache::default();
         let parse_cache = self.map_cache.map_or(&empty_cache, |cache| &cache.clusters);
         let parse_clusters = |source: &Arc<SourceFile>, edition, diagnostics: &mut Vec<Diagnostic>| {
@@ -54,6 +55,7 @@ impl ConfigLoader<'_> {
             &parse_clusters,
             &read_zone,
         );
+
         if let Some(validated) = &mut validated {
             lint_zone_targets(validated, record_spans.take(), &mut diagnostics);
         }

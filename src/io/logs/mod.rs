@@ -52,6 +52,7 @@ impl LogHandle {
         let env_filter = env_filter.and_then(|env_filter| env_filter.parse::<Targets>().ok());
         let has_env_filter = env_filter.is_some();
         let (filter, handle) = reload::Layer::new(env_filter.unwrap_or_else(|| build_filter(level)));
+
         let format = match format {
             LogFormat::Auto if io::stderr().is_terminal() => LogFormat::Text,
             LogFormat::Auto if journal::is_journal_stream(2) => LogFormat::Journald,
@@ -69,6 +70,7 @@ impl LogHandle {
         let (writer, worker_guard) = NonBlockingBuilder::default()
             .buffered_lines_limit(MAX_QUEUED_LINES)
             .finish(MaskingWriter(output));
+
         let output_layer: Box<dyn Layer<FilteredRegistry> + Send + Sync> = match format {
             LogFormat::Journald => JournalLayer::new(writer).boxed(),
             LogFormat::Text => {

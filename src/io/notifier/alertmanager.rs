@@ -74,6 +74,7 @@ async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
     // Alerts that Alertmanager has accepted as firing, but not yet as resolved.
     let mut reported: BTreeMap<AlertKey, Alert> = BTreeMap::new();
     let mut resolved: BTreeMap<AlertKey, ResolvedAlert> = BTreeMap::new();
+
     loop {
         let current: BTreeMap<AlertKey, Alert> = {
             let alerts = firing.borrow_and_update();
@@ -95,10 +96,12 @@ async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
             entry.accepted_at.is_none_or(|accepted_at| accepted_at.elapsed() < RESOLVED_RESEND_PERIOD)
         };
         resolved.retain(|identity, entry| !current.contains_key(identity) && needs_resend(entry));
+
         let resolutions = resolved.values().map(|entry| (entry.alert.clone(), Some(entry.ended_at)));
         let alerts: Vec<_> = current.values().map(|alert| (alert.clone(), None)).chain(resolutions).collect();
         let is_empty = alerts.is_empty();
         let result = send(alerts).await;
+
         let is_accepted = result.is_ok();
         let wait = match result {
             Ok(()) => {
@@ -117,6 +120,7 @@ async fn run_report_loop<Posting: Future<Output = Result<(), DeliveryError>>>(
                 backoff.record_failure(&error)
             }
         };
+
         let until = Instant::now() + wait;
         tokio::select! {
             () = sleep_until(until) => {}

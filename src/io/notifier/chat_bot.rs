@@ -28,6 +28,7 @@ pub(super) fn build_request(
 ) -> (SecretString, String) {
     let text = |max_bytes| message::format_bot_message(notification, context, max_bytes);
     let mut path = path.clone();
+
     let body = match bot.platform {
         ChatPlatform::DingTalk => {
             if let Some(SecretString(secret)) = &bot.secret {

@@ -29,6 +29,7 @@ pub(super) async fn deliver_via_program(
     let mut captured = CapturedOutput::default();
     let status = run_program(config, input, &mut captured).await?;
     let [stdout, stderr] = [&captured.stdout, &captured.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+
     let format_error =
         |description: String, text: &str| match SecretRedactor::for_program(config).redact(text) {
             redacted if redacted.is_empty() => description,
@@ -37,6 +38,7 @@ pub(super) async fn deliver_via_program(
     let lines: Vec<&str> = stderr.lines().filter(|line| !line.trim().is_empty()).collect();
     let stderr_tail = lines[lines.len().saturating_sub(ERROR_TAIL_LINES)..].join("\n");
     let detail = if stderr_tail.is_empty() { &*stdout } else { &*stderr_tail };
+
     match status.map(|status| (status.code(), status.signal())) {
         Some((Some(0), _)) => {
             let json = serde_json::from_str(&stdout).unwrap_or_default();

@@ -206,10 +206,12 @@ pub async fn run_delivery_loop(
     let mut backoff = RetryBackoff::new(&name);
     let mut rejections = AmbiguousRejections::default();
     let mut last_failed: Option<Arc<Notification>> = None;
+
     loop {
         let front = queue.wait_for_front().await;
         let is_retry = last_failed.take().is_some_and(|failed| Arc::ptr_eq(&failed, &front));
         queue.is_retrying.store(is_retry, Ordering::Relaxed);
+
         // Read the queue again after the rate-limit wait, because the notification may have been removed in
         // the meantime.
         queue.limiter.acquire(&destination.receiver.delivery).await;
@@ -217,6 +219,7 @@ pub async fn run_delivery_loop(
         let result = deliver_within_rate_limit(&destination, &notification, &queue.limiter).await;
         let result = result.map_err(|error| rejections.escalate(error, &notification, &queue));
         on_attempt(DeliveryPayload::Notification(&notification), &result);
+
         let is_done = match result {
             Ok(()) => {
                 counters[NotificationCount::Delivered].increment_shared();
@@ -348,6 +351,7 @@ async fn send_or_shorten<Sending: Future<Output = Result<(), DeliveryError>>>(
     if matches!(destination.receiver.delivery, DeliveryMethod::Email(_) | DeliveryMethod::Alertmanager(_)) {
         return result;
     }
+
     let mut last_body = render_template(destination, notification);
     for shorter in
         std::iter::successors(message::shorten_notification(notification), message::shorten_notification)
@@ -361,6 +365,7 @@ async fn send_or_shorten<Sending: Future<Output = Result<(), DeliveryError>>>(
         if body.is_some() && body == last_body {
             continue;
         }
+
         limiter.acquire(&destination.receiver.delivery).await;
         (last_body, result) = (body, send(shorter).await);
         if result.is_ok() {

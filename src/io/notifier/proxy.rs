@@ -61,6 +61,7 @@ async fn open_tunnel(
     let mut builder = http1::Builder::new();
     let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
+
     let tunnel = async {
         let response = sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?;
         let status = response.status();
@@ -77,6 +78,7 @@ async fn open_tunnel(
         }
         hyper::upgrade::on(response).await.map_err(|error| convert_hyper_error(&error))
     };
+
     // Drive the connection concurrently, until it is handed over to the tunnel.
     let driver = async {
         let _ = connection.with_upgrades().await;
@@ -87,6 +89,7 @@ async fn open_tunnel(
         result = tunnel => result?,
         never = driver => match never {},
     };
+
     // A TLS server sends nothing before the client has, so nothing may be buffered.
     let parts = upgraded.downcast::<TokioIo<TcpStream>>().ok().filter(|parts| parts.read_buf.is_empty());
     parts

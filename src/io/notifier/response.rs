@@ -48,6 +48,7 @@ pub(super) fn classify_response(
     let body = String::from_utf8_lossy(body);
     let body = body.trim_start_matches('\u{feff}');
     let json: Value = serde_json::from_str(body).unwrap_or_default();
+
     let is_status_ok = match expect {
         Some(expect) => expect.status.iter().any(|(from, to)| (from..=to).contains(&status)),
         None => (200..300).contains(status),
@@ -64,6 +65,7 @@ pub(super) fn classify_response(
         (_, None, None) if is_error_body(&json) => ", but the response body reports an error".into(),
         _ => return Ok(()),
     };
+
     let body_text = redactor.redact(body);
     let reason =
         format!("status {status}{objection}{}{body_text}", if body_text.is_empty() { "" } else { ": " });

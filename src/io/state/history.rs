@@ -126,6 +126,7 @@ pub fn read_history_page(
         }
         _ => read_error(directory, &error),
     })?;
+
     let mut page = HistoryPage::default();
     let mut ms = 0;
     for HistorySegment { number, path, .. } in

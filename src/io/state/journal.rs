@@ -100,6 +100,7 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
     if !metadata.is_file() {
         return Err("not a regular file".into());
     }
+
     let mut file = BufReader::new(File::open(path).map_err(|error| error.to_string())?);
     let mut line = Vec::new();
     let mut corrupt_lines = Vec::new();
@@ -109,6 +110,7 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
     let mut actual = JournalMark::default();
     let mut at_mark = JournalMark::default();
     let mut outcome = Ok(());
+
     for line_number in 1.. {
         line.clear();
         if let Err(error) = (&mut file).take(MAX_FILE_BYTES as u64).read_until(b'\n', &mut line) {
@@ -117,11 +119,15 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
         }
         if line.is_empty() {
             // The header is written when the file is created, so an empty file is corrupt.
-            corrupt_lines.extend((line_number == 1).then_some(line_number));
+            if line_number == 1 {
+                corrupt_lines.push(line_number);
+            }
             break;
         }
+
         if line_number == 1 {
-            (mark, actual) = (JournalMark::read(&line[..]), JournalMark::after_header(line.len()));
+            mark = JournalMark::read(&line[..]);
+            actual = JournalMark::after_header(line.len());
         } else {
             actual.add_line(&line);
         }
@@ -137,20 +143,24 @@ fn replay_file(path: &Path, stored: &mut StoredJournal) -> Result<(), String> {
                     header.version
                 ));
             }
-            (replay.version, replay.legacy_head) = (Some(header.version), header.before);
+            replay.version = Some(header.version);
+            replay.legacy_head = header.before;
             stored.is_legacy = header.version == LEGACY_VERSION;
             stored.creator = (header.file == file_identity(&metadata)).then_some(header.server);
             continue;
         }
+
         let is_interrupted_append =
             line.last() != Some(&b'\n') && line_number > 1 && line.len() < MAX_FILE_BYTES;
         if !replay.apply_line(&line, stored) && !is_interrupted_append || line_number == 1 {
             corrupt_lines.push(line_number);
         }
     }
+
     replay.finish(stored, &corrupt_lines);
     stored.needs_rewrite = mark != Some(actual);
     stored.journal.raise_head(mark.unwrap_or_default().unsaved_head);
+
     match corrupt_lines[..] {
         [] => outcome.and(match mark {
             Some(JournalMark { length, .. }) if actual.length < length => {

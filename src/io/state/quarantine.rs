@@ -98,7 +98,10 @@ pub fn quarantine_corrupt_files(state_dir: &Path, now: SystemTime) -> Vec<Corrup
     let corrupt = CHECKED_FILES.into_iter().filter_map(|(file, check, impact)| {
         let path = state_dir.join(file);
         // A file that cannot even be found, for example for lack of permission, is not necessarily corrupt.
-        let error = check(state_dir, now).err().filter(|_| path.exists())?;
+        let error = check(state_dir, now).err()?;
+        if !path.exists() {
+            return None;
+        }
         let preserved = preserve_corrupt_file(&path);
         if preserved.is_ok() {
             // Otherwise the next start would report it again.

@@ -122,7 +122,8 @@ impl SeriesFile {
                 let _ = fs::remove_file(self.directory.join(format!("{SERIES_FILE}.new")));
                 return Err(error);
             }
-            (self.valid_len, self.compact_len) = (bytes.len(), bytes.len());
+            self.valid_len = bytes.len();
+            self.compact_len = bytes.len();
             bytes.len()
         };
         self.saved_revision = store.revision();

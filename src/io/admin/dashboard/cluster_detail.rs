@@ -55,6 +55,7 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
         sources
             .extend(destination.map(|destination| (&source.cluster, destination.fraction, failover.to_of)));
     }
+
     html! {
         dl {
             @if let Some(region) = &cluster.region { dt { "Region" } dd { (region) } }

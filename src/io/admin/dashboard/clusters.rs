@@ -51,6 +51,7 @@ fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Ve
         if !matches_state(params, badge.category) || !["", region].contains(&wanted_region) {
             continue;
         }
+
         let mut found_nodes = Vec::new();
         if !search.matches([&*cluster.cluster, region]) {
             found_nodes
@@ -61,6 +62,7 @@ fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Ve
         }
         rows.push(ClusterRow { cluster, badge, found_nodes });
     }
+
     let lost = |row: &ClusterRow| row.lost_share().unwrap_or(0.0);
     let share =
         |row: &ClusterRow| row.lost_share().or(row.cluster.share.map(|share| share.fraction)).unwrap_or(0.0);
@@ -120,11 +122,13 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
         OptionalColumn::new("Actions", "actions", controls),
     ];
     let column_count = 5 + columns.iter().filter(|column| column.is_shown()).count();
+
     let hues = data.map.as_ref().map(map::assign_hues).unwrap_or_default();
     let find_hue = |cluster: &ClusterStatus| {
         let served = &data.map.as_ref().ok()?.clusters;
         hues.get(served.iter().position(|served| *served.cluster == *cluster.cluster)?).copied()
     };
+
     html! {
         table.rows #cluster-table {
             thead { tr {
@@ -203,6 +207,9 @@ pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus
     let has_queries = data.status.share_window.is_some()
         && cluster.failover.is_none()
         && cluster.share.is_some_and(|share| share.fraction > 0.0);
-    let reason = served.unused.filter(|_| cluster.effective_state() == DisplayState::Up && !has_queries)?;
+    if cluster.effective_state() != DisplayState::Up || has_queries {
+        return None;
+    }
+    let reason = served.unused?;
     Some(html! { "No clients: " (render_message(reason.description())) })
 }

@@ -66,6 +66,7 @@ pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus
     let buffered_since_ms = data.events.first().map_or(u64::MAX, event_time_ms);
     let stored = data.recorded.activity.iter().flat_map(|activity| activity.recent_events(now_ms));
     let events = buffered.iter().chain(stored.filter(|event| event.ms < buffered_since_ms));
+
     let page = usize::from(data.params.get("events").parse::<u16>().unwrap_or(1).max(1));
     let (groups, has_older) = group_events(events.filter(|event| is_listed(event, cluster)), page * MAX_ROWS);
     // A page beyond the end shows the last one.
@@ -76,6 +77,7 @@ pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus
         .collect();
     let page_url =
         |page: usize| format!("{}#events", data.params.url_with(&[("events", page.to_string().as_str())]));
+
     html! {
         (render_heading("Recent events", "/events?format=json"))
         @match &data.recorded.activity {

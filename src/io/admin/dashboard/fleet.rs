@@ -13,6 +13,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
     servers.sort_by_key(|(_, server)| server.heard);
     let has_regions = fleet.servers.iter().any(|server| !server.region.is_empty());
     let fleet_differences = fleet.describe_differences();
+
     html! {
         (render_heading("Nameservers", "status"))
         @if let Some(reason) = &fleet.outside { p.refused { "This nameserver has not joined its fleet and is running standalone: " (render_message(reason)) } }

@@ -128,6 +128,7 @@ pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus
         None => panels::build_server_charts(data),
     };
     let filter = cluster.map_or_else(String::new, |cluster| format!("&cluster={}", cluster.cluster));
+
     html! {
         section #graphs {
             div.graph-head {

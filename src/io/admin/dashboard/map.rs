@@ -46,9 +46,11 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
             return html! { (render_heading(title, "/map")) (render_service_selector(services, data.params.get("map"), &data.params)) p.refused { (render_message(message)) } };
         }
     };
+
     let json_url = format!("/map?name={}&type={}", strip_trailing_dot(&map.service), map.family);
     let hues = assign_hues(map);
     let markers = build_markers(map, &hues, &data.status);
+
     html! {
         (render_heading(title, &json_url))
         (render_service_selector(services, &format!("{} {}", map.service, map.family), &data.params))
@@ -146,6 +148,7 @@ struct LabelPosition {
 fn render_svg(map: &CoverageMap, markers: &[MapMarker], hues: &[usize], params: &DashboardParams) -> Markup {
     let labels = layout_labels(markers);
     let (width, height) = (180.0 * CELL_SIZE, ROW_COUNT * CELL_SIZE);
+
     // The areas of clusters without a marker are drawn as one path for each color.
     let mut unmarked_hues: Vec<Option<usize>> = hues.iter().copied().map(Some).collect();
     for marker in markers {
@@ -157,6 +160,7 @@ fn render_svg(map: &CoverageMap, markers: &[MapMarker], hues: &[usize], params: 
             |owner| matches!(owner, CellOwner::Cluster(index) if unmarked_hues.get(index) == Some(&Some(hue))),
         )
     };
+
     html! {
         svg.world viewBox={ "0 " (FIRST_ROW * CELL_SIZE) " " (width) " " (height) } role="group" aria-label="World map of clusters and the areas they serve" {
             path.land.unknown d=(land_path(map, |owner| owner == CellOwner::Unknown)) {}
@@ -298,13 +302,16 @@ fn layout_labels(markers: &[MapMarker]) -> Vec<LabelPosition> {
     let overlaps =
         |a: &BoundingBox, b: &BoundingBox| a[0] < b[2] && b[0] < a[2] && a[1] < b[3] && b[1] < a[3];
     let marker_bounds = |marker: &MapMarker| {
-        let ((x, y), radius) = (marker.position, marker.radius());
+        let (x, y) = marker.position;
+        let radius = marker.radius();
         [x - radius, y - radius, x + radius, y + radius]
     };
     let mut occupied: Vec<BoundingBox> = markers.iter().map(marker_bounds).collect();
+
     let label = |marker: &MapMarker| {
         let [width, height] = [CHAR_SIZE[0] * marker.key.chars().count() as f64, CHAR_SIZE[1]];
-        let ((x, y), offset) = (marker.position, marker.radius() + 9.0);
+        let (x, y) = marker.position;
+        let offset = marker.radius() + 9.0;
         // Right, left, below, above, then the four diagonals.
         let candidates = [
             (x + offset, y - height / 2.0, "start"),
@@ -316,6 +323,7 @@ fn layout_labels(markers: &[MapMarker]) -> Vec<LabelPosition> {
             (x - offset, y - height, "end"),
             (x - offset, y, "end"),
         ];
+
         let label_bounds = |(x, top, anchor): &(f64, f64, &str)| {
             let left = match *anchor {
                 "start" => *x,
@@ -331,6 +339,7 @@ fn layout_labels(markers: &[MapMarker]) -> Vec<LabelPosition> {
         occupied.push(label_bounds(&best));
         LabelPosition { x: best.0, y: best.1 + height - 5.0, anchor: best.2 }
     };
+
     markers.iter().map(label).collect()
 }
 

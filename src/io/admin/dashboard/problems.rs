@@ -70,6 +70,7 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
     if let Some(cluster) = cluster {
         problems.retain(|problem| *problem.label(AlertLabel::Cluster) == *cluster.cluster);
     }
+
     let total = problems.len();
     let search = SearchTerms::parse(params.get("problem"));
     problems.retain(|problem| {
@@ -77,12 +78,14 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
         let fields = [problem.summary.as_str(), &*problem.alert, severity_badge(problem).1, region];
         search.matches(fields.into_iter().chain(problem.more.iter().map(String::as_str)))
     });
+
     let page = ListPage::new(&problems, params, "problems", PROBLEMS_PER_PAGE);
     let (active, resolved) =
         page.items.split_at(page.items.partition_point(|problem| problem.stage != AlertStage::Ending));
     let render_items = |items: &[&ActiveProblem]| {
         html! { ol.things { @for problem in items { li id=(element_id(problem)) { (render_problem(problem, params)) } } } }
     };
+
     html! {
         @if total > PROBLEMS_PER_PAGE || !params.get("problem").is_empty() {
             form.filters #problem-search method="get" action="/#wrong" role="search" aria-label="Problems" {

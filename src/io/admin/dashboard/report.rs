@@ -62,6 +62,7 @@ fn render_chart(chart: &ReportChart) -> Markup {
     let grid_top = plot_height.min(PLOT_TOP);
     let description =
         format!("Timeline of the incident from {}. The tables contain the data.", chart.time_label);
+
     html! {
         figure {
             div.plot {
@@ -161,6 +162,7 @@ fn render_section(section: &ReportSection, index: usize) -> Markup {
         ..=MAX_NOWRAP_BYTES => Some("short"),
         length => (length > MAX_WORD_WRAP_BYTES).then_some("long"),
     };
+
     html! {
         section {
             h2 { (section.title) }

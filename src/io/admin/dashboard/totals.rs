@@ -26,11 +26,13 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
             a href={ (url) "#clusters" } data-view { (count) " " (label) } " "
         }
     };
+
     let counts: Vec<_> = status.clusters.iter().map(ClusterStatus::count_nodes).collect();
     let in_rotation = counts.iter().filter(|count| count.in_rotation > 0).count();
     let nodes_in_rotation = counts.iter().map(|count| count.in_rotation).sum();
     let nodes = counts.iter().map(|count| count.total).sum();
     let window = status.recent_queries.unwrap_or_default();
+
     html! {
         dl.totals #totals {
             div {

@@ -119,6 +119,7 @@ async fn post_action(
         }
         Err(rejection) => rejection,
     };
+
     let FormRejection { mut error, is_authorized, needs_confirmation } = rejection;
     // Comparing the reason with the real tokens would let a client test guesses without the rate limit.
     if !is_authorized && may_contain_token(&form.reason) {
@@ -128,6 +129,7 @@ async fn post_action(
         // Status 401 would make the browser discard the password with which it reads the dashboard.
         error.status = StatusCode::FORBIDDEN;
     }
+
     let preview = match is_authorized || access.is_ok() {
         true => state.predict_effect(backend, &form).await.ok(),
         false => None,

@@ -27,7 +27,8 @@ use steerdns_core::observability::explain::AnswerExplanation;
 
 /// `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
-    let (disk_permits, map_permits) = (Arc::clone(disk_permits), Arc::clone(disk_permits));
+    let map_permits = Arc::clone(disk_permits);
+    let disk_permits = Arc::clone(disk_permits);
     let style = async || ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], STYLESHEET);
     let script = async || ([(header::CONTENT_TYPE, "text/javascript; charset=utf-8")], SCRIPT);
     Router::new()

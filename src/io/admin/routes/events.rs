@@ -58,6 +58,7 @@ async fn get_events(
     let after = last_event_id.or(query_param_u64(query.as_deref(), "after")?);
     let backlog = query_param_u64(query.as_deref(), "last")?.unwrap_or(DEFAULT_BACKLOG);
     let recent_events = || backend.events().recent_events(usize::try_from(backlog).unwrap_or(usize::MAX));
+
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_json = query_param(query.as_deref(), "format").as_deref() == Some("json");
     if is_json || accept.is_some_and(|accept| accept.contains("application/json")) {
@@ -65,6 +66,7 @@ async fn get_events(
         let events: Vec<&str> = events.iter().map(|event| &*event.json).collect();
         return Ok(read::json_response(format!("[{}]\n", events.join(",\n"))));
     }
+
     let permit = subscriber_permits.try_acquire_owned().map_err(|_| {
         let message = format!(
             "too many open event streams (limit: {MAX_SUBSCRIBERS}); retry later, or poll with \
@@ -76,6 +78,7 @@ async fn get_events(
         AdminPeer::Http(_, streaming) => Some(streaming.set()),
         AdminPeer::ControlSocket(_) => None,
     };
+
     let id_before_backlog =
         || recent_events().first().map_or_else(|| backend.events().newest_id(), |oldest| oldest.id - 1);
     let subscriber = EventSubscriber {

@@ -43,12 +43,14 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let coalescer = Arc::<ResponseCoalescer>::default();
     let history_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HISTORY_READS));
     let live_state_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS));
+
     let share = || Arc::clone(&coalescer);
     let for_metrics = share();
     let for_status = share();
     let for_plan = share();
     let for_nodes = share();
     let for_overrides = share();
+
     Router::new()
         .route("/metrics", get(move |access: ReadAccess, backend| get_metrics(access, backend, for_metrics)))
         .route("/status", get(move |access: ReadAccess, backend| get_status(access, backend, for_status)))

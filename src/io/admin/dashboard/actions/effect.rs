@@ -16,6 +16,7 @@ pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
     let basis = preview.share_basis.label();
     let has_latency = listed.iter().any(|moved| moved.added_ms.is_some());
     let has_load = listed.iter().any(|moved| moved.utilization.is_some());
+
     html! {
         p #action-effect { (summarize_moves(preview)) }
         @if !listed.is_empty() {

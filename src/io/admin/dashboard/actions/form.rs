@@ -59,6 +59,7 @@ pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, err
     let is_drain = form.action == OverrideAction::Drain;
     let title = format!("{} {}", if is_drain { "Drain" } else { "Clear" }, form.target);
     let scope = if preview.is_fleet_wide { "all nameservers in the fleet" } else { "this nameserver" };
+
     let content = html! {
         p.quiet { "Applies to " (format_count(preview.node_count as u64, "node", "nodes")) ", on " (scope) "." }
         (render_effect(preview))

@@ -86,14 +86,17 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Markup) 
     };
     let ticks = value_ticks(peak.unwrap_or(0.0), min_interval);
     let top = ticks.last().copied().unwrap_or(1.0);
+
     let summaries = summarize_periods(chart, axis);
     let description = match peak {
         Some(_) => format!("{}, up to {}. The table below has the values.", chart.title, format_value(peak)),
         None => format!("{}: no data for this period", chart.title),
     };
+
     // Each area reaches down to zero, so the highest is drawn first. Lines are drawn last.
     let mut drawn: Vec<(&ChartLayer, &Vec<Option<f64>>)> = chart.layers.iter().zip(&outlines).rev().collect();
     drawn.sort_by_key(|(layer, _)| layer.shape == ChartShape::Line);
+
     html! {
         div.graph id=(chart.id) data-start=(axis.start_secs) data-step=(axis.step_secs) {
             h3 { (chart.title) }
