@@ -110,6 +110,7 @@ impl Reranker {
             self.nominal_capacities = capacities;
             self.switch_plan(&snapshot.plan);
         }
+
         let plan = Arc::clone(&self.plan);
         let mut state = std::mem::take(&mut self.penalties);
         let penalties =
@@ -120,6 +121,7 @@ impl Reranker {
         let regional = self.regional_penalties.iter_mut().zip(&measurements.regional_paths);
         let regional: Vec<_> =
             regional.map(|(state, paths)| update_penalties(&plan, state, paths, false, now)).collect();
+
         let is_all_zero = |group_penalties: &Vec<f32>| group_penalties.iter().all(|ms| *ms == 0.0);
         let mut reranking =
             RankAdjustments { penalties, vantage_penalties: regional, ..RankAdjustments::default() };
@@ -149,8 +151,10 @@ impl Reranker {
                 policy_map.lists.iter().zip(0..).map(penalize).collect()
             })
             .collect();
+
         let summary = self.balance_load(snapshot, &availability, &lists, &measurements.loads, now);
         let groups = self.build_reranked_groups(&plan, lists);
+
         if reranking.penalties.iter().all(is_all_zero) {
             reranking.penalties = Vec::new();
         }
@@ -172,6 +176,7 @@ impl Reranker {
         let remap = PlanRemap::new(&self.plan, plan);
         self.penalties = remap.remap_penalties(&self.penalties);
         self.regional_penalties.iter_mut().for_each(|regional| *regional = remap.remap_penalties(regional));
+
         self.pending_remap = plan.balance.filter(|_| self.balancer.is_some()).map(|settings| BalancerRemap {
             settings,
             lists: find_list_origins(&remap, (&self.plan, &self.weights), (plan, &weights)),
@@ -181,7 +186,9 @@ impl Reranker {
         if self.pending_remap.is_none() {
             self.balancer = plan.balance.map(LoadBalancer::new);
             let restored = std::mem::take(&mut self.restored_demand);
-            if let Some(balancer) = self.balancer.as_mut().filter(|_| !restored.is_empty()) {
+            if let Some(balancer) = self.balancer.as_mut()
+                && !restored.is_empty()
+            {
                 // The saved demand is relative to the capacity of all nodes, including those that are
                 // booting.
                 let rescale = |(cluster, nominal): (&Cluster, &Option<f64>)| {
@@ -193,6 +200,7 @@ impl Reranker {
                 balancer.restore_demand(clusters.map(rescale).collect());
             }
         }
+
         self.weights = weights;
         self.plan = Arc::clone(plan);
     }
@@ -210,6 +218,7 @@ impl Reranker {
         let balancer = self.balancer.as_mut()?;
         let reports =
             aggregate_load_reports(plan, |cluster, node| availability[cluster].nodes[node], loads, now);
+
         let open_slots: Vec<Vec<u64>> = snapshot
             .pools
             .iter()
@@ -231,6 +240,7 @@ impl Reranker {
                 )
             })
             .collect::<Option<_>>()?;
+
         let mut lists = Vec::new();
         for ((group, penalized), weights) in plan.groups.iter().zip(penalized).zip(&self.weights) {
             for ((list, penalized), weight) in group_lists(plan, group).iter().zip(penalized).zip(weights) {
@@ -243,6 +253,7 @@ impl Reranker {
             }
         }
         let input = BalanceInput::new(&lists, &clusters)?;
+
         if let Some(remap) = self.pending_remap.take() {
             let origin = |origin: &Option<ListOrigin>| {
                 let ListOrigin { row, group, list, weight_ratio } = (*origin)?;
@@ -252,6 +263,7 @@ impl Reranker {
             let lists: Vec<_> = remap.lists.iter().map(origin).collect();
             balancer.migrate(remap.settings, &input, &lists, &remap.clusters);
         }
+
         let elapsed = self.last_step.map(|last| now.saturating_duration_since(last)).unwrap_or_default();
         self.last_step = Some(now);
         Some(balancer.step(&input, elapsed))
@@ -383,7 +395,8 @@ fn find_list_origins(
     old: (&Plan, &[Vec<f64>]),
     new: (&Plan, &[Vec<f64>]),
 ) -> Vec<Option<ListOrigin>> {
-    let ((old, old_weights), (new, new_weights)) = (old, new);
+    let (old, old_weights) = old;
+    let (new, new_weights) = new;
     let mut rows = Vec::new();
     let mut next = 0;
     for group in &old.groups {

@@ -89,6 +89,7 @@ impl NodeRanker<'_> {
                 }
             }
         }
+
         for (pathway, host) in &ranking.unavailable {
             let nodes = self.rank_nodes(pathway.cluster, host, None);
             if nodes.is_empty() {
@@ -96,12 +97,14 @@ impl NodeRanker<'_> {
             }
             unavailable.extend(nodes.into_iter().map(|(_, node)| node));
         }
+
         available.truncate(PATHWAYS_MAX);
         unavailable.truncate(PATHWAYS_MAX);
         if let Some((first, _)) = available.first() {
             ranking.ttl_secs = ranking.ttl_secs.min(self.secs_until_verdict(*first).unwrap_or(u32::MAX));
         }
-        (ranking.available, ranking.unavailable) = (available, unavailable);
+        ranking.available = available;
+        ranking.unavailable = unavailable;
     }
 
     /// Returns the cluster's best nodes with their hostnames. Ties are ordered by the player's node slot,
@@ -117,6 +120,7 @@ impl NodeRanker<'_> {
         if plan.inventory.cluster(cluster).target.is_some() {
             return Vec::new();
         }
+
         let pool = self.pools[cluster].pool(self.route.kind);
         let assignment = &plan.assignments[usize::from(cluster.0)][self.family() as usize];
         let chosen = self.chosen.filter(|choice| choice.cluster == cluster);
@@ -129,6 +133,7 @@ impl NodeRanker<'_> {
             &choice,
             (self.node_slot, self.address_source, 0),
         );
+
         let member_nodes = self.member_nodes(cluster);
         let rate_member = |member: &u8| {
             let node = member_nodes[usize::from(*member)];
@@ -145,10 +150,12 @@ impl NodeRanker<'_> {
             };
             (preference, node)
         };
+
         let mut members: Vec<_> =
             assignment.node_assignment.member_order(self.node_slot).iter().map(rate_member).collect();
         // The sort is stable.
         members.sort_by_key(|(preference, _)| *preference);
+
         let mut nodes: Vec<(NodePreference, (Pathway, Name))> = Vec::new();
         for (preference, node) in members {
             let pathway = Pathway { cluster, node: Some(node) };

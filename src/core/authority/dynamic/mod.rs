@@ -114,6 +114,7 @@ impl DynamicZones {
                 }
             }
         }
+
         let format_warning =
             |((origin, writer, reason), count): ((&Name, &RrsetWriter, UnservedReason), usize)| {
                 let (sets, are) = if count == 1 { ("RRset", "is") } else { ("RRsets", "are") };

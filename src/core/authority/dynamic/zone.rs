@@ -272,7 +272,8 @@ impl DynamicZone {
             self.store_entry(&name, entry);
             let Some(parent) = name.parent().filter(|_| exists != existed) else { return addresses_changed };
             entry = self.entry(parent.as_wire()).cloned().unwrap_or_default();
-            (name, existed) = (parent, entry.exists());
+            name = parent;
+            existed = entry.exists();
             entry.child_count = if exists { entry.child_count + 1 } else { entry.child_count - 1 };
         }
     }

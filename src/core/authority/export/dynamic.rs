@@ -53,6 +53,7 @@ impl DynamicZoneExporter<'_> {
                 rrset.rdatas.iter().map(|rdata| record(rrset.key.rtype, rrset.ttl_secs, rdata.clone())),
             );
         }
+
         let mut types_down = Vec::new();
         for rtype in [rtype::A, rtype::AAAA, rtype::CNAME] {
             let Some(any_write) = entry.steered.iter().find(|write| write.key.rtype == rtype) else {
@@ -74,7 +75,8 @@ impl DynamicZoneExporter<'_> {
             };
             records.extend(rdatas.into_iter().map(|rdata| record(rtype, current.route.ttl_secs, rdata)));
         }
-        let signer = self.signer.as_ref().filter(|_| self.zone.has_nsec(name));
+
+        let signer = if self.zone.has_nsec(name) { self.signer.as_ref() } else { None };
         let nsec = signer.and_then(|signer| self.zone.nsec_record(name.as_wire(), signer.nsec_ttl_secs()));
         records.extend(nsec.map(|nsec| types_down.into_iter().fold(nsec, remove_type)));
     }

@@ -54,13 +54,14 @@ pub fn attach_zone_versions(
     if plan.served_zones.iter().all(|zone| zone.records.is_empty()) {
         return plan;
     }
+
     let snapshot = Snapshot::all_up(Arc::new(plan));
     let versions = (0..).zip(&snapshot.plan.served_zones).map(|(zone_index, zone)| {
         let previous = find_previous(&zone.origin);
         if zone.has_generated_serials() {
             // The server builds the next version from the current Snapshot
             // (`server::transfers::zone_export`). Until then, the previous one stays.
-            let previous = previous.filter(|_| !zone.records.is_empty());
+            let previous = if zone.records.is_empty() { None } else { previous };
             let build_initial = || {
                 build_first_version(
                     &snapshot,
@@ -77,6 +78,7 @@ pub fn attach_zone_versions(
             let is_incomplete = zone.dynamic.is_some() || snapshot.plan.has_inventory_services(zone_index);
             return if is_incomplete { previous } else { previous.or_else(build_initial) };
         }
+
         let (soa, content) = build_content(&snapshot, &snapshot, zone_index, zone.serial, now, unix_secs)?;
         Some(match previous {
             Some(previous)
@@ -95,6 +97,7 @@ pub fn attach_zone_versions(
         })
     });
     let versions = versions.collect();
+
     let mut plan =
         Arc::into_inner(snapshot.plan).expect("the local snapshot holds the only reference to the plan");
     plan.zone_versions = versions;

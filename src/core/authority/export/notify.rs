@@ -159,7 +159,7 @@ fn find_tsig_offset(message: &[u8]) -> Option<usize> {
         last = (rr_header[..2] == TSIG.to_be_bytes()).then_some(start);
         offset += 10 + usize::from(u16::from_be_bytes([rr_header[8], rr_header[9]]));
     }
-    last.filter(|_| offset == message.len())
+    if offset == message.len() { last } else { None }
 }
 
 #[cfg(test)]

@@ -218,6 +218,7 @@ impl SecondaryMonitor {
                 }
             }
         }
+
         let summarize = |(address, mut zones): (SocketAddr, Vec<(&Name, SecondaryProblem, Instant)>)| {
             zones.sort_by_key(|&(name, ..)| name);
             let (name, problem, _) = zones[0];

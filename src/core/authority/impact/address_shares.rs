@@ -38,10 +38,12 @@ impl AddressSpaceShares {
                 }
             }
         }
+
         let total: f64 = weights.iter().sum();
         if total <= 0.0 {
             return AddressSpaceShares::default();
         }
+
         let name = |id: ClusterId| Arc::clone(&plan.inventory.cluster(id).key);
         let preferred: BTreeMap<Arc<str>, f64> =
             plan.inventory.ids().zip(weights).map(|(id, weight)| (name(id), weight / total)).collect();
@@ -49,11 +51,14 @@ impl AddressSpaceShares {
         for displaced in find_displacements(snapshot, &groups) {
             let share = groups[displaced.client_group].demand * displaced.share / total;
             *shares.served.entry(name(displaced.from)).or_default() -= share;
-            if let Some(to) = displaced.to.filter(|_| share > 0.0) {
+            if let Some(to) = displaced.to
+                && share > 0.0
+            {
                 *shares.served.entry(name(to)).or_default() += share;
                 *shares.moves.entry(name(displaced.from)).or_default().entry(name(to)).or_default() += share;
             }
         }
+
         // Rounding errors must not leave a share to a cluster that has lost all its clients.
         for share in shares.served.values_mut() {
             *share = if *share < 1e-12 { 0.0 } else { share.min(1.0) };

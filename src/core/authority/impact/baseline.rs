@@ -120,6 +120,7 @@ impl<'s> ImpactBaseline<'s> {
         let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
         let clients = sample_clients(locations);
         let mut rtt_cache = HashMap::new();
+
         for route in &plan.routes {
             let service = &plan.services[route.service.0 as usize];
             // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already
@@ -127,6 +128,7 @@ impl<'s> ImpactBaseline<'s> {
             if !route.is_steering() {
                 continue;
             }
+
             service_count += 1;
             let index = *group_indexes.entry((plan.choice_key(route), route.sticky)).or_insert(groups.len());
             if index < groups.len() {
@@ -134,6 +136,7 @@ impl<'s> ImpactBaseline<'s> {
                 groups[index].demand += service.demand;
                 continue;
             }
+
             let weights = weight_cache.entry((route.map, route.ecs)).or_insert_with(|| {
                 let slot_source =
                     if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
@@ -164,6 +167,7 @@ impl<'s> ImpactBaseline<'s> {
                 cluster_shares,
             });
         }
+
         let mut baseline = ImpactBaseline {
             before,
             groups,
@@ -191,7 +195,8 @@ impl<'s> ImpactBaseline<'s> {
                 "estimated from each service's `demand`, with all client addresses weighted equally"
             }
             DemandModel::AnswerCounts(counts) => {
-                let (total_count, total_space): (u64, f64) = (counts.values().sum(), spaces.iter().sum());
+                let total_count: u64 = counts.values().sum();
+                let total_space: f64 = spaces.iter().sum();
                 let mean = total_space / (total_count as f64).max(1.0);
                 for ((rate, space), cluster) in
                     self.query_rates.iter_mut().zip(&spaces).zip(&plan.inventory.clusters)
@@ -202,6 +207,7 @@ impl<'s> ImpactBaseline<'s> {
                 "based on the number of queries that the running server routed to each cluster"
             }
         };
+
         self.cluster_demand =
             spaces.iter().zip(&self.query_rates).map(|(space, rate)| space * rate).collect();
         let capacities = plan.inventory.clusters.iter().map(Cluster::total_capacity);
@@ -214,6 +220,7 @@ impl<'s> ImpactBaseline<'s> {
             .max_by(f64::total_cmp)
             .filter(|max_ratio| *max_ratio > 0.0)
             .map(|max_ratio| peak_utilization / max_ratio);
+
         self.demand_source = match self.load_per_demand {
             Some(_) => {
                 format!(
@@ -309,6 +316,7 @@ impl<'s> ImpactBaseline<'s> {
         let mut score = ImpactScore::default();
         let mut immediate = self.cluster_demand.clone();
         let mut services = Vec::new();
+
         for group in &self.groups {
             let flows = self.compute_flows(group, after, &changed);
             self.accumulate_flows(group, &flows, &mut score, &mut immediate);
@@ -318,10 +326,12 @@ impl<'s> ImpactBaseline<'s> {
                 services.push(affected);
             }
         }
+
         let total: f64 = self.cluster_demand.iter().sum();
         let mut settled = rebalanced
             .map_or_else(|| immediate.clone(), |rebalanced| self.compute_cluster_demand(rebalanced));
         [&mut immediate, &mut settled].into_iter().for_each(|demand| clear_rounding_errors(demand, total));
+
         let clusters = plan
             .inventory
             .clusters
@@ -341,6 +351,7 @@ impl<'s> ImpactBaseline<'s> {
             }
         });
         let clusters: Vec<_> = clusters.collect();
+
         ImpactReport {
             killed: Vec::new(),
             down: Vec::new(),
@@ -365,6 +376,7 @@ impl<'s> ImpactBaseline<'s> {
         let mut score = ImpactScore::default();
         let mut immediate = Vec::new();
         let mut removed: HashMap<(u16, ClusterId), Vec<u8>> = HashMap::new();
+
         for group in &self.groups {
             let flows = self.compute_flows(group, after, &changed);
             if !flows.is_empty() && immediate.is_empty() {
@@ -381,6 +393,7 @@ impl<'s> ImpactBaseline<'s> {
                 }
             }
         }
+
         clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
         let clusters = self.before.plan.inventory.clusters.iter();
         for (cluster, (before, after)) in clusters.zip(self.cluster_demand.iter().zip(&immediate)) {
@@ -416,6 +429,7 @@ impl<'s> ImpactBaseline<'s> {
         if flows.is_empty() {
             return;
         }
+
         let total = self.cluster_demand.iter().sum::<f64>();
         let service_count = (self.service_count as f64).max(1.0);
         let ratio = |amount: f64, denominator: f64| amount / denominator.max(f64::MIN_POSITIVE);
@@ -423,10 +437,12 @@ impl<'s> ImpactBaseline<'s> {
         let group_demand = self.relative_group_demand(group);
         let mut lost = 0.0;
         let mut queries = QueryImpact::default();
+
         for flow in flows {
             let share = flow.share.combined_share(group.weights.has_clients);
             let delta = flow.deltas.iter().map(|(delta, weight)| delta * weight).sum::<f64>();
             score.added_ms += delta * count / service_count;
+
             let ClientAssignment::Healthy(from) = flow.from else { continue };
             let rate = group.demand * self.query_rate(from);
             immediate[usize::from(from.0)] -= share * rate;
@@ -440,6 +456,7 @@ impl<'s> ImpactBaseline<'s> {
                 queries.unanswered += ratio(share * self.query_rate(from), group_demand);
             }
         }
+
         score.unanswered = score.unanswered.max(lost);
         if self.has_query_counts {
             score.queries.moved += queries.moved;
@@ -479,11 +496,13 @@ impl<'s> ImpactBaseline<'s> {
             true => plan.inventory.ids().collect(),
             false => changed.iter().copied().filter(|id| views(*id).any(|[old, new]| old != new)).collect(),
         };
+
         let served = affected.iter().flat_map(|id| group.assignments.assigned_slots(*id));
         let mut served = served.peekable();
         if served.peek().is_none() {
             return Vec::new();
         }
+
         let mut flows: BTreeMap<(ClientAssignment, ClientAssignment), ClientFlow> = BTreeMap::new();
         let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
         let assigner = SlotAssigner::new(after, route);
@@ -504,7 +523,9 @@ impl<'s> ImpactBaseline<'s> {
                 };
                 let sampled = group.rtts.added_ms(*list_index, from, to);
                 let weight = share.combined_share(group.weights.has_clients);
-                flow.deltas.extend(sampled.is_empty().then_some((mean_ms, weight)));
+                if sampled.is_empty() {
+                    flow.deltas.push((mean_ms, weight));
+                }
                 flow.deltas.extend(sampled.into_iter().map(|(ms, fraction)| (ms, fraction * weight)));
             }
         }
@@ -525,6 +546,7 @@ impl<'s> ImpactBaseline<'s> {
         let service = &plan.services[route.service.0 as usize];
         let policy = &plan.policies[usize::from(service.policy.0)];
         let group_demand = self.relative_group_demand(group);
+
         let query_share = |share: ClientShare, from: ClientAssignment| match from {
             ClientAssignment::Healthy(from) if group_demand > 0.0 => {
                 share.combined_share(has_clients) * self.query_rate(from) / group_demand
@@ -546,8 +568,10 @@ impl<'s> ImpactBaseline<'s> {
             }
             breakdown(sum, query_sum)
         };
+
         let moved = sum(ClientFlow::is_cluster_change);
         let unanswered = sum(ClientFlow::loses_answer);
+
         flows.sort_by(|a, b| {
             b.share.combined_share(has_clients).total_cmp(&a.share.combined_share(has_clients))
         });
@@ -556,6 +580,7 @@ impl<'s> ImpactBaseline<'s> {
             flow.into_move(plan, breakdown, policy)
         });
         let moves = moves.collect();
+
         let key = |id: ClusterId| plan.inventory.cluster(id).key.to_string();
         let short = changed.iter().copied().filter(|id| {
             let status = |snapshot: &Snapshot| snapshot.pool(*id, route).pool.status;
@@ -563,6 +588,7 @@ impl<'s> ImpactBaseline<'s> {
                 && status(after) == PoolStatus::BelowMinNodes
                 && status(before) != PoolStatus::BelowMinNodes
         });
+
         ServiceImpact {
             services: group.names.clone(),
             family: route.rtype_name(),

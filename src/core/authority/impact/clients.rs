@@ -83,6 +83,7 @@ fn find_affected_clients(
     if failed.is_empty() {
         return Vec::new();
     }
+
     let plan = &*snapshot.plan;
     let check_client = |subnet: Option<&ClientSubnet>| {
         let client = plan.identify_client(route, subnet, resolver);
@@ -102,6 +103,7 @@ fn find_affected_clients(
     if !route.ecs {
         return check_client(None).map(|_| None).into_iter().collect();
     }
+
     let policy_map = &plan.maps[usize::from(route.map)].policy_map;
     let find_subnets = |family| {
         find_client_subnets(policy_map, family, |subnet| {
@@ -122,6 +124,7 @@ fn find_client_subnets(
         IpFamily::V4 => &policy_map.v4,
         IpFamily::V6 => &policy_map.v6,
     };
+
     let mut found = Vec::new();
     let mut lists = HashSet::new();
     for prefix in map.prefixes().take(PREFIXES_MAX) {
@@ -133,6 +136,7 @@ fn find_client_subnets(
             IpFamily::V6 => policy_map.lookup_v6(prefix.key).scope_len,
         };
         let prefix_len = u32::from(scope_len.min(subnet_len));
+
         // Keys are the leading 64 bits of an address.
         let step = 1u128 << (64 - prefix_len);
         let networks = 1u64 << prefix_len.saturating_sub(prefix.prefix_len.into());
@@ -146,6 +150,7 @@ fn find_client_subnets(
                 IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(u128::from(key) << 64)),
             }
         });
+
         let client = addresses.into_iter().find(|address| {
             ClientSubnet::new(*address, subnet_len).is_some_and(|subnet| is_affected(&subnet))
         });

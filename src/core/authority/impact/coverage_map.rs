@@ -210,13 +210,16 @@ impl CoverageMap {
                 .or_insert_with(|| compute_list_totals(snapshot, route, (list, population.list)));
             area_totals[population.area as usize].add_clients(list_totals, population.share);
         }
-        let (mut queries, mut unlocated) = (0, AreaTotals::default());
+
+        let mut queries = 0;
+        let mut unlocated = AreaTotals::default();
         for address in recent_clients {
             let area =
                 client_locations.find_area(address).and_then(|area| area_totals.get_mut(area as usize));
             area.unwrap_or(&mut unlocated).queries += 1;
             queries += 1;
         }
+
         let mut overall = AreaTotals::default();
         let mut countries = BTreeMap::new();
         let mut cells = BTreeMap::new();
@@ -231,6 +234,7 @@ impl CoverageMap {
                 cell_totals.merge_totals(totals);
             }
         }
+
         let candidates = &plan.maps[usize::from(route.map)].candidates;
         let served = candidates.iter().map(|id| {
             let cluster = plan.inventory.cluster(*id);
@@ -241,6 +245,7 @@ impl CoverageMap {
                 (clients < UNUSED_THRESHOLD).then(|| unused_reason(snapshot.pool(*id, route), is_best));
             ClusterCoverage { cluster: cluster.key.to_string(), place: location, clients, unused }
         });
+
         let key = |id: &ClusterId| plan.inventory.cluster(*id).key.to_string();
         let part = |country: Option<Country>, cell: Option<WorldGridCell>, totals: &AreaTotals| {
             let clients = totals.client_share();
@@ -259,6 +264,7 @@ impl CoverageMap {
                 by: by_cluster,
             }
         };
+
         let sorted = |mut parts: Vec<AreaCoverage>| {
             parts.retain(|part| part.clients > 0.0 || part.queries > 0);
             parts.sort_by(|a, b| {
@@ -272,6 +278,7 @@ impl CoverageMap {
             let is_one_country = countries.iter().all(|country| *country == countries[0]);
             part(countries[0].filter(|_| is_one_country), Some(*cell), totals)
         });
+
         CoverageMap {
             service: plan.route_name(route).to_string(),
             family: route.rtype_name(),

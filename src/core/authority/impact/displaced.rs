@@ -210,6 +210,7 @@ pub(super) fn find_displacements_in(
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let clusters: Vec<ClusterNodeFlags> =
         clusters.map(|(cluster, pools)| ClusterNodeFlags::from_pools(cluster, pools)).collect();
+
     let mut displacements = BTreeMap::new();
     for (client_group, service) in
         client_groups.iter().map(|client_group| client_group.view(snapshot)).enumerate()
@@ -260,7 +261,7 @@ pub(super) fn find_displacements_in(
                 displacement.share += share * slot_share;
                 displacement.lists.push((list_index, slot_share));
                 if let Some(ms) = added_cost_ms(list, ClientAssignment::Healthy(from), assignment)
-                    .filter(|_| space == AddressSpace::Public)
+                    && space == AddressSpace::Public
                 {
                     *cost += ms * share * slot_share;
                     displacement.added_ms = Some(*cost / displacement.share);
@@ -268,6 +269,7 @@ pub(super) fn find_displacements_in(
             }
         }
     }
+
     displacements.into_values().map(|(displacement, _)| displacement).collect()
 }
 
@@ -407,6 +409,7 @@ impl<'s> ListClients<'s> {
     ) -> DisplacementReason {
         let state = self.service.cluster_state(self.pools, id);
         let nodes = &self.clusters[usize::from(id.0)];
+
         match state.pool.status {
             PoolStatus::Down | PoolStatus::BelowMinNodes if self.uses_any_member(id, nodes.drilled) => {
                 DisplacementReason::Drill

@@ -35,6 +35,7 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
     };
     let routes = snapshot.plan.distinct_routes().filter(|route| route.is_steering());
     let groups: Vec<ClientGroup> = routes.filter(has_partly_open_pool).map(ClientGroup::from_route).collect();
+
     let displaced = [AddressSpace::Public, AddressSpace::Private].into_iter().flat_map(|space| {
         find_displacements_in(space, snapshot, &groups).into_iter().map(move |clients| (space, clients))
     });
@@ -69,10 +70,12 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
         Some((clients.client_group, diversion))
     });
     let diversions: Vec<(usize, Diversion)> = diversions.collect();
+
     let mut failover_shares = BTreeMap::<_, f64>::new();
     for (group, diversion) in diversions.iter().filter(|(_, diversion)| diversion.is_failover) {
         *failover_shares.entry((*group, diversion.to)).or_default() += diversion.share;
     }
+
     let home_shares: Vec<_> = groups.iter().map(|group| group.home_shares(snapshot)).collect();
     let weigh = |(group, mut diversion): (usize, Diversion)| {
         let open_slots = snapshot.pool(diversion.to, &groups[group].route).pool.open_slots;

@@ -71,6 +71,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
     let mut totals = TotalsByClusters::new();
     // Most clients keep their cluster, so they are counted without a map lookup.
     let mut staying = vec![MoveTotals::default(); plan.inventory.clusters.len()];
+
     for client_group in &client_groups {
         let policy_map = &plan.maps[usize::from(client_group.route.map)].policy_map;
         let old = SlotAssigner::from_service(client_group.view(before));
@@ -108,6 +109,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         }
     }
     totals.extend(plan.inventory.ids().map(|id| (Some(id), Some(id))).zip(staying));
+
     let load = |id: ClusterId| {
         before.rank_adjustments.cluster_balances.get(usize::from(id.0)).filter(|load| load.is_load_known)
     };
@@ -119,6 +121,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
             load(*from).map(|load| load.assigned * clients / cluster_clients[usize::from(from.0)]);
         *added_load = added_load.zip(moved_load).map(|(added_load, moved_load)| added_load + moved_load);
     }
+
     let total: f64 = moves.values().sum();
     let to_estimate = |(cluster, (clients, added_load)): (ClusterId, (f64, Option<f64>))| {
         let utilization = load(cluster)
@@ -129,6 +132,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
     let mut takeovers: Vec<ClusterEstimate> =
         incoming.into_iter().filter(|(_, incoming)| incoming.0 > 0.0).map(to_estimate).collect();
     takeovers.sort_by(|a, b| b.share.total_cmp(&a.share));
+
     let degraded = plan.inventory.ids().filter_map(|id| {
         let index = usize::from(id.0);
         let (cluster, [old, new]) =

@@ -108,6 +108,7 @@ impl RemovalBaseline {
         let mut used = BTreeSet::<ClusterId>::new();
         let mut zones = BTreeMap::<u32, BTreeSet<Arc<str>>>::new();
         let mut last = None;
+
         let routes = plan.routes.iter().filter(|route| route.is_steering());
         // The routes of a service are adjacent.
         for route in routes.filter(|route| last.replace(route.service) != Some(route.service)) {
@@ -124,9 +125,11 @@ impl RemovalBaseline {
             used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
             used.extend(service.all_down.fallback_cluster());
         }
+
         let with_origin =
             |(zone, services)| (plan.served_zones[zone as usize].origin.to_string().into(), services);
         baseline.services = zones.into_iter().map(with_origin).collect();
+
         for cluster in used.into_iter().map(|id| plan.inventory.cluster(id)) {
             let count = |family| match cluster.target {
                 Some(_) => 1,
@@ -141,6 +144,7 @@ impl RemovalBaseline {
                 baseline.inventories.insert(Arc::clone(&cluster.key), networks);
             }
         }
+
         for served in &plan.served_zones {
             let has_address = has_nameserver_address(served);
             if has_address {
@@ -202,6 +206,7 @@ impl RemovalBaseline {
             if new == Some(old) {
                 continue;
             }
+
             let old = old.select_served_records(zone);
             let new = new.map(|filter| filter.select_served_records(zone)).unwrap_or_default();
             let mut removed = BTreeSet::new();
@@ -217,6 +222,7 @@ impl RemovalBaseline {
                     .destructive
                     .push(format!("{} no longer served", format_names_with_verb(&Vec::from_iter(removed))));
             }
+
             for (key, old) in &old.addresses {
                 let counts = |addresses: Option<&BTreeSet<IpAddr>>| {
                     IpFamily::ALL.map(|family| {
@@ -251,10 +257,12 @@ impl RemovalBaseline {
                 || is_destructive_share(removed_primaries, names.iter().filter(is_primary).count());
             services.extend(removed.into_iter().cloned());
         }
+
         let mut destructive = Vec::new();
         if is_destructive {
             destructive.push(format!("{} no longer served", format_names_with_verb(&services)));
         }
+
         let old = self.clusters.len();
         let removed = old.saturating_sub(next.clusters.len());
         // Compare counts rather than names, because a cluster may have been renamed.
@@ -266,11 +274,13 @@ impl RemovalBaseline {
                 format_name_list(&keys)
             ));
         }
+
         for (key, old) in &self.clusters {
             destructive
                 .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
         }
         destructive.extend(self.describe_inventory_removals(next));
+
         let mut unreachable = &self.reachable_zones - &next.reachable_zones;
         unreachable.extend(&self.directly_reachable_zones - &next.directly_reachable_zones);
         for zone in &unreachable {

@@ -53,6 +53,7 @@ impl RttSample {
         let map = &plan.maps[usize::from(route.map)];
         let policy = &plan.policies[usize::from(plan.services[route.service.0 as usize].policy.0)];
         let mut costs = PathCosts::new(policy, &map.candidates, &plan.inventory);
+
         let mut indexes = HashMap::new();
         let mut sample =
             RttSample { candidates: map.candidates.clone(), rtts_ms: Vec::new(), lists: HashMap::new() };

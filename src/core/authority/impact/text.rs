@@ -25,6 +25,7 @@ impl ImpactReport {
         if !self.down.is_empty() {
             let _ = write!(text, ", in addition to {}", self.down.join(", "));
         }
+
         let queries = |field: fn(&QueryImpact) -> f64| match &self.queries {
             Some(queries) => format!(" ({} of queries)", format_percent(field(queries))),
             None => String::new(),
@@ -37,6 +38,7 @@ impl ImpactReport {
             }
         };
         let _ = write!(text, ": {moved}");
+
         if self.unanswered > 0.0 {
             let query_share = queries(|queries| queries.unanswered);
             let _ = write!(
@@ -71,6 +73,7 @@ impl ImpactReport {
         if self.is_empty() {
             out.push_str("\nno DNS answers are affected\n");
         }
+
         let immediate = if self.balanced { "   on failover" } else { "" };
         out.push('\n');
         if self.clusters_with_load_change().next().is_some() {
@@ -89,6 +92,7 @@ impl ImpactReport {
                 cluster.cluster
             );
         }
+
         let _ = writeln!(out, "demand: {}", self.demand);
         out
     }
@@ -103,6 +107,7 @@ impl ImpactReport {
                  | --- | --- | --- | ---: |{line} --- |"
             );
         }
+
         let mut notes = String::new();
         for group in group_by_effects(&self.services) {
             let affected = group[0];
@@ -134,6 +139,7 @@ impl ImpactReport {
         if !notes.is_empty() {
             let _ = write!(out, "\n{notes}");
         }
+
         out.push_str(
             "\n| Cluster | Demand before | Demand after | Utilization before | Utilization on failover \
              | Utilization after |\n\
@@ -150,6 +156,7 @@ impl ImpactReport {
                 cluster.cluster
             );
         }
+
         let _ = writeln!(out, "\nDemand: {}.", self.demand);
         out
     }

@@ -175,7 +175,8 @@ impl Publisher {
         if before != self.fleet.probe_shares {
             self.clear_delegated_verdicts(now);
             self.dirty.extend(self.plan.inventory.ids());
-            (self.changes.probe_list_changed, self.needs_publish) = (true, true);
+            self.changes.probe_list_changed = true;
+            self.needs_publish = true;
         }
     }
 

@@ -185,7 +185,8 @@ impl Publisher {
         let mut publisher = Publisher::new_simulated(plan, |_| false, now);
         let unmatched =
             publisher.health.import_health(&state.targets, &publisher.plan.settings.vantages, now);
-        (publisher.has_imported_health, publisher.warmup_deadline) = (true, None);
+        publisher.has_imported_health = true;
+        publisher.warmup_deadline = None;
         publisher.isolation = state
             .isolated
             .map(|is_isolated| if is_isolated { IsolationLevel::Confirmed } else { IsolationLevel::None });

@@ -84,6 +84,7 @@ impl CapacityTracker {
             started += availability.started * weight;
             total += weight;
         }
+
         let mut share = if started > 0.0 { available / started } else { 0.0 };
         let mut nominal_capacity = cluster.total_capacity().map(|capacity| capacity as f64);
         if let Some(capacity) = cluster.capacity.map(|capacity| capacity as f64) {
@@ -102,6 +103,7 @@ impl CapacityTracker {
                 if started > 0.0 { cluster.sum_by_machine(|index| nodes[index].started) } else { 1.0 };
             *capacity = *capacity * count / cluster.sum_by_machine(|_| 1.0).max(1.0);
         }
+
         ClusterAvailability {
             nodes: nodes.iter().map(|node| node.available).collect(),
             nominal_capacity,

@@ -35,6 +35,7 @@ impl PlanRemap {
         let by_key: HashMap<_, _> = by_key.collect();
         let clusters: Vec<Option<ClusterId>> =
             new.inventory.clusters.iter().map(|cluster| by_key.get(&cluster.key).copied()).collect();
+
         let old_groups: HashMap<_, _> = old
             .groups
             .iter()
@@ -46,6 +47,7 @@ impl PlanRemap {
             .iter()
             .map(|group| old_groups.get(&ServiceGroupKey::new(new, group)).copied())
             .collect();
+
         let penalty_groups = new.groups.iter().zip(&groups).map(|(group, old_group)| {
             let key = ServiceGroupKey::new(new, group);
             let has_same_policy =
@@ -55,6 +57,7 @@ impl PlanRemap {
             old_group.or_else(|| others.min())
         });
         let penalty_groups = penalty_groups.collect();
+
         let mut list_cache: HashMap<(u16, u16), Rc<Vec<Option<usize>>>> = HashMap::new();
         let lists = new.groups.iter().zip(&groups).map(|(group, old_group)| {
             let Some(old_group) = old_group.map(|index| &old.groups[index]) else { return Rc::default() };
@@ -150,6 +153,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
     let penalties = remap_penalties(&reranking.penalties);
     let regional = reranking.vantage_penalties.iter().map(remap_penalties).collect();
     let remapped = RankAdjustments { penalties, vantage_penalties: regional, ..RankAdjustments::default() };
+
     let group = |(index, group): (usize, &ServiceGroup)| {
         let policy_map = &new.maps[usize::from(group.map)].policy_map;
         let previous = remap.groups[index]
@@ -180,6 +184,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
     };
     let groups: Vec<_> = new.groups.iter().enumerate().map(group).collect();
     let groups = if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups };
+
     let (shares, short) = match new.balance {
         Some(_) if !reranking.cluster_balances.is_empty() => {
             (remap.remap_shares(&reranking.cluster_balances, new), reranking.shortage)

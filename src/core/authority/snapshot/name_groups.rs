@@ -155,7 +155,8 @@ impl NameGroupingState {
         if has_changed || examined_count > 0 || !previous.is_empty() {
             let mut groups = NameGroups::default();
             views.iter().for_each(|view| self.zones[view.origin].append_groups(view, &mut groups));
-            (self.plan, self.groups) = (Arc::downgrade(plan), Arc::new(groups));
+            self.plan = Arc::downgrade(plan);
+            self.groups = Arc::new(groups);
         }
         examined_count
     }

@@ -24,6 +24,7 @@ pub fn changes_to_writes(
     let before = &*snapshot.acme_challenges;
     let mut after = (*snapshot.acme_challenges).clone();
     let mut affected: BTreeSet<(&Name, &[u8])> = BTreeSet::new();
+
     for (owner, change) in changes {
         let Some(challenge) = snapshot.plan.find_challenge(owner) else { continue };
         let _ = after.apply_change(owner, change, now + challenge.token_lifetime);
@@ -41,6 +42,7 @@ pub fn changes_to_writes(
             before.tokens_for(owner).iter().filter(|token| !after.tokens_for(owner).contains(token));
         affected.extend(removed.map(|token| (owner, &*token.rdata)));
     }
+
     let write = |(owner, rdata): (&Name, &[u8])| {
         let lease = after.tokens_for(owner).iter().find(|token| *token.rdata == *rdata).map(
             |ChallengeToken { expires_at: until, client, .. }| {

@@ -51,7 +51,8 @@ pub fn evaluate_update(
     zone_index: u32,
     request: SignedUpdate<'_>,
 ) -> Result<Vec<RrsetWrite>, UpdateRejection> {
-    let (plan, SignedUpdate { update, key, author, is_valid_rdata }) = (&*snapshot.plan, request);
+    let plan = &*snapshot.plan;
+    let SignedUpdate { update, key, author, is_valid_rdata } = request;
     let writer =
         plan.dynamic_config(zone_index).and_then(|config| Some((config, config.writer_for_key(key)?)));
     let ((config, writer), zone) =
@@ -59,6 +60,7 @@ pub fn evaluate_update(
     if snapshot.dynamic.is_catching_up {
         return Err(limits::CATCHING_UP.into());
     }
+
     let apex_records = config
         .apex_records
         .iter()
@@ -74,6 +76,7 @@ pub fn evaluate_update(
         return Err(UpdateRejection::for_record(limits::OUTSIDE_ZONE, entry));
     }
     view.check_prerequisites(&update.prerequisites)?;
+
     let has_invalid_rdata = |entry: &UpdateRecord| {
         entry.class != class::ANY
             && !is_valid_rdata(entry.rtype, &entry.rdata)
@@ -84,6 +87,7 @@ pub fn evaluate_update(
     {
         return Err(UpdateRejection::for_record(limits::MALFORMED, entry));
     }
+
     view.names.clear();
     let mut affected: Vec<(&Name, u16)> = Vec::new();
     for entry in &update.changes {
@@ -98,6 +102,7 @@ pub fn evaluate_update(
     }
     affected.sort_unstable();
     affected.dedup();
+
     let write = |(owner, rtype): (&Name, u16)| {
         let (ttl_secs, rdatas) = view.names[owner].get(&rtype).cloned().unwrap_or_default();
         let subject =
@@ -182,6 +187,7 @@ impl WriterZoneView<'_> {
             };
             return Err(UpdateRejection::for_record(rcode_response(error_code), entry));
         }
+
         for ((owner, rtype), (entry, mut expected)) in expected {
             let actual = self.rrsets_mut(owner).get(&rtype).map_or(&[][..], |(_, rdatas)| rdatas);
             let mut actual: Vec<Vec<u8>> =
@@ -202,6 +208,7 @@ impl WriterZoneView<'_> {
         let rrsets = self.rrsets_mut(owner);
         let rtype = *rtype;
         let is_same_record = |existing: &[u8]| is_same_rdata(rtype, existing, rdata);
+
         if rtype != rtype::ANY && !limits::is_writable_type(rtype) {
             let exists = rrsets
                 .get(&rtype)
@@ -214,6 +221,7 @@ impl WriterZoneView<'_> {
                 Ok(Vec::new())
             };
         }
+
         match *class {
             class::ANY if rtype == rtype::ANY => {
                 let types: Vec<u16> =

@@ -113,6 +113,7 @@ pub(super) fn check_writes(
 ) -> Result<(), UpdateRejection> {
     let mut after = zone.clone();
     writes.iter().for_each(|write| _ = after.apply_write(&Arc::new(write.clone()), 0));
+
     let adds_records = |write: &&RrsetWrite| {
         let existing = zone.entry(write.key.owner.as_wire()).map_or(&[][..], |name_entry| &name_entry.writes);
         let before = existing.iter().find(|before| before.key == write.key);
@@ -120,6 +121,7 @@ pub(super) fn check_writes(
     };
     let mut adding = writes.iter().filter(adds_records).peekable();
     let Some(writer) = adding.peek().map(|first| &first.key.writer) else { return Ok(()) };
+
     for write in adding {
         let name_entry = after.entry(write.key.owner.as_wire());
         if let Some(response) = name_entry.and_then(|name_entry| find_violation(write, name_entry, config)) {
@@ -129,6 +131,7 @@ pub(super) fn check_writes(
             });
         }
     }
+
     let exceeds =
         |limit: usize, count: &dyn Fn(&DynamicZone) -> usize| count(&after) > limit.max(count(zone));
     let usage = |zone: &DynamicZone| zone.usage().get(writer).copied().unwrap_or_default();
@@ -140,6 +143,7 @@ pub(super) fn check_writes(
         let pool_size = |zone: &DynamicZone, key: &str| zone.index().largest_pool_size(config, key, family);
         writer.cluster().is_some_and(|key| exceeds(FAMILY_ADDRESSES_MAX, &|zone| pool_size(zone, key)))
     };
+
     Err(UpdateRejection::from(match () {
         () if exceeds(config.records_max, &|zone| usage(zone).records) => TOO_MANY_RECORDS,
         () if exceeds(WRITER_BYTES_MAX, &|zone| usage(zone).bytes) => TOO_MANY_RECORDS,
@@ -168,6 +172,7 @@ fn find_violation(
     };
     let same_type = || others().filter(|other| other.key.rtype == rtype);
     let merged_len = || same_type().map(|other| rrset_wire_len(other)).sum::<usize>() + rrset_wire_len(write);
+
     let contains_rdata = |write: &RrsetWrite, rdata: &[u8]| {
         write.rdatas.iter().any(|existing| is_same_rdata(rtype, existing, rdata))
     };
@@ -182,6 +187,7 @@ fn find_violation(
     };
     let is_cluster_binding = writer.cluster().is_some() && is_service_binding(rtype);
     let unserved = UnservedReason::from_config(write, Some(config));
+
     Some(match () {
         () if unserved == Some(UnservedReason::Malformed) => MALFORMED,
         () if unserved.is_some() => OUTSIDE_NETWORKS,

@@ -64,12 +64,14 @@ pub fn evaluate_challenge_update(
     let plan = &*snapshot.plan;
     let not_auth = UpdateResponse { rcode: rcode::NOTAUTH, error: Some(&NOT_A_ZONE) };
     let zone = *plan.apexes.get(&update.zone).ok_or(not_auth)?;
+
     // A key with no challenge name in the zone gets the same response for every name, so that it learns
     // nothing.
     let mut zone_challenges = plan.challenges().filter(|challenge| challenge.owner.is_within(&update.zone));
     if !zone_challenges.any(|challenge| challenge.keys.contains(key)) {
         return Err(refused_response(&KEY_DENIED));
     }
+
     let is_in_zone = |entry: &UpdateRecord| {
         plan.find_enclosing_zone(&QueryName::from_wire(entry.owner.as_wire()), 0) == Some(zone)
     };
@@ -80,6 +82,7 @@ pub fn evaluate_challenge_update(
     if !update.changes.iter().all(is_well_formed) {
         return Err(rcode_response(rcode::FORMERR));
     }
+
     let client: AcmeClientId = format!("{key} {client_address}").into();
     let mut changes = ChallengeChanges::new();
     for UpdateRecord { owner, rtype, class, rdata, .. } in update.changes {
@@ -95,6 +98,7 @@ pub fn evaluate_challenge_update(
         };
         changes.push((owner, change));
     }
+
     validate_challenge_changes(snapshot, &changes, now)?;
     Ok(changes)
 }
@@ -138,6 +142,7 @@ fn check_prerequisites(
     let exists = |entry: &UpdateRecord| {
         lookup_rdatas(&entry.owner, entry.rtype).is_none_or(|rdatas| !rdatas.is_empty())
     };
+
     let mut expected: BTreeMap<(&Name, u16), Vec<&[u8]>> = BTreeMap::new();
     for entry in prerequisites {
         let is_name_check = entry.rtype == rtype::ANY;
@@ -158,6 +163,7 @@ fn check_prerequisites(
             _ => return reject(rcode::FORMERR),
         }
     }
+
     for ((owner, rtype), mut expected) in expected {
         let actual = lookup_rdatas(owner, rtype).unwrap_or_default();
         let mut actual: Vec<&[u8]> = actual.iter().map(|rdata| &**rdata).collect();

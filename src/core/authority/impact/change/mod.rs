@@ -214,7 +214,8 @@ impl ChangeReport {
         if let Some(ShareBreakdown { share, queries, .. }) =
             change.most_moved_group().map(|group| group.moved)
         {
-            (change.moved, change.queries) = (share, queries);
+            change.moved = share;
+            change.queries = queries;
         }
         change
     }
@@ -277,6 +278,7 @@ fn add_query_shares(
             movement.part.queries = Some(queries);
             *(if movement.gets == "answered" { &mut moved } else { &mut lost }) += queries;
         }
-        (group.moved.queries, group.unanswered.queries) = (Some(moved), Some(lost));
+        group.moved.queries = Some(moved);
+        group.unanswered.queries = Some(lost);
     }
 }

@@ -31,6 +31,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
     let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
     let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
     let has_clients = totals.map(|total| total > 0.0);
+
     let mut assigner = DiffAssigner::new([before, after]);
     let mut groups: BTreeMap<MoveGroupKey, GroupedServices<'_>> = BTreeMap::new();
     let old_routes = steered_routes(&before.snapshot.plan);
@@ -49,6 +50,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
             .or_insert((new, BTreeMap::new()));
         services.1.entry(name.to_string()).or_default().push(new.rtype_name());
     }
+
     let moves = groups.into_iter().flat_map(
         |(
             MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, role },
@@ -306,7 +308,8 @@ impl MapSweep<'_> {
         for &(first, end) in ranges {
             let mut key = first;
             loop {
-                let ((from, from_len), (to, to_len)) = (old.get(key), new.get(key));
+                let (from, from_len) = old.get(key);
+                let (to, to_len) = new.get(key);
                 let last = last_key_in_prefix(key, from_len.max(to_len)).min(end);
                 if is_split {
                     self.add_split_range(family, policy_map, [from, to], (key, last), total);

@@ -28,11 +28,13 @@ impl ChangeReport {
             let are = if self.gone.len() == 1 { "is" } else { "are" };
             parts.push(format!("{} {are} NO LONGER SERVED", abbreviate_names(&self.gone, "name")));
         }
+
         let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && !group.is_backup);
         if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
             parts.push(format!("{share} of the clients of {} get NO USABLE ANSWER", group.format_names()));
         }
+
         if let Some(group) = self.most_moved_group() {
             let queries = self.queries.map(|share| format!(" ({} of queries)", format_percent(share)));
             let share = format_percent(self.moved);
@@ -50,6 +52,7 @@ impl ChangeReport {
         if let Some(group) = self.moves.iter().find(|group| group.is_backup && group.moved.share > 0.0) {
             parts.push(format!("the answers of the backup name {} change", group.format_names()));
         }
+
         let mut text = parts.join("; ");
         let counts = [
             (self.records.len(), "RRset changed", "RRsets changed"),
@@ -89,6 +92,7 @@ impl ChangeReport {
             if let Some(spread) = group.spread_answers {
                 let _ = writeln!(out, "  note        {}", describe_spread(spread));
             }
+
             let (listed, others) = select_listed_moves(&group.moves);
             for movement in listed {
                 let _ = writeln!(
@@ -110,6 +114,7 @@ impl ChangeReport {
                 let _ = writeln!(out, "              and {others} more, each below 0.1%");
             }
         }
+
         for (title, changes) in self.change_sections() {
             let _ = writeln!(out, "\n{title}");
             for change in changes.iter().take(LISTED_MAX) {
@@ -119,6 +124,7 @@ impl ChangeReport {
                 let _ = writeln!(out, "  and {} more", changes.len() - LISTED_MAX);
             }
         }
+
         if !self.broken.is_empty() {
             out.push_str("\nbroken guarantees\n");
             self.broken.iter().for_each(|broken| _ = writeln!(out, "  ! {broken}"));
@@ -134,6 +140,7 @@ impl ChangeReport {
             out.push_str("\n**Broken guarantees**\n\n");
             self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", escape_sentence(broken)));
         }
+
         if !self.moves.is_empty() {
             let (title, rule) = if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
@@ -169,11 +176,13 @@ impl ChangeReport {
                 let _ = writeln!(out, "| {heading} | and {others} more | | <0.1% each |{none} | |");
             }
         }
+
         for group in &self.moves {
             for note in group.because.iter().cloned().chain(group.spread_answers.map(describe_spread)) {
                 let _ = writeln!(out, "\n{}", escape_sentence(&format!("{}: {note}", group.format_names())));
             }
         }
+
         for (title, changes) in self.change_sections() {
             let _ = writeln!(out, "\n<details><summary>{title} ({})</summary>\n\n```diff", changes.len());
             for change in changes.iter().take(LISTED_MAX) {
