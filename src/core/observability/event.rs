@@ -288,7 +288,7 @@ impl EventPayload {
                         stage.as_str()
                     }
                 };
-                let start = start.filter(|_| *stage == OverrideStage::Scheduled);
+                let start = if *stage == OverrideStage::Scheduled { *start } else { None };
                 let start = start.map(|start| format!(" at {}", humanize_rfc3339(&format_rfc3339(start))));
                 format!("override {action}: {target} {verdict}{}", start.unwrap_or_default())
             }

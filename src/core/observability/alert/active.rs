@@ -129,7 +129,8 @@ impl ActiveAlerts {
         let (health, others) = self.collect_conditions(snapshot, now, unix_time);
         let mut conditions = health.nodes.clone();
         conditions.extend([health.broad.as_slice(), others.as_slice()].map(ConditionBatch::from));
-        let (stages, mut cached) = (self.stages(), lock_ignore_poison(&self.last_problem_line));
+        let stages = self.stages();
+        let mut cached = lock_ignore_poison(&self.last_problem_line);
         if let Some(last) = &*cached
             && last.snapshot.as_ptr() == Arc::as_ptr(snapshot)
             && last.stages.as_ptr() == Arc::as_ptr(&stages)

@@ -136,7 +136,8 @@ impl AlertManager {
 
     pub fn set_timing(&mut self, timing: AlertTiming) {
         if timing != self.timing {
-            (self.timing, self.quiet_until) = (timing, Duration::ZERO);
+            self.timing = timing;
+            self.quiet_until = Duration::ZERO;
         }
     }
 
@@ -177,6 +178,7 @@ impl AlertManager {
         self.batches = None;
         self.update_count += 1;
         let last_update = self.update_count;
+
         let mut no_longer_drills = BTreeSet::new();
         for condition in active {
             let Some(alert) = self.alerts.get_mut(&condition.identity) else {
@@ -202,6 +204,7 @@ impl AlertManager {
             alert.condition = AlertCondition { since: alert.condition.since, ..condition };
             alert.last_update = last_update;
         }
+
         self.alerts.retain(|_, alert| {
             let is_active = alert.last_update == last_update;
             match &mut alert.phase {
@@ -357,6 +360,7 @@ impl AlertManager {
             }
             _ => None,
         };
+
         let mut groups: BTreeMap<(AlertKind, Option<AlertScope>), DueAlerts> = BTreeMap::new();
         let regional_outages = self.find_regional_outages(&due_time);
         for (key, alert) in &self.alerts {
@@ -364,12 +368,14 @@ impl AlertManager {
             let scope = grouping_scope(&alert.condition, &regional_outages);
             groups.entry((key.kind, scope)).or_default().push((due_time, key.clone()));
         }
+
         let is_wait_over = |kind: AlertKind, members: &[(Duration, AlertKey)]| {
             let first = members.iter().map(|(due_time, _)| *due_time).min();
             first.is_some_and(|first| first.saturating_add(timing.group_wait_for(kind)) <= now)
         };
         let ready = groups.into_iter().filter(|((kind, _), members)| is_wait_over(*kind, members));
         let ready: Vec<_> = ready.collect();
+
         let mut fired = Vec::new();
         for ((kind, scope), members) in ready {
             let scope_suffix = scope.as_ref().map_or_else(String::new, |scope| format!("/{}", scope.key()));
@@ -384,6 +390,7 @@ impl AlertManager {
             let members: Vec<_> = members.into_iter().map(|(_, key)| key).collect();
             fired.push((group, members));
         }
+
         let counts = if fired.is_empty() { SummaryCounts::default() } else { self.compute_summary_counts() };
         let notification = |(group, members): &(_, Vec<_>)| {
             self.build_notification(AlertEvent::Fired, group, members, &counts)
@@ -433,6 +440,7 @@ impl AlertManager {
                 groups.entry(Arc::clone(group)).or_default().push((notifications, key.clone()));
             }
         }
+
         let counts = if groups.is_empty() { SummaryCounts::default() } else { self.compute_summary_counts() };
         let mut notifications = Vec::new();
         for (group, members) in groups {
@@ -443,6 +451,7 @@ impl AlertManager {
             if !is_whole_group && first.saturating_add(timing.group_wait_for(kind)) > now {
                 continue;
             }
+
             let members: Vec<_> = members.into_iter().map(|(_, key)| key).collect();
             members.iter().for_each(|key| self.record_outage_end(key));
             let resolved = self.build_notification(AlertEvent::Resolved, &group, &members, &counts);
@@ -516,7 +525,8 @@ impl AlertManager {
                     && cluster_and_node(&alert.condition)
                         .is_some_and(|subject| counted.insert((kind, scope.clone(), subject)));
                 let down = counts.down.entry((kind, scope)).or_insert(AffectedCount { affected: 0, total });
-                (down.affected, down.total) = (down.affected + usize::from(is_new), total);
+                down.affected += usize::from(is_new);
+                down.total = total;
             }
         }
         counts

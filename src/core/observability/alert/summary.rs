@@ -117,6 +117,7 @@ impl ProblemSummary {
             Default::default();
         let analyzer = ViewerImpactAnalyzer::new(snapshot);
         let mut outages: HashMap<AlertKey, Vec<AlertText<'_>>> = HashMap::new();
+
         for condition in conditions.into_iter().filter(|condition| !condition.is_inhibited) {
             if OUTAGE_KINDS.contains(&condition.identity.kind) {
                 outages.entry(problem_key(&condition.identity)).or_default().push(condition.text());
@@ -137,11 +138,13 @@ impl ProblemSummary {
                 }
             }
         }
+
         for (key, alerts) in outages {
             let sentences = merge_alerts(alerts.into_iter()).into_iter().map(|(_, sentence)| sentence);
             problems[index_by_key[&key]].summary = sentences.collect::<Vec<_>>().join("; also, ");
         }
         problems.sort_by_key(|problem| std::cmp::Reverse((problem.severity, problem.viewers)));
+
         let context = SummaryContext {
             snapshot,
             analyzer: &analyzer,
@@ -196,6 +199,7 @@ impl SummaryContext<'_> {
         if self.snapshot.is_warming_up {
             return WARM_UP_MESSAGE.into();
         }
+
         let unserved = || self.problems.iter().filter(|problem| !problem.viewers.are_viewers_served());
         let Some(worst) = unserved().map(|problem| problem.viewers).max() else {
             // The server cannot know whether queries reach it, so it claims nothing about clients.
@@ -208,6 +212,7 @@ impl SummaryContext<'_> {
             };
             return status.into();
         };
+
         let mut names: BTreeSet<AffectedName> = BTreeSet::new();
         for problem in unserved().filter(|problem| problem.viewers == worst) {
             if problem.alert == AlertKind::AllDown.name() {
@@ -238,6 +243,7 @@ impl SummaryContext<'_> {
                 );
             }
         }
+
         let qualifier = match names.len() {
             0 => String::new(),
             // The sentence names the family that works.
@@ -284,6 +290,7 @@ impl SummaryContext<'_> {
                 [note, ..] => format!("No problems (note: {})", note.summary),
             };
         };
+
         let total = warnings_and_above(self.problems).count();
         let first_is = |kind: AlertKind| first.alert == kind.name();
         let explains_all_down = |problem: &ActiveProblem| {
@@ -293,6 +300,7 @@ impl SummaryContext<'_> {
             problem.alert == first.alert || first_is(AlertKind::AllDown) && explains_all_down(problem)
         };
         let similar = warnings_and_above(self.problems).filter(|problem| is_similar(problem)).count();
+
         let headline = match similar {
             _ if first_is(AlertKind::AllDown) => Some(self.format_all_down()),
             1 if first_is(AlertKind::ClusterDown) => self.format_cluster_down(first),
@@ -360,6 +368,7 @@ impl SummaryContext<'_> {
         if DisplayState::from_node_states(nodes) != DisplayState::Down {
             return None;
         }
+
         let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
         let targets = targets.filter(|state| !state.is_starting);
         let count_healthy = |wanted: DisplayState| {
@@ -377,6 +386,7 @@ impl SummaryContext<'_> {
             [0, forced_down] => (forced_down, " but forced down"),
             [drained, forced_down] => (drained + forced_down, " but drained or forced down"),
         };
+
         let causes: BTreeSet<String> =
             targets.filter_map(|state| Some(state.health.cause()?.to_string())).collect();
         let others = if causes.len() > 1 { ", among other errors" } else { "" };

@@ -77,12 +77,14 @@ impl RotationReporter {
             queries.addresses.extend(address_queries(request));
         }
         self.report.queries = queries.clone();
+
         for peer in peers {
             for (hook, services) in &peer.queries.services {
                 queries.services.entry(Arc::clone(hook)).or_insert_with(|| services.clone());
             }
             queries.addresses.extend(peer.queries.addresses.iter().cloned());
         }
+
         if self
             .answered
             .as_ref()
@@ -90,6 +92,7 @@ impl RotationReporter {
         {
             return;
         }
+
         self.report.withdrawn.clear();
         for (hook, services) in &queries.services {
             let names: Vec<Name> = services.iter().filter_map(|name| Name::parse(name, None).ok()).collect();

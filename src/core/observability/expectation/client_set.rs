@@ -67,6 +67,7 @@ impl ClientSet {
         };
         // For each location, the sets that include it. Most locations are in none.
         let matching_sets: Vec<Vec<usize>> = locations.locations.iter().map(matching_sets).collect();
+
         for family in IpFamily::ALL {
             let mut starts = location_starts(family, locations).peekable();
             while let Some((first, location)) = starts.next() {
@@ -75,6 +76,7 @@ impl ClientSet {
                     push_range(&mut sets[*index].0[family as usize], (first, last));
                 }
             }
+
             let public = public_ranges(family);
             for (set, matcher) in sets.iter_mut().zip(matchers) {
                 let ranges = &mut set.0[family as usize];
@@ -111,11 +113,13 @@ impl ClientSet {
                     *sum += count;
                     totals[index] += count;
                     if count > *largest {
-                        (*largest, *key) = (count, find_example_key(map, family, (first, last), &parts));
+                        *largest = count;
+                        *key = find_example_key(map, family, (first, last), &parts);
                     }
                 }
             });
         }
+
         let families = totals.iter().filter(|total| **total > 0.0).count() as f64;
         let partition = |(list, by_family): (u32, [(f64, f64, u64); 2])| {
             let share = by_family
@@ -165,6 +169,7 @@ fn find_example_key(
 fn round_to_subnets(ranges: &[ClientKeyRange], family: IpFamily) -> Vec<ClientKeyRange> {
     let half_subnet = 1 << (63 - u32::from(ecs_prefix_len(family)));
     let subnet_end = |key: u64| last_key_in_prefix(key, ecs_prefix_len(family));
+
     let mut rounded = Vec::new();
     // The last partially covered subnet: its last key, and how many of its keys are covered.
     let mut open_end = 0;
@@ -173,13 +178,15 @@ fn round_to_subnets(ranges: &[ClientKeyRange], family: IpFamily) -> Vec<ClientKe
         let majority_subnet = (keys > half_subnet).then(|| (last - (2 * half_subnet - 1), last));
         majority_subnet.into_iter().chain(full_subnets).for_each(|range| push_range(&mut rounded, range));
     };
+
     for &(first, last) in ranges {
         let mut pos = first;
         while pos <= last {
             let end = subnet_end(pos);
             if end != open_end {
                 flush(open_end, keys, None);
-                (open_end, keys) = (end, 0);
+                open_end = end;
+                keys = 0;
             }
             let is_subnet_start = pos == end - (2 * half_subnet - 1);
             if is_subnet_start && end <= last {

@@ -132,6 +132,7 @@ impl ExpectationEvaluator<'_> {
                 "cannot evaluate this expectation: no matching clients in any geolocation source".into(),
             );
         }
+
         let outcomes = match single_client_subnet(&expectation.clients) {
             Some(client) => vec![self.outcome_for_client(expectation, route, snapshot, client)],
             None => self.outcomes_for_client_set(route, snapshot, client_set, partitions),
@@ -145,6 +146,7 @@ impl ExpectationEvaluator<'_> {
             }
         };
         let Some((message, example)) = mismatch else { return ExpectationResult::Passed };
+
         let name = &expectation.name;
         let rtype = expectation.family.rtype();
         let down = match &expectation.down[..] {
@@ -230,6 +232,7 @@ impl ExpectationEvaluator<'_> {
         if share + SHARE_EPSILON >= expectation.min_share {
             return None;
         }
+
         let actual = match largest.choice {
             Err(cause) => cause.name().to_uppercase(),
             Ok(choice) if choice.reason == ChoiceReason::ServeAll => {
@@ -305,6 +308,7 @@ fn find_address_mismatch(
             actual.extend(set);
         }
     }
+
     if actual == *expected {
         let (cause, example) =
             outcomes.iter().find_map(|outcome| Some((outcome.choice.err()?, outcome.example)))?;
@@ -313,6 +317,7 @@ fn find_address_mismatch(
             example,
         ));
     }
+
     let example = unexpected_example.or(outcomes.first().map(|outcome| outcome.example))?;
     let format_list =
         |ips: Vec<&IpAddr>| ips.into_iter().map(|ip| format!("`{ip}`")).collect::<Vec<_>>().join(", ");

@@ -91,6 +91,7 @@ fn split_subnet<'v>(
         location_bounds.chain(prefix_bounds.flatten()).filter(|start| *start <= last).collect();
     starts.sort_unstable();
     starts.dedup();
+
     let mut parts: Vec<SubnetPart<'v>> = Vec::new();
     // The indices of the parts within each prefix.
     let mut within: BTreeMap<Option<Prefix>, Vec<usize>> = BTreeMap::new();

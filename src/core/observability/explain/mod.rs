@@ -129,12 +129,14 @@ pub fn explain_name(
     let plan = &*snapshot.plan;
     let service = &plan.services[route.service.0 as usize];
     let policy = &plan.policies[usize::from(service.policy.0)];
+
     let client = plan.identify_client(route, subnet, peer);
     let placement = plan.map_client(route, &client);
     let locating_resolver = plan.resolver_fallback_client(route, &client);
     let result = view.choose_cluster(&placement);
     let choice = result.ok();
     let pools = snapshot.pools_for_client(route, &placement);
+
     let choices =
         choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
     let answer = collect_addresses(view, &placement, client.source, &choices, 1);
@@ -142,6 +144,7 @@ pub fn explain_name(
     let mut possible = collect_addresses(view, &placement, client.source, &choices, cycle_len);
     possible.sort_unstable();
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
+
     let dominant = context.vicinity.map(|vicinity| {
         let has_family = |id: &ClusterId| plan.inventory.cluster(*id).may_have_family(route.family);
         let candidates: Vec<_> = policy.clusters.iter().copied().filter(has_family).collect();
@@ -157,6 +160,7 @@ pub fn explain_name(
         )
     });
     let (patch, ranking) = dominant.as_ref().map(|dominant| (dominant.patch, &dominant.ranking)).unzip();
+
     let path_for = |id: ClusterId| {
         let path = context.paths.get(usize::from(id.0)).and_then(|paths| paths[route.family as usize]);
         policy.quality.zip(path).map(|(quality, measure)| ExplainedPath { quality, measure })
@@ -171,6 +175,7 @@ pub fn explain_name(
             group.name
         )
     });
+
     AnswerExplanation {
         service: if nodes.is_some() { name } else { plan.route_name(route) }.to_string(),
         family: view.rtype_name(),
@@ -481,6 +486,7 @@ impl fmt::Display for AnswerExplanation {
             writeln!(f, "rule     {}", self.short_rule)?;
             writeln!(f, "costs    {}", self.basis)?;
         }
+
         for (rank, entry) in self.list.iter().enumerate() {
             let mark = if self.is_in_answer(entry) { "*" } else { " " };
             let mut line = format!(
@@ -548,6 +554,7 @@ impl fmt::Display for AnswerExplanation {
                 writeln!(f, "{line}")?;
             }
         }
+
         writeln!(f, "slot     {}", self.format_slot())?;
         if !self.share.is_empty() {
             writeln!(f, "share    {}", self.share)?;
@@ -556,6 +563,7 @@ impl fmt::Display for AnswerExplanation {
         for phrase in self.format_skipped(usize::MAX) {
             writeln!(f, "skipped  {phrase}")?;
         }
+
         match &self.cluster {
             Some(cluster) => {
                 writeln!(f, "answer   {cluster} ({}){}", self.reason, self.format_other_clusters())?

@@ -190,12 +190,14 @@ pub(super) fn explain_ranked_list(
     let vantage =
         snapshot.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(placement.list_index);
     let pools = snapshot.pools_for_client(route, placement);
+
     let cost = |id: &ClusterId| {
         let rank = placement.list.clusters.iter().position(|candidate| candidate == id);
         rank.map_or(0.0, |rank| placement.list.costs_ms[rank])
     };
     let policy = snapshot.plan.services[route.service.0 as usize].policy;
     let is_backbone = snapshot.plan.policies[usize::from(policy.0)].distance == DistanceModel::Backbone;
+
     let explain_cluster = |(rank, id): (usize, &ClusterId)| {
         let cluster = snapshot.plan.inventory.cluster(*id);
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
@@ -217,6 +219,7 @@ pub(super) fn explain_ranked_list(
                 None => basis.into(),
             }
         });
+
         let pool = service.cluster_state(pools, *id);
         let nodes = explain_nodes(service, *id, now);
         // An address has one entry for each of its health checks.
@@ -244,6 +247,7 @@ pub(super) fn explain_ranked_list(
                 "the first choice, which a backup name avoids"
             }
         });
+
         let count_nodes = |members: MemberSet| {
             let flags = PoolSnapshot::slots_per_node(cluster, route.family, |member| {
                 u8::from(members.contains(member))
@@ -257,6 +261,7 @@ pub(super) fn explain_ranked_list(
             (Some(_), Some(health)) => health.state_for_members(members).answering,
             _ => pools[*id].pool(route.kind).answering,
         };
+
         ExplainedCluster {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
@@ -284,6 +289,7 @@ pub(super) fn explain_ranked_list(
             is_forced_up: pool.is_forced_up,
         }
     };
+
     clusters.iter().enumerate().map(explain_cluster).collect()
 }
 
@@ -316,12 +322,14 @@ fn describe_unavailability(
 
 /// With a composite check, each address gets one entry per component.
 fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<ExplainedNode> {
-    let (ServiceView { snapshot, route, .. }, members) = (service, service.member_set(id));
+    let ServiceView { snapshot, route, .. } = service;
+    let members = service.member_set(id);
     let plan = &*snapshot.plan;
     let cluster = plan.inventory.cluster(id);
     let check = plan.pool_kind(route).effective_check(cluster);
     let checks = check.map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
     let pools = &snapshot.pools[id];
+
     let is_relevant = |state: &&TargetState| {
         checks.contains(&state.target.check)
             && state.target.family() == route.family
@@ -333,6 +341,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
     targets.sort_by_key(|(_, state)| {
         (state.target.member, checks.iter().position(|id| *id == state.target.check))
     });
+
     let votes = explain_votes(&snapshot.quorum, &cluster.key, &pools.targets);
     let is_layered = checks.len() > 1;
     let targets = targets.into_iter();

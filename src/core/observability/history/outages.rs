@@ -67,7 +67,7 @@ impl OutageTracker {
         let is_same_plan = last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
         let mut changed =
             if is_same_plan { Vec::new() } else { self.remap_targets(last.as_deref(), snapshot, time) };
-        let last = last.filter(|_| is_same_plan && self.fail_open_pools == *fail_open_pools);
+        let last = if is_same_plan && self.fail_open_pools == *fail_open_pools { last } else { None };
         self.fail_open_pools.clone_from(fail_open_pools);
         for (index, (pools, trackers)) in snapshot.pools.iter().zip(&mut self.clusters).enumerate() {
             if last.as_ref().is_some_and(|last| Arc::ptr_eq(&last.pools[index], pools)) {
@@ -130,6 +130,7 @@ impl TargetOutageTracker {
         if state.is_starting {
             return None;
         }
+
         let is_same_verdict =
             self.status_since.replace(state.health.status.since) == Some(state.health.status.since);
         if state.effective_verdict != Verdict::Down
@@ -144,22 +145,28 @@ impl TargetOutageTracker {
             };
             return self.outage.take().map(|outage| TargetOutage { up_ms: Some(time.unix_ms), ..outage });
         }
+
         let before = self.outage.clone();
         let mut outage =
             self.outage.take().unwrap_or_else(|| self.start_outage(observation, is_same_verdict));
         let key = &state.target.spec.key;
         outage.promise_ms =
             outage.promise_ms.or(detection_bounds.get(&key.check).copied().map(saturating_millis));
-        if let Some(failure) = failures.remove(key).filter(|_| outage.out_ms.is_none()) {
+
+        if let Some(failure) = failures.remove(key)
+            && outage.out_ms.is_none()
+        {
             outage.alive_ms = failure.last_success.map(|alive| time.unix_ms_at(alive));
             outage.failed_ms = Some(time.unix_ms_at(failure.first_failure));
         }
-        if let Some(cause) =
-            state.health.cause().filter(|_| is_drill_cause(&outage.cause) && !state.health.is_drilled())
+        if let Some(cause) = state.health.cause()
+            && is_drill_cause(&outage.cause)
+            && !state.health.is_drilled()
         {
             outage.cause = sanitize_line(&cause.to_string());
             outage.notes.push("failed during a drill".into());
         }
+
         let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
         let note = match observation.still_served_reason() {
             Some(reason) if !is_out_of_rotation => Some(format!("remained in rotation{reason}")),
@@ -173,8 +180,9 @@ impl TargetOutageTracker {
             }
         };
         outage.notes.extend(note.filter(|note| !outage.notes.contains(note)));
+
         self.outage = Some(outage);
-        self.outage.clone().filter(|_| self.outage != before)
+        if self.outage != before { self.outage.clone() } else { None }
     }
 
     /// `is_same_verdict` is true if the target's status is unchanged since the last snapshot. If that
@@ -186,6 +194,7 @@ impl TargetOutageTracker {
         let status = &state.health.status;
         let cause = status.current_cause().map(|cause| sanitize_line(&cause.to_string()));
         let is_down = status.verdict == Verdict::Down;
+
         // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
         let is_released = is_down && is_same_verdict;
         let note = match (is_released, state.health.hold_down_until.filter(|until| *until > time.instant)) {
@@ -193,6 +202,7 @@ impl TargetOutageTracker {
             (false, Some(_)) => Some("in hold-down because of flapping"),
             (false, None) => None,
         };
+
         TargetOutage {
             cluster: spec.key.cluster.to_string(),
             node: spec.key.node.to_string(),
@@ -250,6 +260,7 @@ impl TargetObservation<'_> {
             let depends_on_check = |check| leaf_checks(&plan.checks, check).contains(&target.check);
             kind.family == target.family() && kind.effective_check(cluster).is_some_and(depends_on_check)
         });
+
         let mut is_chosen = false;
         let mut is_last_resort = false;
         for ((_, live), kind) in kinds {
@@ -266,6 +277,7 @@ impl TargetObservation<'_> {
             is_last_resort |=
                 self.fail_open_pools.contains(&(target.cluster, kind)) && !self.is_withdrawn_by_override();
         }
+
         Some(match (is_chosen, is_last_resort) {
             (false, false) => return None,
             (false, true) => " because no healthy cluster was available to its clients (fail open)",

@@ -142,7 +142,8 @@ impl QueryShareEstimator {
         }
         for (id, traffic) in &mut counters {
             if let Some(learned) = self.counters.get(id) {
-                (traffic.queries, traffic.all_queries) = (learned.queries, learned.all_queries);
+                traffic.queries = learned.queries;
+                traffic.all_queries = learned.all_queries;
             }
         }
         self.counters = counters;

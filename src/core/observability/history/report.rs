@@ -184,6 +184,7 @@ impl IncidentReport {
         let mut gaps: Vec<HistoryGap> =
             timelines.iter().flat_map(|(_, timeline)| timeline.gaps.clone()).chain(unavailable).collect();
         gaps.sort_by_key(|gap| gap.since);
+
         // A change that a server replicated to the others is reported once, by that server.
         let is_replicated = |change: &AuditSummary| {
             let author = change.details().server;
@@ -201,6 +202,7 @@ impl IncidentReport {
                 .unwrap_or_else(|| legacy::parse_alert_subject(&summary));
             ReportAlert { alert, event, summary, subject }
         };
+
         let query_weights = weigh_servers(logs, &timelines, period);
         let failures = collect_node_failures(&timelines, period);
         let moves = collect_traffic_shifts(&timelines, &query_weights, period);
@@ -264,7 +266,8 @@ type ServerObservations<'t, T> = Vec<(u64, &'t str, &'t LoggedInterval<T>)>;
 /// Groups intervals that overlap in time into episodes, in time order.
 fn split_into_episodes<T>(mut observations: ServerObservations<'_, T>) -> Vec<ServerObservations<'_, T>> {
     observations.sort_by_key(|(since_ms, ..)| *since_ms);
-    let (mut episodes, mut until_ms): (Vec<ServerObservations<'_, T>>, u64) = (Vec::new(), 0);
+    let mut episodes: Vec<ServerObservations<'_, T>> = Vec::new();
+    let mut until_ms = 0_u64;
     for observation in observations {
         match episodes.last_mut().filter(|_| observation.0 < until_ms) {
             Some(episode) => episode.push(observation),
@@ -324,11 +327,13 @@ fn summarize_node_failure(
             .is_some_and(|(elapsed, bound)| elapsed > bound)
     };
     let seconds = |ms: u64| ms as f64 / 1000.0;
+
     // A server that ran the probes has a more precise cause than one that only follows votes.
     let first = outages().min_by_key(|outage| (is_drill_cause(&outage.cause), outage.alive_ms.is_none()));
     let first = first.unwrap_or(episode[0].2.value);
     let (until, ended) = episode_end(episode, period);
     let stayed = in_rotation().any(|outage| outage.out_ms.is_none());
+
     NodeFailure {
         cluster: first.cluster.clone(),
         node: first.node.clone(),
@@ -364,10 +369,12 @@ fn collect_traffic_shifts(
             by_key.entry(key).or_default().push((*since_ms, server, shift));
         }
     }
+
     let shifts = by_key.into_values().flat_map(split_into_episodes).filter_map(|episode| {
         let summaries = || episode.iter().map(|(.., shift)| &shift.value);
         let state = &summaries().max_by(|a, b| a.state.share.total_cmp(&b.state.share))?.state;
         let (until, ended) = episode_end(&episode, period);
+
         let phases = episode.iter().flat_map(|(_, server, shift)| {
             let index = timelines.iter().position(|(name, _)| name == server).unwrap_or_default();
             shift.split_into_phases(index, period)
@@ -392,6 +399,7 @@ fn collect_traffic_shifts(
             phases,
         })
     });
+
     let mut shifts: Vec<_> = shifts.collect();
     shifts.sort_by(|a, b| a.since.cmp(&b.since).then(b.share.total_cmp(&a.share)));
     shifts

@@ -36,6 +36,7 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
     let incident =
         [builder.failures_section(), builder.traffic_shifts_section(), builder.traffic_timeline_section()];
     let sections = incident.into_iter().chain(activity).chain([builder.gaps_section()]);
+
     // The summary is valid only outside the gaps.
     let warning = (!report.gaps.is_empty()).then(|| {
         format!(
@@ -99,6 +100,7 @@ impl ReportSectionBuilder<'_> {
             let first = group[0];
             let failures = || group.iter().copied();
             let until = failures().map(|failure| failure.until).max().unwrap_or(first.until);
+
             let max_by_field =
                 |field: fn(&NodeFailure) -> Option<f64>| failures().filter_map(field).max_by(f64::total_cmp);
             let bound = failures().filter_map(|failure| failure.promise_s).min_by(f64::total_cmp);
@@ -113,6 +115,7 @@ impl ReportSectionBuilder<'_> {
                     }
                     (None, _) => "not in rotation".into(),
                 };
+
             let notes: BTreeSet<&str> =
                 failures().flat_map(|failure| &failure.notes).map(String::as_str).collect();
             let cause = format!(
@@ -137,6 +140,7 @@ impl ReportSectionBuilder<'_> {
                 is_late || first.stayed,
             )
         });
+
         let columns = ["Cluster", "Nodes", "Cause", "Time to removal", "Detection target", "Downtime"];
         let mut section = self.build_section("Node failures", &columns, rows.collect(), "");
         let note = "Time to removal is measured from the first failed probe to the node's removal from rotation. \

@@ -166,6 +166,7 @@ impl<'l> ServerTimeline<'l> {
         let (outages, shifts, gaps) = Default::default();
         let mut timeline =
             ServerTimeline { server: &log.name, period, outages, shifts, gaps, last_entry: None };
+
         for entry in &log.entries {
             // These do not prove that the server was running: a change may come from the audit log, and
             // countries may be computed after shutdown.
@@ -180,6 +181,7 @@ impl<'l> ServerTimeline<'l> {
             timeline.apply_entry(entry);
             timeline.last_entry = Some(entry);
         }
+
         match timeline.last_entry {
             None => timeline.record_gap(
                 period.since_ms,
@@ -191,6 +193,7 @@ impl<'l> ServerTimeline<'l> {
                 timeline.record_gap(last.ms, period.until_ms.max(last.ms), shutdown_reason(last).into());
             }
         }
+
         timeline.outages.retain(|_, interval| {
             period.overlaps(interval.value.failed_ms.unwrap_or(interval.value.down_ms), interval.until_ms)
         });
@@ -277,7 +280,8 @@ impl<'l> ServerTimeline<'l> {
             LoggedInterval { value, until_ms: ms, has_ended: false, is_truncated: false }
         };
         let interval = self.shifts.entry((&state.key, state.since_ms)).or_insert_with(new_interval);
-        (interval.has_ended, interval.is_truncated) = (state.share <= 0.0, false);
+        interval.has_ended = state.share <= 0.0;
+        interval.is_truncated = false;
         interval.until_ms = if interval.has_ended { state.at_ms } else { ms };
         let summary = &mut interval.value;
         if state.share > 0.0 {

@@ -130,7 +130,8 @@ impl TrafficShiftTracker {
         if last.is_some_and(is_unchanged) && pools == self.pools {
             return;
         }
-        (self.pools, self.changed_ms) = (pools, Some(time.unix_ms));
+        self.pools = pools;
+        self.changed_ms = Some(time.unix_ms);
         self.rebuild_audiences(snapshot);
     }
 
@@ -180,17 +181,20 @@ impl TrafficShiftTracker {
     /// Returns the shifts that started, changed or ended since the last scan, or nothing if no scan is
     /// [due](TrafficShiftTracker::next_scan_at).
     pub fn poll_changes(&mut self, now: ClockReading) -> Vec<TrafficShiftChange> {
-        let last = self.last.as_ref().filter(|_| self.next_scan_at().is_some_and(|due| due <= now.instant));
+        let last =
+            if self.next_scan_at().is_some_and(|due| due <= now.instant) { self.last.as_ref() } else { None };
         let Some(snapshot) = last.map(|(snapshot, _)| Arc::clone(snapshot)) else { return Vec::new() };
         if self.are_names_stale {
             self.rebuild_audiences(&snapshot);
         }
+
         let has_health_changed = self.changed_ms.is_some();
         let at_ms = self.changed_ms.take().unwrap_or(now.unix_ms);
         let mut ended = std::mem::take(&mut self.ongoing);
         let mut changes = Vec::new();
         let displacements = find_displacements(&snapshot, &self.audiences);
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
+
         for displaced in displacements {
             let is_balanced =
                 matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality);
@@ -202,6 +206,7 @@ impl TrafficShiftTracker {
             let share = displaced.share;
             let query_share = self.query_shares.query_share(&snapshot.plan, audience, &displaced);
             let lists: Vec<u32> = displaced.lists.iter().map(|(list, _)| *list).collect();
+
             let previous = ended.remove(&key);
             let has_same_lists = previous.as_ref().is_some_and(|(_, old_lists)| *old_lists == lists);
             let since_ms = previous.as_ref().map_or(at_ms, |(old, _)| old.since_ms);
@@ -220,6 +225,7 @@ impl TrafficShiftTracker {
                 self.ongoing.insert(key, previous);
                 continue;
             }
+
             let added_ms = displaced.added_ms;
             let state = TrafficShiftState { key: key.clone(), since_ms, at_ms, share, query_share, added_ms };
             self.ongoing.insert(key, (state.clone(), lists));
@@ -227,12 +233,15 @@ impl TrafficShiftTracker {
             let clients = (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists });
             changes.push(TrafficShiftChange { state, clients });
         }
+
         let ended = ended.into_values();
         let ended =
             ended.map(|(state, _)| TrafficShiftState { at_ms, share: 0.0, query_share: None, ..state });
         changes.extend(ended.map(|state| TrafficShiftChange { state, clients: None }));
+
         let pause = PAUSE_PER_ENTRY.saturating_mul(u32::try_from(changes.len()).unwrap_or(u32::MAX));
-        (self.last_scan, self.is_reranked) = (Some((now.instant, pause.min(RERANK_SCAN_INTERVAL))), false);
+        self.last_scan = Some((now.instant, pause.min(RERANK_SCAN_INTERVAL)));
+        self.is_reranked = false;
         changes
     }
 

@@ -83,6 +83,7 @@ impl SeriesView {
             probe_ms: vec![None; length],
             clusters: Vec::new(),
         };
+
         let is_selected = |name: &str| request.cluster.as_deref().is_none_or(|selected| selected == name);
         let mut rows: HashMap<&str, usize> = HashMap::new();
         for (point, sample) in store.samples_in_range(range, unix_time) {

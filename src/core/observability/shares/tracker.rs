@@ -89,6 +89,7 @@ impl ShareTracker {
                     Some((Arc::downgrade(snapshot), Arc::downgrade(&snapshot.plan), period.end));
                 std::mem::replace(&mut self.address_space, AddressSpaceShares::new(snapshot))
             });
+
         if has_rotation_changed {
             self.outages.retain(|name, _| out.contains(name));
             for name in out.difference(&self.out_of_rotation) {
@@ -110,6 +111,7 @@ impl ShareTracker {
             }
             self.out_of_rotation = out;
         }
+
         self.attribute_rerouted_answers(&answers);
         self.extend_window(answers, select_clusters(snapshot, is_in_rotation), &period);
         self.collect_shares(&snapshot.plan, period.end)
@@ -140,12 +142,14 @@ impl ShareTracker {
         let destinations_of = |name: &Arc<str>| -> ClusterNames {
             moves.get(name).into_iter().flat_map(|to| to.keys()).cloned().collect()
         };
+
         // For each cluster, those whose rerouted clients it may get, including its own if it fails open.
         let mut sources: HashMap<Arc<str>, ClusterNames> = HashMap::new();
         let flows = moves.iter().flat_map(|(from, to)| to.keys().map(move |to| (from, to)));
         for (from, to) in flows.chain(self.outages.keys().map(|name| (name, name))) {
             sources.entry(Arc::clone(to)).or_default().insert(Arc::clone(from));
         }
+
         let is_only_outage = self.outages.len() == 1;
         for (name, outage) in &mut self.outages {
             let mut destinations = destinations_of(name);
@@ -210,10 +214,12 @@ impl ShareTracker {
         let names = || plan.inventory.clusters.iter().map(|cluster| &cluster.key);
         let count_of = |name: &Arc<str>| counts.get(&**name).copied().unwrap_or(0);
         let queries: u64 = names().map(count_of).sum();
+
         let start = self.window.front().map_or(now, |oldest| oldest.start);
         let seconds = now.saturating_duration_since(start).as_secs_f64().round() as u64;
         let recent_queries = QueryShareWindow { seconds, queries };
         let window = (queries >= MIN_SHARE_QUERIES).then_some(recent_queries);
+
         let share_of = |name: &Arc<str>| match window {
             Some(_) => ClusterShare {
                 fraction: count_of(name) as f64 / queries as f64,

@@ -147,7 +147,10 @@ impl TargetStatus {
     /// Returns a phrase such as "expires in 3 days" if the certificate expires soon.
     pub fn certificate_notice(&self) -> Option<String> {
         // Earlier releases report only whole days.
-        let days = self.certificate_days_left.filter(|_| self.certificate_ends_soon == Some(true))?;
+        if self.certificate_ends_soon != Some(true) {
+            return None;
+        }
+        let days = self.certificate_days_left?;
         let seconds = self.certificate_expires_in_s.unwrap_or(days.max(1).saturating_mul(86_400));
         Some(describe_expiry(std::time::Duration::from_secs(seconds)))
     }

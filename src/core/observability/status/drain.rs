@@ -53,6 +53,7 @@ impl DrainProgress {
             let condition = if is_cached_by_browsers { " unless viewers use browsers" } else { "" };
             parts.push(format!("safe to stop{condition}"));
         }
+
         parts.push(if !self.in_rotation.is_empty() {
             self.describe_rotation()
         } else if !self.pending_servers.is_empty() {
@@ -74,6 +75,7 @@ impl DrainProgress {
         } else {
             "caches have expired".to_owned()
         });
+
         parts.extend(self.clients.map(format_client_count));
         if !self.uncounted.is_empty() {
             parts.push(format!(

@@ -113,6 +113,7 @@ impl DrainTracker {
         let by_address = OnceCell::new();
         let active = snapshot.overrides.iter().map(|runtime| (runtime, true));
         let scheduled = snapshot.scheduled.iter().map(|runtime| (runtime, false));
+
         let mut all_progress = Vec::new();
         for (runtime, is_active) in active.chain(scheduled) {
             if runtime.kind == OverrideKind::Up {
@@ -134,6 +135,7 @@ impl DrainTracker {
                 browser_cache_time: Duration::ZERO,
                 has_only_dynamic_nodes: !runtime.addresses.is_empty(),
             });
+
             let inventory = &snapshot.plan.inventory;
             let ids: Vec<ClusterId> =
                 inventory.ids().filter(|id| runtime.matches_cluster(inventory.cluster(*id))).collect();
@@ -145,6 +147,7 @@ impl DrainTracker {
                 all_progress.push(None);
                 continue;
             }
+
             let mut survey = NodeSurvey::default();
             for (id, nodes) in by_address.get_or_init(|| NodesByAddress::new(inventory)).find_nodes(runtime) {
                 survey.add_cluster(inputs, runtime, id, &nodes, &last_resorts);
@@ -153,9 +156,11 @@ impl DrainTracker {
                 history.max_ttl = history.max_ttl.max(survey.max_ttl);
                 history.browser_cache_time = history.browser_cache_time.max(survey.browser_cache_time);
             } else {
-                (history.max_ttl, history.browser_cache_time) = (survey.max_ttl, survey.browser_cache_time);
+                history.max_ttl = survey.max_ttl;
+                history.browser_cache_time = survey.browser_cache_time;
                 survey.in_rotation.clear();
             }
+
             let pending_servers = (inputs.pending_servers)(runtime);
             let is_served = !survey.in_rotation.is_empty() || !pending_servers.is_empty();
             if std::mem::replace(&mut history.was_served, is_served) || is_served {
@@ -188,7 +193,8 @@ fn build_progress(
     let is_idle_after = |expiry: Instant| is_idle && now >= expiry + survey.max_count_age;
     let browser_expiry =
         (!history.browser_cache_time.is_zero()).then(|| removed_at + history.browser_cache_time);
-    let awaited_browser_expiry = browser_expiry.filter(|_| snapshot.plan.settings.edition >= Edition::V2);
+    let awaited_browser_expiry =
+        if snapshot.plan.settings.edition >= Edition::V2 { browser_expiry } else { None };
     let safe_except_for_browsers = is_idle_after(expiry);
     let safe_to_stop = safe_except_for_browsers && awaited_browser_expiry.is_none_or(is_idle_after);
     DrainProgress {
@@ -256,7 +262,7 @@ impl NodeSurvey {
             && plan.has_pathway_to_cluster(id)
         {
             // Players start to leave a cluster when its last node is drained.
-            let last_start = latest_drain_start(pools).filter(|_| is_cluster_drained);
+            let last_start = if is_cluster_drained { latest_drain_start(pools) } else { None };
             let start = last_start.into_iter().fold(runtime.start_time(), Instant::max);
             let length = timing.drain_time + timing.manifest_ttl.min(max_ttl);
             let (other_start, other_length) = self.steering.unwrap_or((start, length));
@@ -302,7 +308,8 @@ impl NodeSurvey {
                 by_check.entry(&*check.key).or_default().push(state);
             }
         }
-        let (mut node_clients, mut is_uncounted): (Option<u32>, bool) = (None, false);
+        let mut node_clients: Option<u32> = None;
+        let mut is_uncounted = false;
         for states in by_check.values() {
             let clients = states.iter().filter_map(|state| state.health.self_report.clients).max();
             node_clients = node_clients.max(clients);

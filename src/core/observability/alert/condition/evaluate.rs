@@ -89,11 +89,13 @@ pub fn evaluate_health(
     if snapshot.is_warming_up {
         return None;
     }
+
     let to_unix_time = |since: Instant| unix_time.saturating_sub(now.saturating_duration_since(since));
     let all_clusters = describe_clusters(&snapshot.plan.inventory);
     let pools: Vec<_> =
         PoolEvaluation::evaluate_all(snapshot).into_iter().filter(|pool| pool.is_used).collect();
     let analyzer = ViewerImpactAnalyzer::new(snapshot);
+
     let mut conditions = Vec::new();
     let outages: BTreeMap<_, _> = pools
         .iter()
@@ -101,6 +103,7 @@ pub fn evaluate_health(
         .collect();
     conditions.extend(capacity_shortage_condition(snapshot, unix_time));
     conditions.extend(isolation_condition(snapshot, now, unix_time));
+
     let groups = snapshot.plan.groups.iter().zip(&snapshot.all_down).enumerate();
     for (index, (group, _)) in groups.filter(|(_, (_, down))| **down) {
         let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
@@ -118,6 +121,7 @@ pub fn evaluate_health(
             since,
         ));
     }
+
     let mut nodes = Vec::new();
     for pool in &pools {
         let affected = &all_clusters[usize::from(pool.id.0)];
@@ -153,17 +157,20 @@ pub fn evaluate_health(
             .filter(|member| !member.is_withdrawn() && !member.node.origin.is_expected_to_stop());
         nodes.push(cache.get_or_derive(snapshot, pool, || members.filter_map(describe_node).collect()));
     }
+
     let failed_pools = pools.iter().filter(|pool| pool.status == PoolStatus::Down).map(PoolEvaluation::key);
     let failed_pools: BTreeSet<_> = failed_pools.filter(|key| outages.contains_key(key)).collect();
     let has_cluster_alert =
         |group: &ServiceGroup| candidate_keys(snapshot, group).any(|key| failed_pools.contains(&key));
     conditions.extend(names_down_conditions(snapshot, &analyzer, has_cluster_alert, unix_time));
+
     conditions.extend(incomplete_ipv6_conditions(snapshot, &analyzer, unix_time));
     conditions.extend(pending_failback_conditions(snapshot, &all_clusters, to_unix_time));
     conditions.extend(prolonged_limit_conditions(snapshot, &all_clusters, now, to_unix_time));
     conditions.extend(overload_conditions(snapshot, &all_clusters, unix_time));
     conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
     conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
+
     retain_used_clusters(&mut conditions, snapshot);
     Some(HealthConditions { broad: conditions, nodes })
 }
@@ -331,6 +338,7 @@ fn detect_cluster_outage(
             )
         }
     };
+
     let ((cause, has_other_causes), (effect, destinations)) =
         (most_common_cause([pool]), predict_failover(snapshot, pool, analyzer));
     let facts = OutageFacts {
@@ -466,6 +474,7 @@ fn all_down_condition(
         0 => format!("service {name}"),
         others => format_and_others(name, others, "service"),
     };
+
     let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
     let (cause, has_other_causes) = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));
     let is_drilled = |id: &ClusterId| has_drilled_address(&snapshot.pools[*id].targets, family);
@@ -491,6 +500,7 @@ fn all_down_condition(
         is_drill: group.candidates.iter().any(is_drilled),
         end: None,
     };
+
     let labels = vec![(AlertLabel::Service, service.into()), (AlertLabel::Family, family.label().into())];
     AlertCondition::outage(AlertKey { kind: AlertKind::AllDown, labels }, facts, since)
 }
@@ -505,6 +515,7 @@ fn node_condition(
 ) -> AlertCondition {
     let cluster = &pool.cluster.key;
     let check = pool.check_key();
+
     let format_layer = |state: &TargetState| {
         let cause = state.health.cause().map(|cause| match state.health.status.is_partially_failing() {
             true => format!(": {}", cause.message),
@@ -519,8 +530,9 @@ fn node_condition(
         }
     };
     let causes: String = pool.failing_layers(member).map(format_layer).collect();
-    let probe = pool.failing_layers(member).next().filter(|_| !pool.is_layered());
+    let probe = if pool.is_layered() { None } else { pool.failing_layers(member).next() };
     let probe = probe.map(|state| format!(", {}", describe_probe(&state.target.spec))).unwrap_or_default();
+
     let status = match kind {
         AlertKind::NodePartlyFailing => "is failing intermittently",
         _ if pool.failing_layers(member).all(|state| state.health.status.is_partially_failing()) => {
@@ -545,6 +557,7 @@ fn node_condition(
             format!(", so {subject} can no longer use this cluster")
         }
     };
+
     let target = pool.cluster.target.as_ref().or_else(|| member.node.addresses.first()?.target.as_ref());
     let node = &member.node.key;
     let address = target.map_or_else(|| member.address.to_string(), ToString::to_string);

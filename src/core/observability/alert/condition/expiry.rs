@@ -89,6 +89,7 @@ fn certificate_conditions(
     let remaining = certificate.expires_at().saturating_duration_since(now);
     let (within, critical_within) =
         certificate.profile.alert_periods(spec.check.kind.tls().and_then(|tls| tls.expires_within));
+
     let status = describe_expiry(remaining);
     let subject = match certificate.profile {
         profile if profile.is_intermediate => "an intermediate",
@@ -109,6 +110,7 @@ fn certificate_conditions(
         (AlertLabel::Address, spec.format_address().into()),
         (AlertLabel::Check, Arc::clone(&key.check)),
     ];
+
     let is_critical = remaining < critical_within;
     let condition = move |kind: AlertKind, within: Duration, is_inhibited: bool| AlertCondition {
         is_inhibited,

@@ -77,6 +77,7 @@ impl FlapMonitor {
             .filter(is_outage)
             .map(|condition| (&condition.identity.labels, condition))
             .collect();
+
         for (labels, condition) in &outages {
             let Some(cluster) = condition.identity.label(AlertLabel::Cluster) else { continue };
             let pool = self.pools.entry((*labels).clone()).or_default();
@@ -93,6 +94,7 @@ impl FlapMonitor {
             }
         }
         self.is_initialized = true;
+
         let is_recent = |time: Instant| now.saturating_duration_since(time) < FLAP_WINDOW;
         self.pools.retain(|labels, pool| {
             let Some(pools) = pools_for_labels(labels) else { return false };

@@ -61,6 +61,7 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     if !snapshot.plan.isolation.canaries.is_empty() || !snapshot.quorum.peers.is_empty() {
         return None;
     }
+
     let known = || all_targets(snapshot).filter(|state| state.health.status.verdict != Verdict::Unknown);
     let is_reachable = |state: &TargetState| match state.vote.status {
         VoteStatus::Down => false,
@@ -71,6 +72,7 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     if known().any(is_reachable) {
         return None;
     }
+
     let down = || known().filter(|state| state.vote.status == VoteStatus::Down);
     let last = down().map(|state| state.health.status.since).max()?;
     let failed_together = |state: &&TargetState| {
@@ -79,12 +81,14 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
             <= FAILURE_WINDOW + check.interval * check.fall
     };
     let failed: Vec<&TargetState> = down().filter(failed_together).collect();
+
     let clusters = failed.iter().map(|state| state.target.cluster).collect::<BTreeSet<_>>().len();
     let total = known().map(|state| state.target.cluster).collect::<BTreeSet<_>>().len();
     // The last targets are still suspect when most are down, and some clusters may have been down already.
     if clusters < 2 || 2 * clusters <= total || 2 * failed.len() <= known().count() {
         return None;
     }
+
     let first = failed.iter().map(|state| state.health.status.since).min()?;
     let within_secs = last.saturating_duration_since(first).as_secs() + 1;
     let summary = format!(

@@ -28,6 +28,7 @@ pub(super) fn prolonged_limit_conditions(
         let since = since.filter(|since| now >= *since + PROLONGED_AFTER)?;
         let key = &affected.cluster;
         let percent = 100.0 * pools.client_limit()?;
+
         let mut sources = BTreeMap::new();
         let mut targets = BTreeMap::new();
         let limited =
@@ -42,6 +43,7 @@ pub(super) fn prolonged_limit_conditions(
                 *targets.entry(diversion.to).or_default() += diversion.share;
             }
         }
+
         let rest = match name_largest(all_clusters, &targets) {
             Some(targets) => format!("the rest go to {targets}"),
             None => "no other cluster takes the rest".to_owned(),
@@ -63,6 +65,7 @@ pub(super) fn prolonged_limit_conditions(
             )
         })
     };
+
     snapshot.plan.inventory.ids().zip(all_clusters).filter_map(condition).collect()
 }
 

@@ -33,9 +33,11 @@ pub(super) fn names_down_conditions(
         if !has_cluster_alert(&snapshot.plan.groups[usize::from(route.group)]) {
             let down = by_zone.entry((route.zone, route.family)).or_default();
             down.services.insert(&snapshot.plan.services[route.service.0 as usize].owner);
-            (down.is_by_rule, down.needs_alert) = (true, true);
+            down.is_by_rule = true;
+            down.needs_alert = true;
         }
     }
+
     let condition = |((zone, family), down): ((u32, IpFamily), DownNames<'_>)| {
         let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
         let labels = vec![(AlertLabel::Zone, origin.into()), (AlertLabel::Family, family.label().into())];

@@ -105,6 +105,7 @@ impl<'s> PoolEvaluation<'s> {
         let plan = &*snapshot.plan;
         let pools = &snapshot.pools[id];
         let cluster = plan.inventory.cluster(id);
+
         let mut seen = BTreeSet::new();
         let mut evaluations = Vec::new();
         for (kind, live) in plan.pool_kinds.iter().zip(&pools.pools) {
@@ -113,6 +114,7 @@ impl<'s> PoolEvaluation<'s> {
             if !seen.insert((check, kind.family)) {
                 continue;
             }
+
             let family = kind.family;
             let status = live.pool.status;
             let target_states =

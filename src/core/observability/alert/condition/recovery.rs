@@ -16,6 +16,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
     let plan = &*snapshot.plan;
     let label = |label| key.label(label).map_or("", |value| &**value);
     let pools_of = |id| PoolEvaluation::evaluate_cluster(snapshot, id, &BTreeSet::new());
+
     if key.kind == AlertKind::AllDown {
         let is_subject = |group: &ServiceGroup| {
             let mut owners = group.services.iter().map(|id| &plan.services[id.0 as usize].owner);
@@ -30,9 +31,11 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
                 pools_of(key.0).iter().any(|pool| pool.key() == key && count_healthy_nodes(pool) > 0)
             });
     }
+
     let Some(id) = plan.inventory.find_id(label(AlertLabel::Cluster)) else { return false };
     let cluster = plan.inventory.cluster(id);
     let pools = &snapshot.pools[id];
+
     if key.kind == AlertKind::NodeDown {
         let node = label(AlertLabel::Node);
         let mut targets = pools.targets.iter().filter(|state| *state.target.spec.key.node == *node);
@@ -43,6 +46,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             !is_muted || targets.all(|state| state.effective_verdict != Verdict::Down)
         });
     }
+
     pools_of(id).iter().any(|pool| {
         let is_forced_up = pool.members().any(|member| member.is_forced_up());
         pool.family.label() == label(AlertLabel::Family)

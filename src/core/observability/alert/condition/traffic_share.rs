@@ -26,7 +26,10 @@ fn find_traffic(cluster: &str, snapshot: &Snapshot, shares: &ClusterShares) -> O
     let failover = shares.failovers.get(cluster);
     // If the shares do not list the outage yet, they are from just before it.
     let before = failover.map(|failover| &failover.before).or(shares.current.get(cluster));
-    let before = before.filter(|_| is_out_of_rotation(pools))?;
+    let before = before?;
+    if !is_out_of_rotation(pools) {
+        return None;
+    }
     let failover =
         failover.filter(|failover| failover.to_of == ClusterShareBasis::Queries && !failover.to.is_empty());
     let measured = failover.map(|failover| match before.of {

@@ -46,6 +46,7 @@ pub(super) fn unprobeable_check_conditions(
             counts.first = counts.first.or(Some((state, cause)));
         }
     }
+
     let condition = |(check, counts): (&Arc<str>, UnknownTargets<'_>)| {
         let (first, cause) = counts.first?;
         let key = &first.target.spec.key;

@@ -437,6 +437,7 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     let snapshot = first.snapshot;
     let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
     let lists = &snapshot.plan.maps[usize::from(first.route.map)].policy_map.lists;
+
     let list_impact = |(list, group_index): (&RankedList, u32)| {
         let placement = ClientMapping {
             list,
@@ -465,6 +466,7 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
         });
         impacts.max()
     };
+
     let unserved =
         || lists.iter().zip(0..).filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none());
     Some(match unserved().filter_map(list_impact).max()? {

@@ -196,6 +196,7 @@ impl Outage<'_> {
         let drill = if common.is_only_drill() { DRILL_PREFIX } else { "" };
         let subject = &common.subject;
         let subject_is = format!("{drill}{subject} {}", if common.is_plural { "are" } else { "is" });
+
         if let Some(end) = self.all_facts().filter_map(|facts| facts.end).max_by_key(|end| end.duration) {
             let checks: Vec<&str> = self.facts.keys().copied().filter(|check| !check.is_empty()).collect();
             let checks = format_checks(&checks).map(|checks| format!(" ({checks})")).unwrap_or_default();
@@ -207,6 +208,7 @@ impl Outage<'_> {
                 ),
             };
         }
+
         let causes = self.describe_causes();
         let down = |state: &str| format!("{subject_is} down for {families}: {state}{causes}");
         let problem = match &common.state {
@@ -223,6 +225,7 @@ impl Outage<'_> {
                 if unavailable.is_empty() { "none".into() } else { unavailable.join(", ") }
             ),
         };
+
         let traffic = common.traffic.as_ref().map(|OutageTraffic { share, measured }| {
             let cluster = self.key.label(AlertLabel::Cluster).map_or(&**subject, |cluster| cluster);
             format!(
@@ -235,6 +238,7 @@ impl Outage<'_> {
         let reload = common.reload.as_ref().map(OutageReload::describe);
         let needs_hint = reload.is_none() && self.all_facts().all(|facts| facts.has_shared_cause);
         let hint = needs_hint.then(|| SHARED_CAUSE_HINT.to_owned());
+
         [Some(problem), reload, self.describe_effect(common), traffic, hint, also_drill]
             .into_iter()
             .flatten()

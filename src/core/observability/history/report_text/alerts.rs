@@ -68,7 +68,9 @@ impl ReportSectionBuilder<'_> {
         let mut section =
             self.build_section("Alerts", &columns, rows.collect(), "No alerts fired or resolved.");
         let note = "Delivery times are measured from the start of the problem.";
-        section.remarks.extend((!self.report.notifications.is_empty()).then(|| note.into()));
+        if !self.report.notifications.is_empty() {
+            section.remarks.push(note.into());
+        }
         section
     }
 }

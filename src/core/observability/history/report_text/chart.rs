@@ -66,6 +66,7 @@ impl ReportSectionBuilder<'_> {
         let since_ms = since.0.saturating_sub(margin_ms).max(report.since.0);
         let until_ms = until.0.saturating_add(margin_ms).min(report.until.0);
         let range = (since_ms < until_ms).then_some(ChartTimeRange { since_ms, until_ms })?;
+
         let steps = traffic.split_into_intervals(CHART_COLUMNS).into_iter().map(|interval| ReportChartStep {
             left: range.position(interval.since_ms),
             right: range.position(interval.until_ms),
@@ -75,6 +76,7 @@ impl ReportSectionBuilder<'_> {
         let changes = report.changes.iter().map(|change| (change.at, change.at));
         let fired = report.alerts.iter().filter(|alert| alert.content.event == AlertEvent::Fired);
         let gaps = report.gaps.iter().map(|gap| (gap.since, gap.until));
+
         let mut lanes = self.cluster_lanes(range);
         lanes.extend([
             range.build_lane("Changes".into(), ReportLaneKind::Events, changes),
@@ -86,6 +88,7 @@ impl ReportSectionBuilder<'_> {
             range.build_lane("Data gaps".into(), ReportLaneKind::Gaps, gaps),
         ]);
         lanes.retain(|lane| !lane.bars.is_empty());
+
         Some(ReportChart {
             share_label: format!("Share of {}", traffic.basis.label()),
             top_share: AXIS_TOP_SHARES.into_iter().find(|top| *top >= traffic.peak_share).unwrap_or(1.0),

@@ -94,7 +94,7 @@ impl ReportSectionBuilder<'_> {
         let mut similar: BTreeMap<_, Vec<Vec<&TrafficShift>>> = BTreeMap::new();
         for shift in shifts {
             let key = &shift.key;
-            let to = key.to.as_ref().filter(|_| key.why != DisplacementReason::SlowStart);
+            let to = if key.why != DisplacementReason::SlowStart { key.to.as_ref() } else { None };
             similar.entry((&key.from, to, &key.gets, describe_reason(key))).or_default().push(vec![*shift]);
         }
         let groups = similar.into_values().flat_map(merge_adjacent_groups);
@@ -133,6 +133,7 @@ impl ReportSectionBuilder<'_> {
             true => TrafficImpact::measure_address_space(&phases),
             false => TrafficImpact::measure(&phases, &self.report.query_weights),
         };
+
         let countries = mean_countries(&phases).into_iter();
         let countries: Vec<String> =
             countries.map(|(country, share)| format!("{country} {:.0}%", share * 100.0)).collect();
@@ -140,6 +141,7 @@ impl ReportSectionBuilder<'_> {
         let services = format_name_list(services.collect());
         let types = format_name_list(keys().map(|key| key.rtype.clone()).collect());
         let others = if keys().any(|key| key.other_services > 0) { " and other services" } else { "" };
+
         let reasons: BTreeSet<Vec<String>> = keys().map(describe_reason).collect();
         // With their second clauses, several reasons would fill half a printed page.
         let (prefix, reasons) = match reasons.len() > 1 {
@@ -149,6 +151,7 @@ impl ReportSectionBuilder<'_> {
             false => ("", reasons.iter().map(|clauses| clauses.join("; ")).collect()),
         };
         let suffix = if group.iter().all(|shift| shift.ended) { "" } else { " or longer" };
+
         let cells = vec![
             format!("{}{suffix}", format_secs(impact.duration_s)),
             format_name_list(keys().map(|key| key.from.clone()).collect()),
@@ -173,7 +176,8 @@ impl ReportSectionBuilder<'_> {
 /// in input and result.
 fn merge_adjacent_groups(mut groups: Vec<Vec<&TrafficShift>>) -> Vec<Vec<&TrafficShift>> {
     groups.sort_by_key(|group| group[0].since);
-    let (mut merged, mut until_ms): (Vec<Vec<&TrafficShift>>, u64) = (Vec::new(), 0);
+    let mut merged: Vec<Vec<&TrafficShift>> = Vec::new();
+    let mut until_ms = 0_u64;
     for group in groups {
         let is_adjacent = group[0].since.0 <= until_ms.saturating_add(SHIFT_MERGE_GAP_MS);
         until_ms = group.iter().map(|shift| shift.until.0).fold(until_ms, u64::max);

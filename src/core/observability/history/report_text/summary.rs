@@ -34,6 +34,7 @@ impl ReportSectionBuilder<'_> {
         let count_nodes = |failures: &[&NodeFailure]| {
             failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
         };
+
         match (failures.first(), self.report.moves.first()) {
             (Some(first), _) => {
                 let causes: BTreeSet<&str> = failures.iter().map(|failure| &*failure.cause).collect();
