@@ -285,7 +285,8 @@ impl HealthTable {
 
     pub(crate) fn assume_has_been_up(&mut self, id: TargetId) {
         let entry = &mut self.entries[id.0 as usize];
-        (entry.first_success, entry.was_starting) = (FirstSuccess::Seen, false);
+        entry.first_success = FirstSuccess::Seen;
+        entry.was_starting = false;
     }
 
     /// Treats every probed address as having been up, so that a simulated failure is not mistaken for a node
@@ -407,7 +408,8 @@ impl HealthTable {
         let simulated = TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, now, None));
         let entry = &mut self.entries[target.0 as usize];
         let saved = SavedTargetStatus(target, entry.clone());
-        (entry.status, entry.fleet_verdict) = (simulated, None);
+        entry.status = simulated;
+        entry.fleet_verdict = None;
         entry.inherited_recovery = None;
         entry.use_local_status();
         saved
@@ -446,8 +448,9 @@ impl HealthTable {
         // A process that has never reached the target may have been outvoted since before its start.
         let tracker = &entry.status.tracker;
         let has_reached = tracker.failure_timeline().last_success.is_some();
-        let seen_at = tracker.went_down_at().filter(|_| has_reached);
-        let restored_at = entry.failure_restored_at.filter(|_| passing_peers + usize::from(has_reached) < 2);
+        let seen_at = if has_reached { tracker.went_down_at() } else { None };
+        let restored_at =
+            if passing_peers + usize::from(has_reached) < 2 { entry.failure_restored_at } else { None };
         let failed_at = entry.failed_at.max(seen_at).max(restored_at.map(|at| at + DISCOVERY_PERIOD))?;
         Some(failed_at + OUTDATED_VOTE_PERIOD)
             .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
@@ -559,7 +562,8 @@ impl HealthTable {
             if entry.status.tracker.is_unconfirmed() { RESTORED_HANDOFF_GRACE } else { HANDOFF_GRACE };
         entry.status =
             TargetVerdict { effective: entry.member_verdict().verdict, ..TargetVerdict::unknown(now) };
-        (entry.handoff_expiry, entry.has_fleet_record) = (Some(now + grace), true);
+        entry.handoff_expiry = Some(now + grace);
+        entry.has_fleet_record = true;
         (entry.certificate, entry.self_report) = Default::default();
     }
 

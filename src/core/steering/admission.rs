@@ -188,7 +188,8 @@ impl PoolAdmission {
         let previous = std::mem::replace(&mut self.condition, pool.condition);
         self.apply_transition(previous.transition_to(pool.condition), pool, hold_down, now);
         if pool.slots == 0 {
-            (self.slots, self.is_failover_active) = (0, false);
+            self.slots = 0;
+            self.is_failover_active = false;
             return self;
         }
         if self.slots == 0 {
@@ -273,7 +274,8 @@ impl PoolAdmission {
     /// Undoes the limit that the current failure has caused, because that failure is not an overload.
     pub(crate) fn revert_limit(&mut self, now: Instant) {
         if is_within(self.flapped_at, STEP_INTERVAL, now) {
-            ((self.flaps, self.limit), self.flapped_at) = (self.before_flap, None);
+            (self.flaps, self.limit) = self.before_flap;
+            self.flapped_at = None;
         }
     }
 
@@ -288,7 +290,8 @@ impl PoolAdmission {
         if self.last_slots > 0 && !is_same_failure && !hold_down.initial.is_zero() {
             self.before_flap = (self.flaps, self.limit);
             self.flaps = self.flaps.saturating_add(1);
-            (self.flapped_at, self.returned_at) = (Some(now), Some(now));
+            self.flapped_at = Some(now);
+            self.returned_at = Some(now);
             self.halve_limit(hold_down.duration_after_flaps(self.flaps.into()), now);
         }
     }
@@ -318,9 +321,11 @@ impl PoolAdmission {
             true => hold_down.duration_after_flaps(self.flaps.into()).max(STEP_INTERVAL),
             false => STEP_INTERVAL,
         };
-        (limit.changed_at, limit.next_step_at) = (now, now + wait.min(hold_down.max));
+        limit.changed_at = now;
+        limit.next_step_at = now + wait.min(hold_down.max);
         if limit.slots >= SLOTS {
-            (self.limit, self.changed_at) = (None, Some(now));
+            self.limit = None;
+            self.changed_at = Some(now);
         }
     }
 }

@@ -172,7 +172,8 @@ fn hash_rtt_source(source: &RttSource, hasher: &mut SipHasher13) {
 /// Collects `maps`, and makes them share one address trie per family. Each map's own tries or runs are freed
 /// before the next map is taken. Returns `None` if a map is `None`.
 pub(crate) fn share_tries(maps: impl Iterator<Item = Option<PendingMap>>) -> Option<Vec<PolicyMap>> {
-    let (mut v4, mut v6) = (PrefixMapMerger::default(), PrefixMapMerger::default());
+    let mut v4 = PrefixMapMerger::default();
+    let mut v6 = PrefixMapMerger::default();
     let placeholder = PrefixMap::new_zeroed();
     let mut collected = Vec::new();
     for map in maps {

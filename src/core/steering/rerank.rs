@@ -72,14 +72,17 @@ impl PathPenalty {
                 self.pending_decrease.get_or_insert(PendingPenalty { since: now, target_ms: latest_ms });
             pending.target_ms = pending.target_ms.max(latest_ms);
             if now.saturating_duration_since(pending.since) >= release {
-                (self.ms, self.pending_decrease, self.last_decrease) = (pending.target_ms, None, Some(now));
+                self.ms = pending.target_ms;
+                self.pending_decrease = None;
+                self.last_decrease = Some(now);
             }
         }
     }
 
     /// Keeps the current penalty, and discards any pending change. Call while the path cannot be measured.
     pub(crate) fn reset_pending(&mut self) {
-        (self.pending_increase, self.pending_decrease) = (None, None);
+        self.pending_increase = None;
+        self.pending_decrease = None;
     }
 
     /// If the penalty fell recently, counts a flap, which makes it slower to fall again.
@@ -90,7 +93,8 @@ impl PathPenalty {
             Some(_) => self.flaps = 0,
             None => {}
         }
-        (self.ms, self.pending_increase) = (ms, None);
+        self.ms = ms;
+        self.pending_increase = None;
     }
 
     /// Returns how long the path must be better before the penalty falls. This doubles with each flap, up to

@@ -60,7 +60,8 @@ fn merge_into_segments<A: Copy>(
             if end.is_some_and(|end| end <= start) {
                 break;
             }
-            (rest, location) = (tail, first.location_id);
+            rest = tail;
+            location = first.location_id;
             visit(AddressSegment { start, location, match_id: run });
         }
     }

@@ -99,7 +99,8 @@ impl PolicyMap {
         let mut map = self.clone();
         if let Some(split) = map.split.take() {
             map.lists.truncate(split.lists.len());
-            (map.list_weights, map.vantages) = (split.list_weights.clone(), Arc::clone(&split.vantages));
+            map.list_weights = split.list_weights.clone();
+            map.vantages = Arc::clone(&split.vantages);
         }
         map
     }

@@ -60,7 +60,8 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         let subnet_number = |address: u128| (address >> SHIFT) as u64;
         let is_subnet_end =
             |subnet_number: u64| ((u128::from(subnet_number) << SHIFT) | ((1 << SHIFT) - 1)) == last;
-        let (mut first, end) = (subnet_number(start), subnet_number(last));
+        let mut first = subnet_number(start);
+        let end = subnet_number(last);
         let starts_aligned = u128::from(first) << SHIFT == start;
         let ends_aligned = is_subnet_end(end);
         let end_of_first = (u128::from(first) << SHIFT) | ((1 << SHIFT) - 1);

@@ -121,7 +121,8 @@ impl DemandEstimator {
             // The clients of a new list come from other lists, so ignoring them would make their cluster seem empty.
             demand.peak_observed[index] = old_list(index).map_or(1.0, |(old, _)| self.peak_observed[old]);
             if let Some((old, scale)) = old_list(index) {
-                (*rate, *confidence) = (self.rates[old] * scale, self.confidence[old]);
+                *rate = self.rates[old] * scale;
+                *confidence = self.confidence[old];
             }
         }
         for (history, old) in demand.report_history.iter_mut().zip(old_clusters) {
