@@ -316,6 +316,22 @@ mod tests {
     }
 
     #[test]
+    fn slow_write_raises_no_fault_and_counts_as_saved_only_once_it_has_ended() {
+        let (stats, writer) = start_test_writer();
+        let errors = &stats.state.write_errors;
+        writer.write_blocking("a.json", || Ok(())).unwrap();
+
+        let changed_at = Instant::now();
+        let (unblock_tx, unblock_rx) = channel::<()>();
+        writer.enqueue("a.json", move || unblock_rx.recv().or(Ok(())));
+        assert!(errors.faults().is_empty() && errors.is_change_unsaved("a.json", changed_at));
+
+        drop(unblock_tx);
+        writer.shutdown();
+        assert!(errors.faults().is_empty() && !errors.is_change_unsaved("a.json", changed_at));
+    }
+
+    #[test]
     fn failed_write_is_retried_until_it_succeeds() {
         let (stats, writer) = start_test_writer();
         let started_at = Instant::now();

@@ -157,7 +157,7 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
         }
     }
     let state_writer = StateWriter::start(stats, |body| Some(spawn_named("state", body)));
-    // At idle priority, a long write is no sign of a failing disk.
+    // At idle priority, a long write does not indicate a failing disk.
     let last_good_writer = StateWriter::start_with_timeout(stats, std::time::Duration::MAX, |body| {
         if let Err(error) = spawn_idle("last good", body) {
             tracing::error!(

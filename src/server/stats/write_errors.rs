@@ -46,10 +46,10 @@ impl WriteErrorTracker {
         lock_ignore_poison(&self.0).iter().filter_map(fault).collect()
     }
 
-    /// Returns whether a change made at `changed_at` is missing from a file because writes are failing.
+    /// Returns whether a change made at `changed_at` is missing from a file, because its write is pending or has failed.
     pub(crate) fn is_change_unsaved(&self, file: &str, changed_at: Instant) -> bool {
         let files = lock_ignore_poison(&self.0);
-        let status = files.get(file).filter(|status| status.fault.is_some());
+        let status = files.get(file);
         status.is_some_and(|status| status.persisted_as_of.is_none_or(|persisted| changed_at > persisted))
     }
 }
