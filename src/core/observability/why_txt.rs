@@ -31,7 +31,7 @@ pub fn answer_why_query(
     let subnet = parsed.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
     let lookup = geolocate(plan.located_address(route, subnet, peer));
     let vicinity = lookup.as_ref().ok();
-    let context = ExplainContext { vicinity, paths, unix_time: None };
+    let context = ExplainContext { vicinity, paths, ..ExplainContext::default() };
     let mut explanation = match find_why_service(snapshot, &name) {
         Some((name, service)) => explain_name(service, &name, subnet, peer, now, &context),
         None => explain_route(snapshot, route, subnet, peer, now, &context),

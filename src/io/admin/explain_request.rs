@@ -77,7 +77,12 @@ impl ExplainRequest {
         let service = snapshot.find_service(&self.name, self.family)?;
         let subnet = self.client.and_then(|(address, prefix_len)| ClientSubnet::new(address, prefix_len));
         let location = locate(plan.located_address(service.route, subnet.as_ref(), self.resolver));
-        let context = ExplainContext { vicinity: location.as_ref().ok(), paths, unix_time: Some(unix_now()) };
+        let context = ExplainContext {
+            vicinity: location.as_ref().ok(),
+            paths,
+            unix_time: Some(unix_now()),
+            is_aaaa_query: self.family == IpFamily::V6,
+        };
         let explanation = explain_name(service, &self.name, subnet.as_ref(), self.resolver, now, &context);
         Ok(AnswerExplanation { location_error: location.err().unwrap_or_default(), ..explanation })
     }

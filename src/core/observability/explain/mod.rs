@@ -1,24 +1,25 @@
 //! Explains an answer by running the code that answers queries and reporting the reason for each step.
 
+mod addresses;
 mod dominant_prefix;
 mod ranking;
 mod short;
 mod ttl;
 
-use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use self::addresses::AnswerAddresses;
 use self::dominant_prefix::find_dominant_part;
 pub use self::ranking::{ExplainedCluster, ExplainedNode};
 use self::ranking::{ExplainedPath, explain_ranked_list};
 use self::ttl::explain_ttl;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
-use crate::authority::snapshot::{Snapshot, has_rotating_slot};
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
@@ -27,7 +28,6 @@ use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
 use crate::steering::rules::{Policy, RttSource, RuleOrder};
-use crate::steering::slots::NODE_SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 use crate::topology::geo::location::{GeoLocation, GeoPoint, Precision};
 use crate::topology::geo::sources::{SourceLookup, SourceRole};
@@ -104,6 +104,8 @@ pub struct ExplainContext<'b> {
     pub paths: &'b [PathQualityByFamily],
     /// The current Unix time, used to show the age of measurements. If `None`, the age is omitted.
     pub unix_time: Option<Duration>,
+    /// Needed for a service that answers with a CNAME, whose route is the same for all record types.
+    pub is_aaaa_query: bool,
 }
 
 pub fn explain_route(
@@ -139,10 +141,12 @@ pub fn explain_name(
 
     let choices =
         choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
-    let answer = collect_addresses(view, &placement, client.source, &choices, 1);
-    let cycle_len = if has_rotating_slot(route, client.source) { NODE_SLOTS } else { 1 };
-    let mut possible = collect_addresses(view, &placement, client.source, &choices, cycle_len);
-    possible.sort_unstable();
+    let addresses = match (plan.find_service_alias(route.service), choice) {
+        (Some(alias), Some(choice)) if context.is_aaaa_query && nodes.is_none() => {
+            AnswerAddresses::behind_cname(snapshot, alias.aaaa, choice.cluster, subnet, peer)
+        }
+        _ => AnswerAddresses::new(view, &placement, client.source, &choices),
+    };
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
 
     let dominant = context.vicinity.map(|vicinity| {
@@ -207,39 +211,12 @@ pub fn explain_name(
         cluster: choices.first().map(cluster_key),
         other_clusters: choices.iter().skip(1).map(cluster_key).collect(),
         reason: result.map_or_else(NoClusterReason::name, |choice| choice.reason.name()),
-        rotates_among: if possible.len() > answer.len() { possible } else { Vec::new() },
-        answer,
+        answer: addresses.first,
+        rotates_among: addresses.rotates_among,
         ttl_s: ttl.secs,
         ttl_why: ttl.why,
         is_ttl_reduced: ttl.is_reduced,
     }
-}
-
-/// Returns the addresses in the first `query_count` answers to a client, cluster by cluster.
-fn collect_addresses(
-    view: ServiceView<'_>,
-    placement: &ClientMapping<'_>,
-    source: AddressSource,
-    choices: &[ClusterChoice],
-    query_count: u16,
-) -> Vec<IpAddr> {
-    let pools = view.snapshot.pools_for_client(view.route, placement);
-    let mut addresses = Vec::new();
-    for choice in choices {
-        let mut sets = BTreeSet::<Vec<u8>>::new();
-        for rotation in 0..u32::from(query_count) {
-            let buffer = &mut None;
-            let set = view.select_addresses(pools, choice, (placement.node_slot, source, rotation), buffer);
-            if !sets.contains(set.as_bytes()) {
-                sets.insert(set.as_bytes().to_vec());
-            }
-        }
-
-        let mut seen = BTreeSet::new();
-        let parsed = sets.iter().flat_map(|set| parse_packed_addresses(set, view.route.family));
-        addresses.extend(parsed.filter(|address| seen.insert(*address)));
-    }
-    addresses
 }
 
 /// `is_distrusted` says whether the resolver is listed in `[ecs] distrust`.
