@@ -114,18 +114,14 @@ impl LocalMember {
         let own = verifier.own_identity();
         let has_own_machine =
             self.registry.admissions_of(&own.name).iter().any(|known| known.machine.key == own.key);
-        let has_stored_peer =
-            self.peers.iter().any(|(_, peer)| verifier.identify(peer.certificate()).is_some());
-        if !has_own_machine && !has_stored_peer {
+        if !has_own_machine && self.peers.identify_machines(verifier).is_empty() {
             self.registry = Arc::default();
         }
     }
 
     /// Registers the peers from the stored state of a release without a registry.
     pub(super) fn register_stored_peers(&mut self, verifier: &dyn MemberVerifier, time: CurrentTime) {
-        let machines: Vec<MachineIdentity> =
-            self.peers.iter().filter_map(|(_, peer)| verifier.identify(peer.certificate())).collect();
-        for machine in machines {
+        for machine in self.peers.identify_machines(verifier) {
             self.observe_machine(machine, verifier, time);
         }
     }
