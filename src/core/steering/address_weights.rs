@@ -24,24 +24,35 @@ pub(super) fn list_weights(
     ranges: &[(u64, u64)],
 ) -> Box<[f64]> {
     let mut weights = vec![0.0; list_count].into_boxed_slice();
-    let mut ranges = ranges.iter().copied().peekable();
-    let mut runs = runs.peekable();
-    while let Some((start, list)) = runs.next() {
-        let last = runs.peek().map_or(u64::MAX, |next| next.0 - 1);
-        // A range that extends beyond this run continues in the next one.
-        while let Some(&(first, end)) = ranges.peek().filter(|range| range.0 <= last) {
-            if start <= end {
-                weights[list as usize] += count_clients(family, first.max(start), end.min(last));
-            }
-            if end > last {
-                break;
-            }
-            ranges.next();
-        }
-    }
+    for_each_run_range(runs, ranges, |list, first, last| {
+        weights[list as usize] += count_clients(family, first, last);
+    });
+
     let total: f64 = weights.iter().sum();
     weights.iter_mut().for_each(|weight| *weight /= total.max(f64::MIN_POSITIVE));
     weights
+}
+
+/// Splits `ranges` where the list changes, and calls `visit(list, first, last)` for each part in order.
+pub(crate) fn for_each_run_range(
+    runs: impl Iterator<Item = (u64, u32)>,
+    mut ranges: &[(u64, u64)],
+    mut visit: impl FnMut(u32, u64, u64),
+) {
+    let mut runs = runs.peekable();
+    while let Some((start, list)) = runs.next() {
+        let last = runs.peek().map_or(u64::MAX, |next| next.0 - 1);
+        while let &[(first, end), ref rest @ ..] = ranges
+            && first <= last
+        {
+            visit(list, first.max(start), end.min(last));
+            // A range that extends beyond this run continues in the next one.
+            if end > last {
+                break;
+            }
+            ranges = rest;
+        }
+    }
 }
 
 /// Splits `ranges` at the map's prefix boundaries, and calls `visit(list, first, last)` for each part in
@@ -52,7 +63,7 @@ pub(crate) fn for_each_list_range(
     ranges: &[(u64, u64)],
     mut visit: impl FnMut(u32, u64, u64),
 ) {
-    let map = if family == IpFamily::V4 { &policy_map.v4 } else { &policy_map.v6 };
+    let map = policy_map.prefix_map(family);
     for &(first, end) in ranges {
         let mut key = first;
         loop {

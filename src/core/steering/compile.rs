@@ -126,6 +126,13 @@ impl PolicyMap {
         }
     }
 
+    pub(crate) fn prefix_map(&self, family: IpFamily) -> &PrefixMap {
+        match family {
+            IpFamily::V4 => &self.v4,
+            IpFamily::V6 => &self.v6,
+        }
+    }
+
     #[inline]
     pub(crate) fn lookup_v4(&self, address: u32) -> PolicyMapEntry {
         let (list, prefix_len) = self.v4.get_v4(address);

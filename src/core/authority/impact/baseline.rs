@@ -17,6 +17,7 @@ use super::report::{
 use super::rtt_sample::{RttSample, sample_clients};
 use crate::authority::plan::{ChoiceKey, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
+use crate::steering::address_weights::located_ranges;
 use crate::steering::choose::PoolStatus;
 use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
@@ -118,7 +119,8 @@ impl<'s> ImpactBaseline<'s> {
         let mut groups: Vec<BaselineGroup<'s>> = Vec::new();
         let mut service_count = 0;
         let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
-        let clients = sample_clients(locations);
+        let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
+        let clients = sample_clients(&ranges);
         let mut rtt_cache = HashMap::new();
 
         for route in &plan.routes {
@@ -142,7 +144,7 @@ impl<'s> ImpactBaseline<'s> {
                     if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
                 let map = &plan.maps[usize::from(route.map)];
                 find_weights(map, route.ecs)
-                    .unwrap_or_else(|| Arc::new(ClientWeights::new(&map.policy_map, slot_source, locations)))
+                    .unwrap_or_else(|| Arc::new(ClientWeights::new(&map.policy_map, slot_source, &ranges)))
             });
             let assignments = RouteAssignments::new(before, route, weights);
             let weights = Arc::clone(weights);

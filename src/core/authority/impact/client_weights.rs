@@ -1,7 +1,7 @@
 //! Computes the share of clients in each ranked list and slot of a map.
 
 use crate::steering::address_weights::{
-    count_clients, for_each_list_range, last_key_in_prefix, located_ranges,
+    count_clients, for_each_list_range, for_each_run_range, last_key_in_prefix,
 };
 use crate::steering::compile::PolicyMap;
 use crate::steering::shares::bucket_fraction;
@@ -9,11 +9,11 @@ use crate::steering::slots::{
     RESOLVER_PREFIX_LEN_V4, RESOLVER_PREFIX_LEN_V6, SLOTS, node_slot_v4, node_slot_v6, slot_of,
 };
 use crate::topology::cluster::IpFamily;
-use crate::topology::geo::location_table::LocationTable;
 
-/// A prefix with at least this many networks is assumed to be spread evenly over the slots. By the law of
-/// large numbers, that is nearly true.
-const NETWORKS_MAX: u64 = 1 << 12;
+/// A list with more clients than fit into this many networks counts as spread evenly over the slots. The
+/// standard error for half of the slots is then at most 0.2% of the list's clients. Hashing every network would
+/// take seconds for each map, because IPv6 has about 100 million /40s with a location.
+const NETWORKS_MAX: u32 = 1 << 16;
 
 /// A share of the clients of each family, 0..=1.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -61,52 +61,28 @@ pub enum SlotSource {
 }
 
 impl ClientWeights {
+    /// `ranges` has the [`located_ranges`](crate::steering::address_weights::located_ranges) of each family.
     pub(crate) fn new(
         policy_map: &PolicyMap,
         slot_source: SlotSource,
-        locations: &LocationTable,
+        ranges: &[Vec<(u64, u64)>; 2],
     ) -> ClientWeights {
-        let mut weights = ClientWeights {
-            lists: vec![[ClientShare::default(); SLOTS as usize]; policy_map.lists.len()],
-            has_clients: [false; 2],
-        };
+        let mut lists = vec![[ClientShare::default(); SLOTS as usize]; policy_map.lists.len()];
         for family in IpFamily::ALL {
-            let total =
-                weights.add_ranges(policy_map, slot_source, family, &located_ranges(family, locations));
-            weights.has_clients[family as usize] = total > 0.0;
-            for share in weights.lists.iter_mut().flatten() {
-                let value = share.family_mut(family);
-                *value = if total > 0.0 { *value / total } else { 0.0 };
+            let counter = SlotCounter { policy_map, slot_source, family };
+            let clients = counter.group_by_list(&ranges[family as usize]);
+            let total: f64 = clients.iter().map(|clients| clients.count).sum();
+
+            for (clients, list) in clients.iter().zip(0..).filter(|(clients, _)| clients.count > 0.0) {
+                let counts = counter.count_by_slot(clients);
+                for (buckets, list) in policy_map.bucket_lists(list) {
+                    for (share, count) in lists[list as usize].iter_mut().zip(counts) {
+                        *share.family_mut(family) = count * bucket_fraction(&buckets) / total;
+                    }
+                }
             }
         }
-        weights
-    }
-
-    /// Returns the number of clients added.
-    fn add_ranges(
-        &mut self,
-        policy_map: &PolicyMap,
-        slot_source: SlotSource,
-        family: IpFamily,
-        ranges: &[(u64, u64)],
-    ) -> f64 {
-        let mut total = 0.0;
-        for_each_list_range(policy_map, family, ranges, |list, first, last| {
-            let hashed_len = match (slot_source, family) {
-                (SlotSource::ResolverAddress, IpFamily::V4) => RESOLVER_PREFIX_LEN_V4,
-                (SlotSource::ResolverAddress, IpFamily::V6) => RESOLVER_PREFIX_LEN_V6,
-                (SlotSource::ClientSubnet, IpFamily::V4) => {
-                    policy_map.lookup_v4((first >> 32) as u32).scope_len
-                }
-                (SlotSource::ClientSubnet, IpFamily::V6) => policy_map.lookup_v6(first).scope_len,
-            };
-            for (parts, list) in policy_map.bucket_lists(list) {
-                let slots = &mut self.lists[list as usize];
-                total +=
-                    distribute_over_slots(slots, family, (first, last), hashed_len, bucket_fraction(&parts));
-            }
-        });
-        total
+        ClientWeights { lists, has_clients: ranges.each_ref().map(|ranges| !ranges.is_empty()) }
     }
 }
 
@@ -119,35 +95,81 @@ impl ClientShare {
     }
 }
 
-/// Adds `fraction` of the clients in `first..=last` to `slots`. Each network of `prefix_len` bits hashes to
-/// one slot. Returns the number of clients added.
-fn distribute_over_slots(
-    slots: &mut [ClientShare; SLOTS as usize],
+/// The clients of one family that get one ranked list.
+#[derive(Clone)]
+struct ListClients {
+    count: f64,
+    /// `None` above [`NETWORKS_MAX`].
+    ranges: Option<Vec<(u64, u64)>>,
+}
+
+struct SlotCounter<'m> {
+    policy_map: &'m PolicyMap,
+    slot_source: SlotSource,
     family: IpFamily,
-    (first, last): (u64, u64),
-    prefix_len: u8,
-    fraction: f64,
-) -> f64 {
-    let shift = 64 - u32::from(prefix_len.min(64));
-    let network_index = |key: u64| key.checked_shr(shift).unwrap_or(0);
-    let networks = network_index(last) - network_index(first);
-    let total = count_clients(family, first, last) * fraction;
-    if networks >= NETWORKS_MAX {
-        slots.iter_mut().for_each(|share| *share.family_mut(family) += total / f64::from(SLOTS));
-        return total;
+}
+
+impl SlotCounter<'_> {
+    fn group_by_list(&self, ranges: &[(u64, u64)]) -> Vec<ListClients> {
+        let largest_network = count_clients(self.family, 0, last_key_in_prefix(0, self.min_prefix_len()));
+        let count_max = largest_network * f64::from(NETWORKS_MAX);
+
+        let mut lists =
+            vec![ListClients { count: 0.0, ranges: Some(Vec::new()) }; self.policy_map.lists.len()];
+        for_each_run_range(self.policy_map.prefix_map(self.family).runs(), ranges, |list, first, last| {
+            let clients = &mut lists[list as usize];
+            clients.count += count_clients(self.family, first, last);
+            match &mut clients.ranges {
+                Some(ranges) if clients.count <= count_max => ranges.push((first, last)),
+                Some(_) => clients.ranges = None,
+                None => {}
+            }
+        });
+        lists
     }
-    let mut start = first;
-    loop {
-        let end = last_key_in_prefix(start, prefix_len).min(last);
-        let slot = match family {
-            IpFamily::V4 => slot_of(node_slot_v4((start >> 32) as u32, prefix_len)),
-            IpFamily::V6 => slot_of(node_slot_v6(start, prefix_len)),
+
+    fn count_by_slot(&self, clients: &ListClients) -> [f64; SLOTS as usize] {
+        let Some(ranges) = &clients.ranges else {
+            return [clients.count / f64::from(SLOTS); SLOTS as usize];
         };
-        *slots[usize::from(slot)].family_mut(family) += count_clients(family, start, end) * fraction;
-        if end == last {
-            return total;
+
+        let mut counts = [0.0; SLOTS as usize];
+        for_each_list_range(self.policy_map, self.family, ranges, |_, mut first, last| {
+            let prefix_len = self.hashed_prefix_len(first);
+            loop {
+                let end = last_key_in_prefix(first, prefix_len).min(last);
+                let node_slot = match self.family {
+                    IpFamily::V4 => node_slot_v4((first >> 32) as u32, prefix_len),
+                    IpFamily::V6 => node_slot_v6(first, prefix_len),
+                };
+                counts[usize::from(slot_of(node_slot))] += count_clients(self.family, first, end);
+                if end == last {
+                    break;
+                }
+                first = end + 1;
+            }
+        });
+        counts
+    }
+
+    /// Returns the length of the network around `key` whose clients share a slot.
+    fn hashed_prefix_len(&self, key: u64) -> u8 {
+        match (self.slot_source, self.family) {
+            (SlotSource::ResolverAddress, _) => self.min_prefix_len(),
+            (SlotSource::ClientSubnet, IpFamily::V4) => {
+                self.policy_map.lookup_v4((key >> 32) as u32).scope_len
+            }
+            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.lookup_v6(key).scope_len,
         }
-        start = end + 1;
+    }
+
+    fn min_prefix_len(&self) -> u8 {
+        match (self.slot_source, self.family) {
+            (SlotSource::ResolverAddress, IpFamily::V4) => RESOLVER_PREFIX_LEN_V4,
+            (SlotSource::ResolverAddress, IpFamily::V6) => RESOLVER_PREFIX_LEN_V6,
+            (SlotSource::ClientSubnet, IpFamily::V4) => self.policy_map.spread.ipv4,
+            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.spread.ipv6,
+        }
     }
 }
 
@@ -156,12 +178,13 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
+    use crate::steering::address_weights::located_ranges;
     use crate::steering::client_classes::RankedList;
     use crate::steering::exact_prefixes::ExactLists;
     use crate::steering::ranker::ClassGranularity;
     use crate::steering::rules::SpreadPrefixLen;
     use crate::topology::cluster::ClusterId;
-    use crate::topology::geo::location_table::LocationRange;
+    use crate::topology::geo::location_table::{LocationRange, LocationTable};
     use crate::topology::geo::prefix_map::PrefixMap;
 
     fn ipv4_key(address: [u8; 4]) -> u64 {
@@ -194,13 +217,14 @@ mod tests {
         }
     }
 
-    fn location_table(v4: &[(u32, u32)]) -> LocationTable {
+    fn client_ranges(v4: &[(u32, u32)]) -> [Vec<(u64, u64)>; 2] {
         let ranges = v4.iter().map(|&(start, location_id)| LocationRange { start, location_id });
-        LocationTable {
+        let locations = LocationTable {
             locations: vec![Default::default(); 2],
             v4: ranges.collect::<Vec<_>>().into(),
             ..LocationTable::new_empty()
-        }
+        };
+        IpFamily::ALL.map(|family| located_ranges(family, &locations))
     }
 
     fn list_share(weights: &ClientWeights, list: usize) -> ClientShare {
@@ -213,12 +237,9 @@ mod tests {
     #[test]
     fn counts_only_geolocated_public_addresses() {
         // The range from 16.0.0.0 to 48.0.0.0 is geolocated: half below 32.0.0.0, half above.
-        let locations = location_table(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
-        let weights = ClientWeights::new(
-            &two_list_map(SpreadPrefixLen::default()),
-            SlotSource::ClientSubnet,
-            &locations,
-        );
+        let ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
+        let weights =
+            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &ranges);
         let [first, second] = [0, 1].map(|list| list_share(&weights, list));
         assert!((first.v4 - 0.5).abs() < 1e-9 && (second.v4 - 0.5).abs() < 1e-9, "{first:?} {second:?}");
         // No IPv6 address is geolocated, so all of 2000::/3 counts except a few small blocks. Half of it is
@@ -226,8 +247,7 @@ mod tests {
         assert!((first.v6 - 0.5).abs() < 1e-4 && (first.v6 + second.v6 - 1.0).abs() < 1e-9);
         assert_eq!(weights.has_clients, [true, true]);
         // 10.0.0.0/8 is geolocated too, but private.
-        let private =
-            self::location_table(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
+        let private = client_ranges(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
         let weights =
             ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &private);
         assert_eq!((list_share(&weights, 0).v4, list_share(&weights, 1).v4.round()), (0.0, 1.0));
@@ -236,12 +256,9 @@ mod tests {
     #[test]
     fn each_network_counts_toward_its_slot() {
         // 40.0.0.0/15 contains two /16s, and /16 is the policy's spread.
-        let locations = location_table(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
-        let weights = ClientWeights::new(
-            &two_list_map(SpreadPrefixLen::default()),
-            SlotSource::ClientSubnet,
-            &locations,
-        );
+        let ranges = client_ranges(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
+        let weights =
+            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &ranges);
         let mut slots = [0.0; SLOTS as usize];
         for second in [0, 1] {
             slots[usize::from(slot_of(node_slot_v4(40 << 24 | second << 16, 16)))] += 0.5;
@@ -253,8 +270,31 @@ mod tests {
         let weights = ClientWeights::new(
             &two_list_map(SpreadPrefixLen::default()),
             SlotSource::ResolverAddress,
-            &locations,
+            &ranges,
         );
         assert!(weights.lists[1].iter().filter(|share| share.v4 > 0.0).count() > 60);
+    }
+
+    #[test]
+    fn estimate_for_a_large_list_is_close_and_a_small_list_stays_exact() {
+        let network = |first, prefix_len| (first, last_key_in_prefix(first, prefix_len));
+        let small = 0x3001 << 48;
+        // 256 allocations of a /32 are the most that are hashed.
+        for (count, tolerance) in [(256, 1e-9), (257, 0.005), (2000, 0.002)] {
+            let starts = (0..count).map(|index: u64| 0x2a00 << 48 | index << 35);
+            let v6 = starts.clone().map(|first| network(first, 32)).chain([network(small, 48)]).collect();
+            let map = two_list_map(SpreadPrefixLen::default());
+            let weights = ClientWeights::new(&map, SlotSource::ClientSubnet, &[Vec::new(), v6]);
+
+            let networks = starts.flat_map(|first| (0..256).map(move |index| first | index << 24));
+            let in_lower_half = networks.filter(|key| slot_of(node_slot_v6(*key, 40)) < 32).count();
+            let actual = in_lower_half as f64 / (count * 256) as f64;
+            let lower_half: f64 = weights.lists[0][..32].iter().map(|share| share.v6).sum();
+            let predicted = lower_half / list_share(&weights, 0).v6;
+            assert!((predicted - actual).abs() < tolerance, "{count}: {predicted} instead of {actual}");
+
+            let occupied = (0..SLOTS).filter(|slot| weights.lists[1][usize::from(*slot)].v6 > 0.0);
+            assert_eq!(occupied.collect::<Vec<_>>(), [slot_of(node_slot_v6(small, 40))]);
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! The round-trip times of a sample of clients. A ranked list has only its clients' means, so percentiles of those
 //! would depend on how clients happen to be divided into lists.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use hashbrown::HashMap;
+
 use crate::authority::plan::{Plan, ServiceRoute};
-use crate::steering::address_weights::located_ranges;
 use crate::steering::path_cost::PathCosts;
 use crate::topology::cluster::{ClusterId, IpFamily};
 use crate::topology::geo::location_table::LocationTable;
@@ -24,15 +25,14 @@ pub(super) struct RttSample {
     lists: HashMap<u32, BTreeMap<usize, u32>>,
 }
 
-/// Returns clients at even distances across the located address space.
-pub(super) fn sample_clients(locations: &LocationTable) -> Vec<SampledClient> {
+/// Returns clients at even distances across the ranges of each family.
+pub(super) fn sample_clients(ranges: &[Vec<(u64, u64)>; 2]) -> Vec<SampledClient> {
     let size = |(first, last): &(u64, u64)| u128::from(last - first) + 1;
     let mut clients = Vec::new();
-    for family in IpFamily::ALL {
-        let ranges = located_ranges(family, locations);
+    for (family, ranges) in IpFamily::ALL.into_iter().zip(ranges) {
         let step = ranges.iter().map(size).sum::<u128>().div_ceil(CLIENTS_PER_FAMILY);
         let mut offset = step / 2;
-        for range in &ranges {
+        for range in ranges {
             while offset < size(range) {
                 clients.push((family, range.0 + offset as u64));
                 offset += step;
@@ -58,14 +58,11 @@ impl RttSample {
         let mut sample =
             RttSample { candidates: map.candidates.clone(), rtts_ms: Vec::new(), lists: HashMap::new() };
         for &(family, key) in clients {
-            let (address, (list, _)) = match family {
-                IpFamily::V4 => {
-                    (IpAddr::from(Ipv4Addr::from((key >> 32) as u32)), map.policy_map.v4.get(key))
-                }
-                IpFamily::V6 => {
-                    (IpAddr::from(Ipv6Addr::from(u128::from(key) << 64)), map.policy_map.v6.get(key))
-                }
+            let address = match family {
+                IpFamily::V4 => IpAddr::from(Ipv4Addr::from((key >> 32) as u32)),
+                IpFamily::V6 => IpAddr::from(Ipv6Addr::from(u128::from(key) << 64)),
             };
+            let list = map.policy_map.prefix_map(family).get_value(key);
             let match_id = costs.prefix_match_id(family, key);
             let index = *indexes.entry((locations.lookup_id(address), match_id)).or_insert_with(|| {
                 sample.rtts_ms.push(

@@ -302,8 +302,7 @@ impl MapSweep<'_> {
         ranges: &[(u64, u64)],
         total: f64,
     ) {
-        let [old, new] =
-            policy_map.map(|policy_map| if family == IpFamily::V4 { &policy_map.v4 } else { &policy_map.v6 });
+        let [old, new] = policy_map.map(|policy_map| policy_map.prefix_map(family));
         let is_split = policy_map.iter().any(|policy_map| policy_map.split.is_some());
         for &(first, end) in ranges {
             let mut key = first;
