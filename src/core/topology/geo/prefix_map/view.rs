@@ -87,13 +87,15 @@ impl TrieView {
 
         let mut root_boundaries = vec![0_u64; 1 << ROOT_WORD_BITS].into_boxed_slice();
         let mut previous = MIXED;
-        for (index, entry) in trie.root.iter().enumerate() {
-            let value = match entry.node_index() {
-                Some(node) => node_values[node],
-                None => values[(entry.0 >> 8) as usize],
+        let mut index = 0;
+        while let Some(entry) = trie.root.get(index) {
+            let (value, prefix_len) = match entry.node_index() {
+                Some(node) => (node_values[node], ROOT_BITS),
+                None => (values[(entry.0 >> 8) as usize], entry.0 as u8),
             };
             root_boundaries[index / 64] |= u64::from(value != previous || value == MIXED) << (index % 64);
             previous = value;
+            index += 1 << (ROOT_BITS - prefix_len);
         }
 
         let mut root_word_lens = vec![0; root_boundaries.len()].into_boxed_slice();
