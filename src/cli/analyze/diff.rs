@@ -37,7 +37,7 @@ use steerdns_core::observability::expectation::spec::Expectation;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::disk::local_file_system;
-use steerdns_io::load::{ConfigLoader, LoadedConfig};
+use steerdns_io::load::{ConfigLoader, EarlierLoad, LoadedConfig};
 use steerdns_io::state;
 
 /// Show how a configuration change affects clients.
@@ -81,6 +81,7 @@ pub(crate) struct DiffArgs {
 struct ConfigVersion {
     plan: Arc<Plan>,
     locations: LocationTable,
+    geo_fingerprint: u64,
     zones: Vec<(Name, Vec<Record>)>,
     simulation: SimulationBaseline,
     /// The server's state directory.
@@ -104,10 +105,13 @@ impl DiffArgs {
     }
 
     fn compare_versions(&self) -> Result<ExitCode, String> {
-        let mut old = self.load_version(&self.old)?;
+        let mut old = self.load_version(&self.old, None)?;
+        let earlier = Some(old.as_earlier_load());
         let mut new = match &self.new {
-            Some(new) => self.load_version(new)?,
-            None => ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system())?,
+            Some(new) => self.load_version(new, earlier)?,
+            None => {
+                ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system(), earlier)?
+            }
         };
         let server = ControlClient::new(self.config.explicit_path.clone());
         let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
@@ -172,15 +176,15 @@ impl DiffArgs {
     }
 
     /// `name` is a directory, a steerdns.toml, or a git revision.
-    fn load_version(&self, name: &str) -> Result<ConfigVersion, String> {
+    fn load_version(&self, name: &str, earlier: Option<EarlierLoad<'_>>) -> Result<ConfigVersion, String> {
         let path = Path::new(name);
         let config = &self.config.path();
         let file = config.file_name().ok_or("--config must be the path of a file")?;
         if path.is_dir() {
-            return ConfigVersion::load(&path.join(file), None, local_file_system());
+            return ConfigVersion::load(&path.join(file), None, local_file_system(), earlier);
         }
         if path.is_file() {
-            return ConfigVersion::load(path, None, local_file_system());
+            return ConfigVersion::load(path, None, local_file_system(), earlier);
         }
         let directory = self.working_copy().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
@@ -194,7 +198,7 @@ impl DiffArgs {
             Some(_) => (config.clone(), Some(&*directory)),
             None => (directory.join(file), None),
         };
-        ConfigVersion::load(&config, tree, revision_fs).map_err(|message| {
+        ConfigVersion::load(&config, tree, revision_fs, earlier).map_err(|message| {
             format!("cannot load the configuration at commit {}:\n{message}", revision.short_id())
         })
     }
@@ -345,8 +349,17 @@ impl ConfigVersion {
         DiffSide { snapshot: &simulation.snapshot, locations, zones, format_record: &render::format_record }
     }
 
+    fn as_earlier_load(&self) -> EarlierLoad<'_> {
+        EarlierLoad { plan: &self.plan, locations: &self.locations, geo_fingerprint: self.geo_fingerprint }
+    }
+
     /// Files that come from a git repository are read from the working copy `tree`.
-    fn load(config: &Path, tree: Option<&Path>, disk: FileSystem<'_>) -> Result<ConfigVersion, String> {
+    fn load(
+        config: &Path,
+        tree: Option<&Path>,
+        disk: FileSystem<'_>,
+        earlier_load: Option<EarlierLoad<'_>>,
+    ) -> Result<ConfigVersion, String> {
         let zones = Cell::default();
         let queries = Cell::default();
         let effective_settings = Cell::default();
@@ -377,13 +390,16 @@ impl ConfigVersion {
         let loaded = ConfigLoader {
             working_copy: tree,
             adjust: &adjust,
+            earlier_load,
             ..ConfigLoader::from_file_system(disk, config)
         }
         .load();
         let loaded = loaded.map_err(|diagnostics| {
             render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
         })?;
-        let LoadedConfig { server, plan, geo_data, locations, expectations: expected, .. } = loaded;
+        let LoadedConfig {
+            server, plan, geo_data, locations, geo_fingerprint, expectations: expected, ..
+        } = loaded;
 
         let plan = Arc::new(plan);
         let locations = locations.unwrap_or_else(LocationTable::new_empty);
@@ -395,6 +411,7 @@ impl ConfigVersion {
         Ok(ConfigVersion {
             plan,
             locations,
+            geo_fingerprint,
             zones,
             simulation,
             settings: describe_settings(&server, geo_data.builtin()),

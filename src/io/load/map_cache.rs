@@ -141,8 +141,7 @@ impl MapCache {
     pub(super) fn find_maps(&self, state_dir: &Path, geo_fingerprint: u64) -> HashMap<u128, PolicyMap> {
         let active = lock_ignore_poison(&self.state).active_maps.clone();
         if !active.is_empty() {
-            let maps = distinct_maps(&active).into_iter();
-            return maps.map(|(key, map)| (key, to_shareable(&map.policy_map, &map.candidates))).collect();
+            return shareable_maps(&active);
         }
         let entries = fs::read_dir(state_dir.join(CACHE_DIR)).into_iter().flatten().flatten();
         let paths = entries.map(|entry| entry.path()).filter(|path| {
@@ -193,6 +192,12 @@ impl MapCache {
 /// Returns `None` if `databases.json` is missing or invalid.
 fn read_database_index(state_dir: &Path) -> Option<Vec<CachedDatabaseInfo>> {
     serde_json::from_slice(&read_cache_file(&state_dir.join(CACHE_DIR).join(DATABASES_FILE)).ok()?).ok()
+}
+
+/// Returns the maps by their fingerprints, in the form of [`to_shareable`].
+pub(super) fn shareable_maps(maps: &[Arc<RoutingMap>]) -> HashMap<u128, PolicyMap> {
+    let maps = distinct_maps(maps).into_iter();
+    maps.map(|(key, map)| (key, to_shareable(&map.policy_map, &map.candidates))).collect()
 }
 
 /// Returns one map for each distinct fingerprint.

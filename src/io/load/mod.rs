@@ -88,6 +88,8 @@ pub struct LoadedConfig {
     /// The location table merged from [`LoadedConfig::geo_data`]. It is large, so it is `None` when a map
     /// cache is used, as in a server.
     pub locations: Option<LocationTable>,
+    /// Identifies the sources of the location table.
+    pub geo_fingerprint: u64,
     /// Work to run after the load, if a map cache is used.
     pub cache_update: Option<MapCacheUpdate>,
     /// Third-party files that were unusable and were replaced by their earlier contents. Filled in by the
@@ -148,6 +150,8 @@ pub struct ConfigLoader<'a> {
     /// Maps and locations from earlier loads, which this load reuses instead of compiling or reading them:
     /// see [`map_cache`].
     pub map_cache: Option<&'a Arc<MapCache>>,
+    /// Saves the same work in a command that has no map cache.
+    pub earlier_load: Option<EarlierLoad<'a>>,
     /// Whether to assume that the GeoIP databases are unchanged since they were last read, provided that
     /// their maps are cached.
     pub assume_databases_unchanged: bool,
@@ -156,6 +160,14 @@ pub struct ConfigLoader<'a> {
     /// Receives a plan like that of [`load_without_geo_data`] before the geolocation data is read. It shares
     /// its compiled zones with the final plan.
     pub on_early_plan: Option<EarlyPlanFn<'a>>,
+}
+
+/// The parts of a [`LoadedConfig`] that another load with the same geolocation sources can reuse.
+#[derive(Clone, Copy)]
+pub struct EarlierLoad<'a> {
+    pub plan: &'a Plan,
+    pub locations: &'a LocationTable,
+    pub geo_fingerprint: u64,
 }
 
 pub type EarlyPlanFn<'a> = &'a dyn Fn(&ServerConfig, Plan);
@@ -195,6 +207,7 @@ impl<'a> ConfigLoader<'a> {
             file_system,
             open_database: None,
             map_cache: None,
+            earlier_load: None,
             assume_databases_unchanged: false,
             adjust,
             on_early_plan: None,
@@ -292,9 +305,14 @@ impl<'a> ConfigLoader<'a> {
         let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
         // `compile_start` is when compilation started.
         let (maps, mut locations, compile_start) = cached_maps.unwrap_or_else(|| {
-            let (locations, mut cached_maps) = match cache {
-                Some(cache) => (geo_data.take_location_table(), cache.find_maps(&server.state, fingerprint)),
-                None => (geo_data.build_location_table(), HashMap::new()),
+            let (locations, mut cached_maps) = match (cache, self.earlier_load) {
+                (Some(cache), _) => {
+                    (geo_data.take_location_table(), cache.find_maps(&server.state, fingerprint))
+                }
+                (None, Some(earlier)) if earlier.geo_fingerprint == fingerprint => {
+                    (earlier.locations.clone(), map_cache::shareable_maps(&earlier.plan.maps))
+                }
+                (None, _) => (geo_data.build_location_table(), HashMap::new()),
             };
             let compile_start = Instant::now();
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
@@ -382,6 +400,7 @@ impl<'a> ConfigLoader<'a> {
             eviction_hooks,
             databases: build_times,
             locations,
+            geo_fingerprint: fingerprint,
             cache_update,
             unusable_files: Vec::new(),
             emptiness,
