@@ -295,6 +295,20 @@ fn outage_names_the_commit_that_broke_the_check() {
 }
 
 #[test]
+fn headline_of_a_total_outage_names_the_commit_only_if_its_check_never_passed() {
+    let mut broken = start_sim("");
+    change_check(&mut broken, 81, &["sin-1", "sin-2", "fra-1"]);
+    let headline = problem_summary(&broken).headline;
+    assert!(headline.contains("commit c81") && !headline.contains("network"), "{headline}");
+
+    let mut passed = start_sim("");
+    change_check(&mut passed, 81, &[]);
+    mark_down(&mut passed, &["sin", "fra"]);
+    let headline = problem_summary(&passed).headline;
+    assert!(!headline.contains("commit") && headline.contains("network"), "{headline}");
+}
+
+#[test]
 fn outage_before_or_after_a_changed_check_names_no_commit() {
     let mut earlier = start_sim("");
     mark_down(&mut earlier, &["sin"]);

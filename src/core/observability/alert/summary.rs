@@ -16,7 +16,7 @@ use super::display_state::{ClusterNodeStates, DisplayState, collect_node_states}
 use super::manager::{AlertStage, AlertStages};
 use super::notification::Alert;
 use super::text::message::format_rfc3339;
-use super::text::outage::{AlertText, OUTAGE_KINDS, merge_alerts};
+use super::text::outage::{AlertText, OUTAGE_KINDS, OutageReload, merge_alerts};
 use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::health::verdict::Verdict;
@@ -117,11 +117,16 @@ impl ProblemSummary {
             Default::default();
         let analyzer = ViewerImpactAnalyzer::new(snapshot);
         let mut outages: HashMap<AlertKey, Vec<AlertText<'_>>> = HashMap::new();
+        let mut all_down_reloads = BTreeSet::new();
 
         for condition in conditions.into_iter().filter(|condition| !condition.is_inhibited) {
             if OUTAGE_KINDS.contains(&condition.identity.kind) {
                 outages.entry(problem_key(&condition.identity)).or_default().push(condition.text());
             }
+            if condition.identity.kind == AlertKind::AllDown {
+                all_down_reloads.insert(condition.facts.as_ref().and_then(|facts| facts.reload.as_ref()));
+            }
+
             let tracked = stages.get(&condition.identity).map(|(alert, stage)| (*stage, alert.since));
             let (stage, since) = tracked.unwrap_or((AlertStage::Pending, condition.since));
             // After a restart, a restored alert is `Ending` until the alert manager receives its condition,
@@ -150,6 +155,11 @@ impl ProblemSummary {
             analyzer: &analyzer,
             node_states: collect_node_states(snapshot),
             problems: &problems,
+            all_down_reload: if all_down_reloads.len() == 1 {
+                all_down_reloads.pop_first().flatten()
+            } else {
+                None
+            },
         };
         let viewers = context.format_viewer_status();
         let headline = context.format_headline();
@@ -192,6 +202,8 @@ struct SummaryContext<'s> {
     analyzer: &'s ViewerImpactAnalyzer<'s>,
     node_states: Vec<ClusterNodeStates>,
     problems: &'s [ActiveProblem],
+    /// The reload with which all service outages began.
+    all_down_reload: Option<&'s OutageReload>,
 }
 
 impl SummaryContext<'_> {
@@ -322,24 +334,26 @@ impl SummaryContext<'_> {
         }
     }
 
-    /// Names the cause if an override removed all nodes, or if this server may be isolated.
+    /// Names the cause if an override or a changed check removed all nodes, or if this server may be isolated.
     fn format_all_down(&self) -> String {
         let down = self.down_services(|_| true);
         let services = match down.first() {
             Some(name) if down.len() == 1 => name.to_string(),
             _ => format!("{} services", down.len()),
         };
-        match self.problems.iter().find(|name| is_all_forced_down(name)) {
-            Some(forced) => {
-                format!(
-                    "The `down` override for {} removes all nodes of {services} from rotation",
-                    forced.label(AlertLabel::Target)
-                )
-            }
-            None => match self.problems.iter().find(|name| name.alert == AlertKind::VantageInDoubt.name()) {
-                Some(isolation) => capitalize(&isolation.summary),
-                None => format!("No healthy nodes for {services}"),
-            },
+
+        if let Some(forced) = self.problems.iter().find(|problem| is_all_forced_down(problem)) {
+            let target = forced.label(AlertLabel::Target);
+            return format!("The `down` override for {target} removes all nodes of {services} from rotation");
+        }
+        if let Some(reload) = self.all_down_reload
+            && self.snapshot.isolated_since.is_none()
+        {
+            return format!("No healthy nodes for {services}; {}", reload.describe());
+        }
+        match self.problems.iter().find(|problem| problem.alert == AlertKind::VantageInDoubt.name()) {
+            Some(isolation) => capitalize(&isolation.summary),
+            None => format!("No healthy nodes for {services}"),
         }
     }
 

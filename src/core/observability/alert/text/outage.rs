@@ -64,7 +64,7 @@ pub struct OutageReload {
 }
 
 impl OutageReload {
-    fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let subject = self.commit.as_ref().map_or_else(|| "a reload".into(), |id| format!("commit {id}"));
         let hint = if self.can_roll_back { " (see `steerdns rollback`)" } else { "" };
         format!("the outage began when {subject} changed the health check{hint}")
