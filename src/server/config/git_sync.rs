@@ -311,15 +311,15 @@ impl GitSync {
         }
     }
 
-    /// Activates `newest`, or records and reports why it was rejected.
-    pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<(), AdminError> {
+    /// Activates `newest`, or records and reports why it was rejected. Returns the warnings, each after a line break.
+    pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<String, AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
         match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce)) {
-            Ok(_) => {
+            Ok(warnings) => {
                 self.record_good_commit();
                 self.audit_commit(newest, Ok("applied".into()));
-                Ok(())
+                Ok(warnings)
             }
             Err(CommitError { message, .. }) if self.interrupt.load(Ordering::Relaxed) => {
                 Err(AdminError::unavailable(message))

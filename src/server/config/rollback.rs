@@ -129,18 +129,20 @@ impl GitSync {
             }
         };
 
+        let mut warnings = String::new();
         if newest != self.status.active_commit {
-            self.advance_to(&newest)
+            warnings = self
+                .advance_to(&newest)
                 .map_err(|error| AdminError { message: format!("{reply}; {error}"), ..error })?;
         }
         self.record_good_commit();
 
         reply += &format!("; commit {} is active", short_commit_id(&newest));
         match write_error {
-            None => Ok(reply),
+            None => Ok(reply + &warnings),
             Some(error) => Err(AdminError::storage(format!(
                 "{reply}; failed to save the change: {error} (if the server restarts before a retry \
-                 succeeds, the old pin will be restored)"
+                 succeeds, the old pin will be restored){warnings}"
             ))),
         }
     }

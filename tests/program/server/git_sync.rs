@@ -505,6 +505,23 @@ fn a_corrupt_state_file_does_not_undo_a_rollback() {
 }
 
 #[test]
+fn resume_reports_the_healthy_nodes_that_do_not_pass_a_changed_check() {
+    let (fixture, repository) = git_fixture();
+    let one = commit_marker(&fixture, &repository, "one");
+    let server = fixture.start_warm_server();
+    wait_for_commit(&server, &one, "one");
+    assert!(run_rollback(&server, &[&one, "--reason", "freeze"]).0);
+
+    // The backends close each connection without a response.
+    let clusters = fixture.clusters_toml(&["sin-1", "sin-2"], "").replace("\"tcp\"", "\"http\"");
+    fixture.write_file("upstream/zones/clusters.toml", &clusters);
+    repository.commit_all("change the check");
+
+    let (succeeded, message) = run_rollback(&server, &["--resume"]);
+    assert!(succeeded && message.contains("previously healthy node"), "{message}");
+}
+
+#[test]
 fn resume_works_while_the_repository_is_unreachable() {
     let (fixture, repository) = git_fixture();
     let one = commit_marker(&fixture, &repository, "one");
