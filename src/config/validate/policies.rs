@@ -214,12 +214,8 @@ impl<'w> PolicyTable<'w> {
                 diagnostics.push(Diagnostic::error(raw.key.span.clone(), message).with_hint(hint));
                 return None;
             }
-            ids.insert(
-                index,
-                PolicyId(u16::try_from(position).expect(
-                    "the policy index should fit in a u16 because the number of policies is limited",
-                )),
-            );
+            let id = u16::try_from(position).expect("`POLICIES_MAX` fits in a u16");
+            ids.insert(index, (PolicyId(id), Arc::clone(&policy.key)));
         }
         Some(UniquePolicies { policies: unique, ids, rule_spans })
     }
@@ -228,8 +224,8 @@ impl<'w> PolicyTable<'w> {
 /// The policies in use, without duplicates that differ only by key.
 pub(super) struct UniquePolicies {
     pub(super) policies: Vec<Policy>,
-    /// The ID of each policy, keyed by its index in [`PolicyTable::all`].
-    pub(super) ids: HashMap<usize, PolicyId>,
+    /// The ID and the original key of each policy, by its index in [`PolicyTable::all`].
+    pub(super) ids: HashMap<usize, (PolicyId, Arc<str>)>,
     /// The spans of the rules of each of `policies`.
     pub(super) rule_spans: Vec<Vec<SourceSpan>>,
 }

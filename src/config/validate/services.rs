@@ -36,16 +36,18 @@ pub(super) struct ResolvedService<'w> {
 }
 
 impl ResolvedService<'_> {
-    /// `policy_ids` maps each parsed policy's index to its ID after deduplication. Returns `None` if the
+    /// `policy_ids` is [`UniquePolicies::ids`](super::policies::UniquePolicies::ids). Returns `None` if the
     /// service names an unknown policy or fallback cluster.
     pub(super) fn into_service(
         self,
-        policy_ids: &std::collections::HashMap<usize, PolicyId>,
+        policy_ids: &std::collections::HashMap<usize, (PolicyId, Arc<str>)>,
     ) -> Option<Service> {
+        let (policy, policy_key) = policy_ids.get(&self.policy_index?)?.clone();
         Some(Service {
             owner: self.raw.owner.value.clone(),
             backup: self.raw.backup.as_ref().map(|backup| backup.value.clone()),
-            policy: *policy_ids.get(&self.policy_index?)?,
+            policy,
+            policy_key,
             check: self.check,
             ttl_secs: self.raw.ttl_secs.value,
             answers: self.raw.answers,

@@ -1,5 +1,6 @@
 //! Defines services: owner names whose A and AAAA answers are steered.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::dns::wire::name::Name;
@@ -20,6 +21,8 @@ pub struct Service {
     pub backup: Option<Name>,
     /// The policy that chooses the service's clusters.
     pub policy: PolicyId,
+    /// The policy's key in the configuration. A plan stores identical policies once, under the key of the first.
+    pub policy_key: Arc<str>,
     /// The health check that decides which nodes are up; `None` uses each cluster's own.
     pub check: Option<CheckId>,
     /// The TTL of the answers in seconds; 1..=86400, default 20.

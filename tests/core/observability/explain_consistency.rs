@@ -360,6 +360,28 @@ fn snapshot_for_zone_transfers_skips_a_cluster_below_min_nodes() {
 }
 
 #[test]
+fn explanation_names_the_policy_of_the_service_and_not_an_identical_one() {
+    let rule = "rule = [{ from.country = ['DE'], prefer = ['sin'] }]";
+    let mut sim = start_sim();
+    for (settings, key, label) in [
+        ("policy = 'first'", "first", "first"),
+        ("policy = 'second'", "second", "second"),
+        (rule, "service play.live.example.com.", "ranking"),
+    ] {
+        let mut files = config_files();
+        files.append("zones/clusters.toml", &format!("[policy.first]\n{rule}\n[policy.second]\n{rule}\n"));
+        let services = format!("[service.ingest]\npolicy = 'first'\n[service.play]\n{settings}\n");
+        files.insert("zones/live.example.com.toml", &services);
+        sim.reload(&files).unwrap();
+
+        let views = capture_views(&mut sim);
+        assert_eq!(views.explanation.policy, key);
+        assert_eq!(views.explanation.rule, format!("rule 1 of `{key}`: prefer sin"));
+        assert!(views.why_lines.iter().any(|line| line.starts_with(&format!("policy {label}: "))));
+    }
+}
+
+#[test]
 fn policy_change_is_reported_consistently() {
     let mut sim = start_sim();
     let nearest = capture_views(&mut sim);

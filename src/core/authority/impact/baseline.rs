@@ -594,7 +594,7 @@ impl<'s> ImpactBaseline<'s> {
         ServiceImpact {
             services: group.names.clone(),
             family: route.rtype_name(),
-            policy: policy.key.to_string(),
+            policy: service.policy_key.to_string(),
             moved,
             moves,
             unanswered,

@@ -28,6 +28,7 @@ use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
 use crate::steering::rules::{Policy, RttSource, RuleOrder};
+use crate::steering::service::Service;
 use crate::topology::cluster::{ClusterId, IpFamily};
 use crate::topology::geo::location::{GeoLocation, GeoPoint, Precision};
 use crate::topology::geo::sources::{SourceLookup, SourceRole};
@@ -185,7 +186,7 @@ pub fn explain_name(
         family: view.rtype_name(),
         share: share.unwrap_or_default(),
         target: target.map(ToString::to_string),
-        policy: policy.key.to_string(),
+        policy: service.policy_key.to_string(),
         client: match locating_resolver {
             Some(resolver) => {
                 format!("{} (resolver address; the client subnet has no known location)", resolver.address)
@@ -197,8 +198,8 @@ pub fn explain_name(
             .map(|patch| patch.sources.iter().map(format_source_data).collect())
             .unwrap_or_default(),
         place: patch.map(|patch| format_location(&patch.location)).unwrap_or_default(),
-        rule: ranking.map(|ranking| describe_rule(plan, policy, ranking, "rule ")).unwrap_or_default(),
-        short_rule: ranking.map(|ranking| describe_rule(plan, policy, ranking, "#")).unwrap_or_default(),
+        rule: ranking.map(|ranking| describe_rule(plan, service, ranking, "rule ")).unwrap_or_default(),
+        short_rule: ranking.map(|ranking| describe_rule(plan, service, ranking, "#")).unwrap_or_default(),
         basis: ranking
             .map(|ranking| describe_cost_basis(policy, ranking, context.unix_time))
             .unwrap_or_default(),
@@ -311,21 +312,23 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     }
 }
 
-fn describe_rule(plan: &Plan, policy: &Policy, ranking: &ClientRanking, number_prefix: &str) -> String {
+fn describe_rule(plan: &Plan, service: &Service, ranking: &ClientRanking, number_prefix: &str) -> String {
     let Some(index) = ranking.rule else {
         return "none (no rule matches, so the default ranking applies)".into();
     };
-    let (keyword, clusters) = match &policy.rules[index].order {
+
+    let rule = &plan.policies[usize::from(service.policy.0)].rules[index];
+    let (keyword, clusters) = match &rule.order {
         RuleOrder::Prefer(clusters) => ("prefer", clusters),
         RuleOrder::Only(clusters) => ("only", clusters),
     };
     let mut keys: Vec<String> =
         clusters.iter().map(|id| plan.inventory.cluster(*id).key.to_string()).collect();
-    for run in &policy.rules[index].distance_groups {
+    for run in &rule.distance_groups {
         keys[run.start].insert_str(0, "nearest of (");
         keys[run.end - 1].push(')');
     }
-    format!("{number_prefix}{} of `{}`: {keyword} {}", index + 1, policy.key, keys.join(", "))
+    format!("{number_prefix}{} of `{}`: {keyword} {}", index + 1, service.policy_key, keys.join(", "))
 }
 
 fn describe_scope(

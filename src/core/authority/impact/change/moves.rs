@@ -487,7 +487,7 @@ fn summarize_flows(
     ServiceMoves {
         services: Vec::new(),
         types: Vec::new(),
-        policy: plan.policies[usize::from(service.policy.0)].key.to_string(),
+        policy: service.policy_key.to_string(),
         moved: to_report_share(moved),
         unanswered: to_report_share(unanswered),
         moves,
