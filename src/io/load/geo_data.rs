@@ -88,6 +88,10 @@ impl BuiltinUse {
         families.contains(&true).then_some(BuiltinUse { table, families })
     }
 
+    fn applies_to(self, address: IpAddr) -> bool {
+        self.families[usize::from(address.is_ipv6())]
+    }
+
     fn load_database(self) -> GeoDatabase {
         self.table.load_database().retain_families(self.families)
     }
@@ -126,7 +130,8 @@ impl GeoData {
     pub fn lookup_vicinity(&self, address: IpAddr, locations: &LocationTable) -> SubnetLocations {
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();
-        let builtin = self.builtin_use().map(BuiltinUse::load_database);
+        let builtin = self.builtin_use().filter(|builtin| builtin.applies_to(address));
+        let builtin = builtin.map(BuiltinUse::load_database);
         SubnetLocations::new(address, locations, |address| {
             lookup_in_each_source(self.databases.iter().chain(&builtin), &geofeeds, address)
         })
@@ -307,9 +312,11 @@ impl ActiveGeoSources {
     pub fn lookup_vicinity(&self, address: IpAddr) -> Result<SubnetLocations, String> {
         let databases = (0..self.databases.len()).map(|index| self.read_subnet(index, address));
         let mut databases = databases.collect::<Result<Vec<_>, _>>()?;
-        if let Some(BuiltinUse { table, families }) = self.builtin {
-            let decompressed = self.decompressed_builtin.get_or_init(|| table.decompress());
-            databases.push(decompressed.read_subnet(address).retain_families(families));
+        if let Some(builtin) = self.builtin
+            && builtin.applies_to(address)
+        {
+            let decompressed = self.decompressed_builtin.get_or_init(|| builtin.table.decompress());
+            databases.push(decompressed.read_subnet(address));
         }
         let geofeeds: Vec<Geofeed> =
             self.geofeeds.iter().map(|feed| feed.packed.extract_subnet(address)).collect();

@@ -182,7 +182,11 @@ fn the_country_table_locates_the_families_that_no_database_locates() {
             let address = address.parse().unwrap();
             let location = *locations.lookup(address);
             assert_eq!(location.country.is_some(), is_located, "{database}: {address}");
-            assert_eq!(sources.lookup_vicinity(address).unwrap().find_segment(address).location, location);
+
+            let vicinity = sources.lookup_vicinity(address).unwrap();
+            let segment = vicinity.find_segment(address);
+            assert_eq!(segment.location, location);
+            assert_eq!(segment.sources.len(), 1 + usize::from(is_located), "an unused table is not a source");
         }
     }
 }
