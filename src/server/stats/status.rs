@@ -220,7 +220,7 @@ fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     let down = all_down_services(snapshot);
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {
         service: service.owner.to_string(),
-        policy: Arc::clone(&plan.policies[usize::from(service.policy.0)].key),
+        policy: Arc::clone(&service.policy_key),
         ttl_s: service.ttl_secs,
         all_down: down.contains(&ServiceId(id)),
     });

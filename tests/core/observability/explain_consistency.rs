@@ -376,6 +376,7 @@ fn explanation_names_the_policy_of_the_service_and_not_an_identical_one() {
 
         let views = capture_views(&mut sim);
         assert_eq!(views.explanation.policy, key);
+        assert_eq!(views.status["services"][1]["policy"], key);
         assert_eq!(views.explanation.rule, format!("rule 1 of `{key}`: prefer sin"));
         assert!(views.why_lines.iter().any(|line| line.starts_with(&format!("policy {label}: "))));
     }
