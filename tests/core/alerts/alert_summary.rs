@@ -291,6 +291,9 @@ fn outage_names_the_commit_that_broke_the_check() {
 
         change_check(&mut sim, 82, failing);
         assert_eq!(blamed_commit(&sim).as_deref(), Some("c81"), "a failed fix is not the cause");
+
+        change_check(&mut sim, 80, failing);
+        assert_eq!(blamed_commit(&sim), None, "the original check fails too");
     }
 }
 
@@ -314,6 +317,13 @@ fn outage_before_or_after_a_changed_check_names_no_commit() {
     mark_down(&mut earlier, &["sin"]);
     assert_eq!(change_check(&mut earlier, 81, &["sin-1", "sin-2"]), None);
     assert_eq!(blamed_commit(&earlier), None);
+
+    for (suspects, expected) in [("sin", None), ("sin/sin-1", Some("c81"))] {
+        let mut sim = start_sim("");
+        sim.select_targets(suspects, None).iter().for_each(|target| sim.record_failure(target));
+        assert_eq!(change_check(&mut sim, 81, &["sin-1", "sin-2"]), Some(2));
+        assert_eq!(blamed_commit(&sim).as_deref(), expected, "{suspects}");
+    }
 
     let mut passed = start_sim("");
     assert_eq!(change_check(&mut passed, 81, &[]), None);

@@ -13,7 +13,6 @@ use crate::authority::rerank::{has_same_lists, remap_reranking};
 use crate::authority::snapshot::ClusterPools;
 use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::state_table::HealthTable;
-use crate::health::state_table::changed_checks::CheckChange;
 
 impl Publisher {
     /// Activates `plan` with the next snapshot. If it replaces a health check, or a cluster that is up with
@@ -42,8 +41,8 @@ impl Publisher {
     /// Also activates the plan's zone versions, git commit and DNSSEC keys.
     pub(super) fn activate_plan(&mut self, plan: Arc<Plan>, health: HealthTable, now: Instant) {
         let commit = plan.settings.commit.as_ref().filter(|commit| !commit.is_modified);
-        let change = CheckChange { commit: commit.map(|commit| Arc::clone(&commit.id)), time: now };
-        self.changes.changed_checks = self.changed_checks.record_reload(&self.health, &health, &change);
+        let commit = commit.map(|commit| &commit.id);
+        self.changes.changed_checks = self.changed_checks.record_reload(&self.health, &health, commit, now);
 
         let versions = self.select_zone_versions(&plan);
         let is_published = |version: &Arc<ZoneVersion>| {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{HealthTable, HealthTableEntry};
 use crate::base::text::{format_count, join_truncated};
-use crate::health::target::TargetKey;
+use crate::health::target::{ProbeSpec, TargetKey};
 use crate::health::verdict::Verdict;
 
 /// How long after a reload an outage still counts as its result. The members of a fleet that probe the nodes may
@@ -15,14 +15,15 @@ use crate::health::verdict::Verdict;
 const ATTRIBUTION_PERIOD: Duration = Duration::from_secs(120);
 const MAX_NAMED_CHECKS: usize = 3;
 
-/// The targets whose address was healthy when a reload changed or added their check, and that have not passed it yet.
+/// The targets whose address was up when a reload changed or added their check, and that have not passed it yet.
 #[derive(Clone, Debug, Default)]
 pub struct ChangedChecks(Arc<HashMap<TargetKey, CheckChange>>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct CheckChange {
     pub(crate) commit: Option<Arc<str>>,
-    pub(crate) time: Instant,
+    time: Instant,
+    last_passed: Arc<ProbeSpec>,
 }
 
 /// This server's results for the [`ChangedChecks`] of one reload, when it became active. Counts nodes.
@@ -42,7 +43,8 @@ impl ChangedChecks {
         &mut self,
         old: &HealthTable,
         new: &HealthTable,
-        change: &CheckChange,
+        commit: Option<&Arc<str>>,
+        now: Instant,
     ) -> Option<ChangedCheckResults> {
         let mut by_address: HashMap<_, Vec<&HealthTableEntry>> = HashMap::new();
         for entry in &old.entries {
@@ -62,14 +64,28 @@ impl ChangedChecks {
                 .filter(|old| old.target.spec.named_host == spec.named_host)
                 .max_by_key(|old| (old.target.spec.key.check == spec.key.check, !is_healthy(old)));
             let Some(predecessor) = predecessor else { continue };
-            let commit = match self.0.get(&predecessor.target.spec.key) {
-                _ if is_healthy(predecessor) => change.commit.clone(),
+            let earlier = self.0.get(&predecessor.target.spec.key);
+            if is_healthy(predecessor) || earlier.is_some() {
+                changed.push(entry);
+            }
+
+            let change = match earlier {
+                // The change was reverted, so a failure now has another cause.
+                Some(earlier) if earlier.last_passed.has_same_probe(spec) => None,
+                // Excludes a suspect address, which started to fail before the reload.
+                _ if predecessor.record.status.verdict == Verdict::Up => Some(CheckChange {
+                    commit: commit.cloned(),
+                    time: now,
+                    last_passed: Arc::clone(&predecessor.target.spec),
+                }),
                 // An attempt to fix a broken check is not the cause of the outage.
-                Some(earlier) => earlier.commit.clone(),
-                None => continue,
+                Some(earlier) => Some(CheckChange { time: now, ..earlier.clone() }),
+                None => None,
             };
-            Arc::make_mut(&mut self.0).insert(spec.key.clone(), CheckChange { commit, time: change.time });
-            changed.push(entry);
+            match change {
+                Some(change) => Arc::make_mut(&mut self.0).insert(spec.key.clone(), change),
+                None => Arc::make_mut(&mut self.0).remove(&spec.key),
+            };
         }
         ChangedCheckResults::from_entries(&changed)
     }
