@@ -8,11 +8,22 @@
 //! upper 32 bits.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::OnceLock;
 
 use super::client::unroutable_blocks;
 use super::compile::PolicyMap;
 use crate::topology::cluster::IpFamily;
 use crate::topology::geo::location_table::LocationTable;
+
+/// Keeps the [`located_ranges`] of one location table while several maps are compiled from it.
+#[derive(Debug, Default)]
+pub struct LocatedRangesCache([OnceLock<Vec<(u64, u64)>>; 2]);
+
+impl LocatedRangesCache {
+    pub(super) fn get(&self, family: IpFamily, locations: &LocationTable) -> &[(u64, u64)] {
+        self.0[family as usize].get_or_init(|| located_ranges(family, locations))
+    }
+}
 
 /// Returns the fraction of the clients in `ranges` that gets each ranked list; the fractions add up to 1.
 /// `runs` yields (first address, list index) in ascending order. Addresses are given as their leading 64

@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::address_weights::{list_weights, located_ranges, prefix_key_range};
+use super::address_weights::{LocatedRangesCache, list_weights, prefix_key_range};
 use super::client_classes::{ClientProfiles, RankedList, RankedProfiles, SegmentMap};
 use super::exact_prefixes::{ExactLists, ExactRuns};
 use super::prefix_match::{PrefixMatchTable, policy_prefixes};
@@ -188,6 +188,7 @@ pub(crate) fn compile_policy(
     candidates: &[ClusterId],
     inventory: &Inventory,
     locations: &LocationTable,
+    located_ranges: &LocatedRangesCache,
 ) -> PendingMap {
     let ranker = ClusterRanker::new(policy, candidates, inventory);
     let prefix_matches = PrefixMatchTable::new(policy);
@@ -200,6 +201,7 @@ pub(crate) fn compile_policy(
     let builder = FamilyMapBuilder {
         policy,
         locations,
+        located_ranges,
         prefix_matches: &prefix_matches,
         segment_lists: &segment_lists,
         list_count: lists.len(),
@@ -233,6 +235,7 @@ pub(crate) fn compile_policy(
 struct FamilyMapBuilder<'a> {
     policy: &'a Policy,
     locations: &'a LocationTable,
+    located_ranges: &'a LocatedRangesCache,
     prefix_matches: &'a PrefixMatchTable,
     segment_lists: &'a SegmentMap,
     list_count: usize,
@@ -257,8 +260,12 @@ impl FamilyMapBuilder<'_> {
         let (start, list) = current_run.expect("the routing map has a segment that starts at address 0");
         subnets.add_range(start, last_address(family), list);
         let (runs, exact) = subnets.finish();
-        let weights =
-            list_weights(self.list_count, family, runs.iter(), &located_ranges(family, self.locations));
+        let weights = list_weights(
+            self.list_count,
+            family,
+            runs.iter(),
+            self.located_ranges.get(family, self.locations),
+        );
         (runs, exact, weights.into())
     }
 }
@@ -331,7 +338,13 @@ mod tests {
     }
 
     fn compile_for_test(policy: &Policy, locations: &LocationTable) -> PolicyMap {
-        build_tries(compile_policy(policy, &policy.clusters, &test_inventory(), locations))
+        build_tries(compile_policy(
+            policy,
+            &policy.clusters,
+            &test_inventory(),
+            locations,
+            &Default::default(),
+        ))
     }
 
     fn first_cluster(map: &PolicyMap, list: u32) -> ClusterId {
@@ -594,7 +607,13 @@ mod tests {
     #[test]
     fn without_candidates_there_is_one_empty_list() {
         let locations = location_table(&[("0.0.0.0", 1)], &[("::", 0)]);
-        let map = build_tries(compile_policy(&test_policy(6), &[], &test_inventory(), &locations));
+        let map = build_tries(compile_policy(
+            &test_policy(6),
+            &[],
+            &test_inventory(),
+            &locations,
+            &Default::default(),
+        ));
         assert!(map.lists.iter().all(|list| list.clusters.is_empty()));
         assert_eq!(map.lookup(ip("192.0.2.1")).scope_len, 16);
     }

@@ -14,6 +14,7 @@ use std::hash::{Hash, Hasher};
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
+use super::address_weights::LocatedRangesCache;
 use super::client_classes::RankedList;
 use super::compile::{PendingMap, PolicyMap, compile_policy};
 use super::distance::DistanceModel;
@@ -111,8 +112,8 @@ impl PolicyMapInput<'_> {
     }
 
     /// Compiles a map that names each cluster by its index among the candidates: see [`to_shareable`].
-    pub fn compile_shareable(&self, locations: &LocationTable) -> PendingMap {
-        let compiled = compile_policy(self.policy, self.candidates, self.inventory, locations);
+    pub fn compile_shareable(&self, locations: &LocationTable, ranges: &LocatedRangesCache) -> PendingMap {
+        let compiled = compile_policy(self.policy, self.candidates, self.inventory, locations, ranges);
         PendingMap { map: to_shareable(&compiled.map, self.candidates), ..compiled }
     }
 
@@ -286,8 +287,15 @@ pub(super) mod tests {
         });
         assert_eq!(ours.fingerprint(1), theirs.fingerprint(1));
         assert_ne!(ours.fingerprint(1), ours.fingerprint(2));
-        let shared = ours.instantiate(&build_tries(theirs.compile_shareable(&locations)));
-        let separate = build_tries(compile_policy(ours.policy, ours.candidates, &inventory, &locations));
+        let shared =
+            ours.instantiate(&build_tries(theirs.compile_shareable(&locations, &Default::default())));
+        let separate = build_tries(compile_policy(
+            ours.policy,
+            ours.candidates,
+            &inventory,
+            &locations,
+            &Default::default(),
+        ));
         let assert_same = |a: &PolicyMap, b: &PolicyMap| {
             assert_eq!(a.lists, b.lists);
             assert!(a.v4.prefixes().eq(b.v4.prefixes()) && a.v6.prefixes().eq(b.v6.prefixes()));

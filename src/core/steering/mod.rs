@@ -31,7 +31,7 @@
 //! ```
 
 pub(crate) mod address_sets;
-pub(crate) mod address_weights;
+pub mod address_weights;
 pub(crate) mod admission;
 pub mod balance;
 pub mod choose;

@@ -56,7 +56,17 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
     }
 
     /// `start..=last` must directly follow the addresses of the previous call.
+    #[inline]
     pub(super) fn add_range(&mut self, start: u128, last: u128, list: u32) {
+        let host_mask = (1 << SHIFT) - 1;
+        if start & host_mask == 0 && last & host_mask == host_mask {
+            self.push_run((start >> SHIFT) as u64, list);
+        } else {
+            self.add_unaligned_range(start, last, list);
+        }
+    }
+
+    fn add_unaligned_range(&mut self, start: u128, last: u128, list: u32) {
         let subnet_number = |address: u128| (address >> SHIFT) as u64;
         let is_subnet_end =
             |subnet_number: u64| ((u128::from(subnet_number) << SHIFT) | ((1 << SHIFT) - 1)) == last;
@@ -104,6 +114,7 @@ impl<const SHIFT: u32> SubnetListBuilder<SHIFT> {
         self.pending_ranges.clear();
     }
 
+    #[inline]
     fn push_run(&mut self, subnet: u64, list: u32) {
         self.runs.push(subnet << (64 - self.prefix_len), list);
     }

@@ -140,7 +140,9 @@ mod tests {
                 share: None,
             })
             .collect();
-        compile_policy(&policy, &policy.clusters, &test_inventory(), &test_locations()).map.unused_rules
+        compile_policy(&policy, &policy.clusters, &test_inventory(), &test_locations(), &Default::default())
+            .map
+            .unused_rules
     }
 
     #[test]

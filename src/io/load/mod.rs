@@ -57,6 +57,7 @@ use steerdns_core::observability::alert::condition::evaluate::DatabaseBuildDate;
 use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
 use steerdns_core::observability::eviction::hook::EvictionHook;
+use steerdns_core::steering::address_weights::LocatedRangesCache;
 use steerdns_core::steering::compile::PolicyMap;
 use steerdns_core::steering::map_sharing::PolicyMapInput;
 use steerdns_core::steering::rules::Policy;
@@ -271,9 +272,10 @@ impl<'a> ConfigLoader<'a> {
             let compile_start = Instant::now();
             let read_locations =
                 || (map_cache::read_cached_locations(&server.state, fingerprint), compile_start.elapsed());
+            let ranges = LocatedRangesCache::default();
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
                 cached_maps.remove(&fingerprint).map(Into::into).or_else(|| {
-                    Some(spec.compile_shareable(locations.get_or_init(read_locations).0.as_ref()?))
+                    Some(spec.compile_shareable(locations.get_or_init(read_locations).0.as_ref()?, &ranges))
                 })
             };
             let maps = build_maps(&wanted, &parts, fingerprint, get_or_compile)?;
@@ -315,11 +317,12 @@ impl<'a> ConfigLoader<'a> {
                 (None, _) => (geo_data.build_location_table(), HashMap::new()),
             };
             let compile_start = Instant::now();
+            let ranges = LocatedRangesCache::default();
             let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
                 Some(
                     cached_maps
                         .remove(&fingerprint)
-                        .map_or_else(|| spec.compile_shareable(&locations), Into::into),
+                        .map_or_else(|| spec.compile_shareable(&locations, &ranges), Into::into),
                 )
             };
             (

@@ -42,6 +42,7 @@ use crate::health::check::HealthCheck;
 use crate::health::isolation_detector::IsolationConfig;
 use crate::health::target::{NamedHost, ProbeTarget, build_targets};
 use crate::steering::address_sets::SlotAddressSets;
+use crate::steering::address_weights::LocatedRangesCache;
 use crate::steering::balance::settings as balance;
 use crate::steering::client::LocatedNetworks;
 use crate::steering::compile::PolicyMap;
@@ -363,8 +364,10 @@ impl Plan {
 impl Plan {
     pub fn new(input: PlanInput, locations: &LocationTable) -> Result<Plan, RrsetTooLargeError> {
         let map_specs = collect_map_specs(&input);
-        let maps =
-            build_maps(&map_specs, &input, 0, |_, map_input| Some(map_input.compile_shareable(locations)));
+        let ranges = LocatedRangesCache::default();
+        let maps = build_maps(&map_specs, &input, 0, |_, map_input| {
+            Some(map_input.compile_shareable(locations, &ranges))
+        });
         Ok(UnmappedPlan::new(map_specs, input)?.with_maps(maps.unwrap_or_default()))
     }
 }

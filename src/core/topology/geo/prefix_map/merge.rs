@@ -19,6 +19,8 @@ const PREFIX_LEN_MAX: u8 = 56;
 pub(crate) struct PrefixMapMerger {
     groups: Vec<MapGroup>,
     open: Option<OpenGroup>,
+    /// The runs of the first map, until it is known whether it needs a trie of its own.
+    first_runs: Option<RunList>,
     /// The maps that already share a trie, with their indexes. Those of one trie are merged in one step.
     views: Vec<(usize, PrefixMap)>,
     map_count: usize,
@@ -26,6 +28,8 @@ pub(crate) struct PrefixMapMerger {
 
 impl PrefixMapMerger {
     pub(crate) fn add(&mut self, map: PrefixMap) {
+        self.open_first_group();
+
         let index = self.map_count;
         self.map_count += 1;
         match map.view {
@@ -36,6 +40,22 @@ impl PrefixMapMerger {
 
     /// Builds a trie for `runs` only if they cannot join an open group.
     pub(crate) fn add_runs(&mut self, runs: RunList) {
+        self.open_first_group();
+        if self.map_count == 0 {
+            self.first_runs = Some(runs);
+        } else {
+            self.merge_runs(runs);
+        }
+    }
+
+    fn open_first_group(&mut self) {
+        if let Some(runs) = self.first_runs.take() {
+            self.open = Some(OpenGroup { partition: AddressPartition::new(), members: Vec::new() });
+            self.merge_runs(runs);
+        }
+    }
+
+    fn merge_runs(&mut self, runs: RunList) {
         let member = GroupMember {
             index: self.map_count,
             prefix_count: runs.count_prefixes(),
@@ -50,6 +70,10 @@ impl PrefixMapMerger {
 
     /// Returns the maps in the order in which they were added. A single map gets a trie of its own.
     pub(crate) fn finish(mut self) -> Vec<PrefixMap> {
+        if let Some(runs) = self.first_runs {
+            return vec![PrefixMap::new(runs.iter(), PREFIX_LEN_MAX)];
+        }
+
         let batches = group_by_trie(std::mem::take(&mut self.views));
         if let [batch] = &batches[..]
             && batch.len() == self.map_count
@@ -144,10 +168,7 @@ impl MapGroup {
             prefix_count: map.prefix_count,
             values: map.view.as_ref().map(|view| view.values.clone()).unwrap_or_default(),
         };
-        MapGroup {
-            trie: PrefixMap { view: None, ..maps[0].1.clone() },
-            members: maps.iter().map(member).collect(),
-        }
+        MapGroup { trie: maps[0].1.trie(), members: maps.iter().map(member).collect() }
     }
 
     /// Unites the classes that only former members distinguished. Every member must have a table of values.
@@ -197,7 +218,7 @@ impl OpenGroup {
 fn group_by_trie(maps: impl IntoIterator<Item = (usize, PrefixMap)>) -> Vec<Vec<(usize, PrefixMap)>> {
     let mut batches: Vec<Vec<(usize, PrefixMap)>> = Vec::new();
     for (index, map) in maps {
-        match batches.iter_mut().find(|batch| Arc::ptr_eq(&batch[0].1.root, &map.root)) {
+        match batches.iter_mut().find(|batch| batch[0].1.has_same_trie(&map)) {
             Some(batch) => batch.push((index, map)),
             None => batches.push(vec![(index, map)]),
         }
@@ -340,5 +361,8 @@ mod tests {
             assert_equivalent(&merged, &separate);
             assert_eq!(trie_count(&merged), 2);
         }
+
+        let first_too_large = [map(|n| n), map(|n| n / 400)];
+        assert_equivalent(&merge_as_runs(&first_too_large), &first_too_large);
     }
 }

@@ -212,9 +212,18 @@ impl PrefixMap {
         self.translate(self.get_in_trie(key).0)
     }
 
+    /// Returns the map from addresses to the classes of its trie, which other maps may share.
+    pub(crate) fn trie(&self) -> PrefixMap {
+        PrefixMap { view: None, ..self.clone() }
+    }
+
+    pub(crate) fn has_same_trie(&self, other: &PrefixMap) -> bool {
+        Arc::ptr_eq(&self.root, &other.root)
+    }
+
     /// Converts a value of the trie to the value of this map.
     #[inline(always)]
-    fn translate(&self, value: u32) -> u32 {
+    pub(crate) fn translate(&self, value: u32) -> u32 {
         self.view.as_ref().map_or(value, |view| view.values[value as usize])
     }
 
