@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::assignment::{
     AssignedSlots, ClientAssignment, RouteAssignments, SlotAssigner, compute_node_shares,
 };
+use super::client_ranges::ClientRanges;
 use super::client_weights::{ClientShare, ClientWeights, SlotSource};
 use super::flow::{ClientFlow, added_cost_ms};
 use super::report::{
@@ -119,7 +120,8 @@ impl<'s> ImpactBaseline<'s> {
         let mut groups: Vec<BaselineGroup<'s>> = Vec::new();
         let mut service_count = 0;
         let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
-        let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
+        let mut ranges =
+            IpFamily::ALL.map(|family| ClientRanges::new(family, located_ranges(family, locations)));
         let clients = sample_clients(&ranges);
         let mut rtt_cache = HashMap::new();
 
@@ -143,8 +145,9 @@ impl<'s> ImpactBaseline<'s> {
                 let slot_source =
                     if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
                 let map = &plan.maps[usize::from(route.map)];
-                find_weights(map, route.ecs)
-                    .unwrap_or_else(|| Arc::new(ClientWeights::new(&map.policy_map, slot_source, &ranges)))
+                find_weights(map, route.ecs).unwrap_or_else(|| {
+                    Arc::new(ClientWeights::new(&map.policy_map, slot_source, &mut ranges))
+                })
             });
             let assignments = RouteAssignments::new(before, route, weights);
             let weights = Arc::clone(weights);

@@ -1,8 +1,7 @@
 //! Computes the share of clients in each ranked list and slot of a map.
 
-use crate::steering::address_weights::{
-    count_clients, for_each_list_range, for_each_run_range, last_key_in_prefix,
-};
+use super::client_ranges::{ClassClients, ClientRanges};
+use crate::steering::address_weights::{count_clients, for_each_list_range, last_key_in_prefix};
 use crate::steering::compile::PolicyMap;
 use crate::steering::shares::bucket_fraction;
 use crate::steering::slots::{
@@ -61,20 +60,20 @@ pub enum SlotSource {
 }
 
 impl ClientWeights {
-    /// `ranges` has the [`located_ranges`](crate::steering::address_weights::located_ranges) of each family.
-    pub(crate) fn new(
+    pub(super) fn new(
         policy_map: &PolicyMap,
         slot_source: SlotSource,
-        ranges: &[Vec<(u64, u64)>; 2],
+        ranges: &mut [ClientRanges; 2],
     ) -> ClientWeights {
         let mut lists = vec![[ClientShare::default(); SLOTS as usize]; policy_map.lists.len()];
-        for family in IpFamily::ALL {
-            let counter = SlotCounter { policy_map, slot_source, family };
-            let clients = counter.group_by_list(&ranges[family as usize]);
-            let total: f64 = clients.iter().map(|clients| clients.count).sum();
+        let mut has_clients = [false; 2];
+        for (family, ranges) in IpFamily::ALL.into_iter().zip(ranges) {
+            let by_list = ranges.group_by_list(policy_map);
+            let total: f64 = by_list.values().flatten().map(|class| class.count).sum();
+            has_clients[family as usize] = total > 0.0;
 
-            for (clients, list) in clients.iter().zip(0..).filter(|(clients, _)| clients.count > 0.0) {
-                let counts = counter.count_by_slot(clients);
+            for (list, classes) in by_list {
+                let counts = SlotCounter { policy_map, slot_source, family }.count_by_slot(&classes);
                 for (buckets, list) in policy_map.bucket_lists(list) {
                     for (share, count) in lists[list as usize].iter_mut().zip(counts) {
                         *share.family_mut(family) = count * bucket_fraction(&buckets) / total;
@@ -82,7 +81,7 @@ impl ClientWeights {
                 }
             }
         }
-        ClientWeights { lists, has_clients: ranges.each_ref().map(|ranges| !ranges.is_empty()) }
+        ClientWeights { lists, has_clients }
     }
 }
 
@@ -95,14 +94,6 @@ impl ClientShare {
     }
 }
 
-/// The clients of one family that get one ranked list.
-#[derive(Clone)]
-struct ListClients {
-    count: f64,
-    /// `None` above [`NETWORKS_MAX`].
-    ranges: Option<Vec<(u64, u64)>>,
-}
-
 struct SlotCounter<'m> {
     policy_map: &'m PolicyMap,
     slot_source: SlotSource,
@@ -110,31 +101,16 @@ struct SlotCounter<'m> {
 }
 
 impl SlotCounter<'_> {
-    fn group_by_list(&self, ranges: &[(u64, u64)]) -> Vec<ListClients> {
+    fn count_by_slot(&self, classes: &[&ClassClients]) -> [f64; SLOTS as usize] {
+        let total: f64 = classes.iter().map(|class| class.count).sum();
         let largest_network = count_clients(self.family, 0, last_key_in_prefix(0, self.min_prefix_len()));
-        let count_max = largest_network * f64::from(NETWORKS_MAX);
+        if total > largest_network * f64::from(NETWORKS_MAX) {
+            return [total / f64::from(SLOTS); SLOTS as usize];
+        }
 
-        let mut lists =
-            vec![ListClients { count: 0.0, ranges: Some(Vec::new()) }; self.policy_map.lists.len()];
-        for_each_run_range(self.policy_map.prefix_map(self.family).runs(), ranges, |list, first, last| {
-            let clients = &mut lists[list as usize];
-            clients.count += count_clients(self.family, first, last);
-            match &mut clients.ranges {
-                Some(ranges) if clients.count <= count_max => ranges.push((first, last)),
-                Some(_) => clients.ranges = None,
-                None => {}
-            }
-        });
-        lists
-    }
-
-    fn count_by_slot(&self, clients: &ListClients) -> [f64; SLOTS as usize] {
-        let Some(ranges) = &clients.ranges else {
-            return [clients.count / f64::from(SLOTS); SLOTS as usize];
-        };
-
+        let ranges: Vec<_> = classes.iter().flat_map(|class| &class.ranges).copied().collect();
         let mut counts = [0.0; SLOTS as usize];
-        for_each_list_range(self.policy_map, self.family, ranges, |_, mut first, last| {
+        for_each_list_range(self.policy_map, self.family, &ranges, |_, mut first, last| {
             let prefix_len = self.hashed_prefix_len(first);
             loop {
                 let end = last_key_in_prefix(first, prefix_len).min(last);
@@ -181,6 +157,7 @@ mod tests {
     use crate::steering::address_weights::located_ranges;
     use crate::steering::client_classes::RankedList;
     use crate::steering::exact_prefixes::ExactLists;
+    use crate::steering::map_sharing::share_tries;
     use crate::steering::ranker::ClassGranularity;
     use crate::steering::rules::SpreadPrefixLen;
     use crate::topology::cluster::ClusterId;
@@ -217,14 +194,14 @@ mod tests {
         }
     }
 
-    fn client_ranges(v4: &[(u32, u32)]) -> [Vec<(u64, u64)>; 2] {
+    fn client_ranges(v4: &[(u32, u32)]) -> [ClientRanges; 2] {
         let ranges = v4.iter().map(|&(start, location_id)| LocationRange { start, location_id });
         let locations = LocationTable {
             locations: vec![Default::default(); 2],
             v4: ranges.collect::<Vec<_>>().into(),
             ..LocationTable::new_empty()
         };
-        IpFamily::ALL.map(|family| located_ranges(family, &locations))
+        IpFamily::ALL.map(|family| ClientRanges::new(family, located_ranges(family, &locations)))
     }
 
     fn list_share(weights: &ClientWeights, list: usize) -> ClientShare {
@@ -237,9 +214,12 @@ mod tests {
     #[test]
     fn counts_only_geolocated_public_addresses() {
         // The range from 16.0.0.0 to 48.0.0.0 is geolocated: half below 32.0.0.0, half above.
-        let ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
-        let weights =
-            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &ranges);
+        let mut ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
+        let weights = ClientWeights::new(
+            &two_list_map(SpreadPrefixLen::default()),
+            SlotSource::ClientSubnet,
+            &mut ranges,
+        );
         let [first, second] = [0, 1].map(|list| list_share(&weights, list));
         assert!((first.v4 - 0.5).abs() < 1e-9 && (second.v4 - 0.5).abs() < 1e-9, "{first:?} {second:?}");
         // No IPv6 address is geolocated, so all of 2000::/3 counts except a few small blocks. Half of it is
@@ -247,18 +227,25 @@ mod tests {
         assert!((first.v6 - 0.5).abs() < 1e-4 && (first.v6 + second.v6 - 1.0).abs() < 1e-9);
         assert_eq!(weights.has_clients, [true, true]);
         // 10.0.0.0/8 is geolocated too, but private.
-        let private = client_ranges(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
-        let weights =
-            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &private);
+        let mut private =
+            client_ranges(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
+        let weights = ClientWeights::new(
+            &two_list_map(SpreadPrefixLen::default()),
+            SlotSource::ClientSubnet,
+            &mut private,
+        );
         assert_eq!((list_share(&weights, 0).v4, list_share(&weights, 1).v4.round()), (0.0, 1.0));
     }
 
     #[test]
     fn each_network_counts_toward_its_slot() {
         // 40.0.0.0/15 contains two /16s, and /16 is the policy's spread.
-        let ranges = client_ranges(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
-        let weights =
-            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &ranges);
+        let mut ranges = client_ranges(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
+        let weights = ClientWeights::new(
+            &two_list_map(SpreadPrefixLen::default()),
+            SlotSource::ClientSubnet,
+            &mut ranges,
+        );
         let mut slots = [0.0; SLOTS as usize];
         for second in [0, 1] {
             slots[usize::from(slot_of(node_slot_v4(40 << 24 | second << 16, 16)))] += 0.5;
@@ -270,9 +257,24 @@ mod tests {
         let weights = ClientWeights::new(
             &two_list_map(SpreadPrefixLen::default()),
             SlotSource::ResolverAddress,
-            &ranges,
+            &mut ranges,
         );
         assert!(weights.lists[1].iter().filter(|share| share.v4 > 0.0).count() > 60);
+    }
+
+    #[test]
+    fn maps_that_share_a_trie_keep_their_weights() {
+        let first = two_list_map(SpreadPrefixLen::default());
+        let v4 = PrefixMap::new([(0, 1), (ipv4_key([20, 1, 2, 0]), 0)], 24);
+        let separate = [PolicyMap { v4, ..first.clone() }, first];
+        let shared = share_tries(separate.iter().map(|map| Some(map.clone().into()))).unwrap();
+
+        let mut ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
+        let mut weigh = |map| ClientWeights::new(map, SlotSource::ClientSubnet, &mut ranges);
+        assert_ne!(weigh(&shared[0]), weigh(&shared[1]));
+        for (separate, shared) in separate.iter().zip(&shared) {
+            assert_eq!(weigh(separate), weigh(shared));
+        }
     }
 
     #[test]
@@ -284,7 +286,9 @@ mod tests {
             let starts = (0..count).map(|index: u64| 0x2a00 << 48 | index << 35);
             let v6 = starts.clone().map(|first| network(first, 32)).chain([network(small, 48)]).collect();
             let map = two_list_map(SpreadPrefixLen::default());
-            let weights = ClientWeights::new(&map, SlotSource::ClientSubnet, &[Vec::new(), v6]);
+            let mut ranges =
+                [ClientRanges::new(IpFamily::V4, Vec::new()), ClientRanges::new(IpFamily::V6, v6)];
+            let weights = ClientWeights::new(&map, SlotSource::ClientSubnet, &mut ranges);
 
             let networks = starts.flat_map(|first| (0..256).map(move |index| first | index << 24));
             let in_lower_half = networks.filter(|key| slot_of(node_slot_v6(*key, 40)) < 32).count();

@@ -2,6 +2,7 @@
 //! before and after.
 //!
 //! ```text
+//! client_ranges     the clients' address ranges, by ranked list
 //! client_weights    the share of a map's clients in each ranked list and slot (by geolocated address space)
 //! clients           which clients get an address now, and which would lose their answer
 //! baseline          a snapshot with its clients assigned to clusters; compares it with the snapshot after a failure
@@ -30,6 +31,7 @@ mod assignment;
 pub mod baseline;
 pub mod change;
 pub mod client_locations;
+mod client_ranges;
 pub mod client_weights;
 pub mod clients;
 pub mod coverage_map;
