@@ -151,7 +151,7 @@ pub struct ConfigLoader<'a> {
     /// Maps and locations from earlier loads, which this load reuses instead of compiling or reading them:
     /// see [`map_cache`].
     pub map_cache: Option<&'a Arc<MapCache>>,
-    /// Saves the same work in a command that has no map cache.
+    /// Supplies maps and locations to a command that loads two configurations. Ignored with a map cache.
     pub earlier_load: Option<EarlierLoad<'a>>,
     /// Whether to assume that the GeoIP databases are unchanged since they were last read, provided that
     /// their maps are cached.

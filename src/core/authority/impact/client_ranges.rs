@@ -15,6 +15,7 @@ pub(super) struct ClientRanges {
     tries: Vec<(PrefixMap, Vec<ClassClients>)>,
 }
 
+/// The clients of one class of a trie. They share a ranked list in every map that uses the trie.
 #[derive(Default)]
 pub(super) struct ClassClients {
     pub(super) count: f64,

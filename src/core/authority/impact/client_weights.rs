@@ -11,7 +11,7 @@ use crate::topology::cluster::IpFamily;
 
 /// A list with more clients than fit into this many networks counts as spread evenly over the slots. The
 /// standard error for half of the slots is then at most 0.2% of the list's clients. Hashing every network would
-/// take seconds for each map, because IPv6 has about 100 million /40s with a location.
+/// take seconds for each map, because each IPv6 /32 has 256 networks with the default spread.
 const NETWORKS_MAX: u32 = 1 << 16;
 
 /// A share of the clients of each family, 0..=1.
