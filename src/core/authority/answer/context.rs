@@ -149,7 +149,7 @@ impl SizeLimit {
 fn max_options_len(plan: &Plan, requested: RequestedOptions) -> usize {
     let options = edns::ResponseOptions {
         nsid: if requested.has_nsid() { &plan.settings.nsid } else { &[] },
-        cookie: requested.has_cookie().then_some([0; _]),
+        cookie: requested.has_cookie().then_some([0; COOKIE_LEN]),
         keepalive: requested.has_keepalive().then_some(0),
         zone_version: requested.has_zone_version().then_some((0, 0)),
         error: None,

@@ -82,7 +82,7 @@ pub(super) fn answer_dynamic(
     let QueryContext { snapshot, query, name, size_limit, options, peer, now, .. } = *ctx;
     let plan = &*snapshot.plan;
     let qtype = query.qtype;
-    let mut name_bytes: NameBuffer = [0; _];
+    let mut name_bytes = [0_u8; size_of::<NameBuffer>()];
     let entry = snapshot
         .dynamic_zone(zone)
         .and_then(|dynamic_zone| dynamic_zone.lookup(name.write_to(&mut name_bytes)).entry);

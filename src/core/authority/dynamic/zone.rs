@@ -142,7 +142,8 @@ impl DynamicZone {
             (next_closer_offset, encloser_offset) =
                 (encloser_offset, encloser_offset + 1 + usize::from(name[encloser_offset]));
         }
-        let (mut wildcard, len): (NameBuffer, _) = ([0; _], 2 + name.len() - encloser_offset);
+        let mut wildcard = [0_u8; size_of::<NameBuffer>()];
+        let len = 2 + name.len() - encloser_offset;
         wildcard[..2].copy_from_slice(b"\x01*");
         wildcard[2..len].copy_from_slice(&name[encloser_offset..]);
         DynamicMatch { entry: existing(&wildcard[..len]), encloser_offset, next_closer_offset }

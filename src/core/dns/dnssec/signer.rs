@@ -289,7 +289,7 @@ impl ZoneSigner {
         let mut signature = RrsetSignature {
             inception: unix_secs.saturating_sub(INCEPTION_BACKDATE_SECS) as u32,
             expiration,
-            bytes: [0; _],
+            bytes: [0; SIGNATURE_LEN],
         };
         let mut header = vec![0; self.rrsig_len() - SIGNATURE_LEN];
         self.write_rrsig_header(&mut header, signing_key, &rrset.rrsig_fields(), &signature);

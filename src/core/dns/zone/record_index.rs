@@ -41,12 +41,12 @@ pub struct RecordGroups {
 impl<'r> OwnerIndex<'r> {
     pub fn new(records: &'r [Record]) -> OwnerIndex<'r> {
         // A lookup in a large table is a cache miss, so adjacent records with the same owner share one.
-        let runs = records.chunk_by(|a, b| a.owner == b.owner);
+        let runs = || records.chunk_by(|a, b| a.owner == b.owner);
         let hasher = DefaultHashBuilder::default();
-        let mut by_name = HashTable::with_capacity(runs.clone().count());
+        let mut by_name = HashTable::with_capacity(runs().count());
         let owner_at = |index: &u32| records[*index as usize].owner.as_wire();
         let mut groups = Vec::with_capacity(records.len());
-        for run in runs {
+        for run in runs() {
             let owner = run[0].owner.as_wire();
             let rehash = |first: &u32| hasher.hash_one(owner_at(first));
             let entry = by_name.entry(hasher.hash_one(owner), |first| owner_at(first) == owner, rehash);

@@ -150,7 +150,7 @@ impl<'q> ResponseSigner<'q> {
         let (hash, labels, proof) = match name_exists {
             true => (name.hash(), name.label_count() - usize::from(name.is_wildcard()), None),
             false => {
-                let mut name_bytes: NameBuffer = [0; _];
+                let mut name_bytes = [0_u8; size_of::<NameBuffer>()];
                 let name_bytes = name.write_to(&mut name_bytes);
                 let (encloser_offset, link) = denial.match_wildcard(name_bytes)?;
                 let source = wildcard.insert(QueryName::wildcard_under(&name_bytes[encloser_offset..])?);
@@ -275,7 +275,7 @@ impl<'q> ResponseSigner<'q> {
             let mut record_count = rrsigs
                 .iter()
                 .try_fold(1, |count, rrsig| write_with_owner(&mut out, [q0, q1], rrsig).map(|()| count + 1));
-            let mut name_bytes: NameBuffer = [0; _];
+            let mut name_bytes = [0_u8; size_of::<NameBuffer>()];
             for link in signed_zone.denial_proofs(self.name.write_to(&mut name_bytes), body.rcode()).ids() {
                 let Some(count) = record_count else { break };
                 record_count =
