@@ -81,60 +81,69 @@ pub(super) fn resolve_dynamic_zones(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<Option<DynamicZoneConfig>> {
     check_no_child_zones(config, diagnostics);
-    let resolve_zone = |(zone, secondaries): (&RawZone, &SecondariesConfig)| {
-        let raw = zone.steering.dynamic.as_ref()?;
-        check_only_soa_and_ns(zone, raw, diagnostics);
-        check_distinct_keys(raw, secondaries, diagnostics);
 
-        let mut resolve_keys = |key_names: &[SpannedValue<Name>]| -> Vec<Name> {
-            key_names
-                .iter()
-                .filter_map(|name| Some(secondaries::find_tsig_key(name, keys, diagnostics)?.name.clone()))
-                .collect()
-        };
-        // An unknown cluster is reported with the zone's service.
-        let cluster = |(key, key_names): &ClusterTsigKeys| {
-            let keys = resolve_keys(key_names);
-            inventory.find_id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
-        };
-        let clusters: Vec<WritingCluster> = raw.writer_clusters.iter().filter_map(cluster).collect();
-        let keys = resolve_keys(&raw.keys);
+    let zones = config.zones.iter().zip(secondaries);
+    zones
+        .map(|(zone, secondaries)| resolve_dynamic_zone(zone, inventory, keys, secondaries, diagnostics))
+        .collect()
+}
 
-        for (key, _) in &raw.writer_clusters {
-            if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
-                let message = format!(
-                    "cluster `{}` is an external target, so it cannot publish addresses in a \
-                     dynamic zone",
-                    format_value(&key.value)
-                );
-                diagnostics.push(
-                    Diagnostic::error(key.span.clone(), message)
-                        .with_hint("use a cluster that has a `place` and no `target`"),
-                );
-            }
-        }
+fn resolve_dynamic_zone(
+    zone: &RawZone,
+    inventory: &Inventory,
+    keys: &[Arc<TsigKey>],
+    secondaries: &SecondariesConfig,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Option<DynamicZoneConfig> {
+    let raw = zone.steering.dynamic.as_ref()?;
+    check_only_soa_and_ns(zone, raw, diagnostics);
+    check_distinct_keys(raw, secondaries, diagnostics);
 
-        let RawDynamicConfig { networks, records_max, load_balancers, .. } = raw.clone();
-        let service = |service: &RawService| DynamicService {
-            pattern: service.owner.value.clone(),
-            ipv6: service.ipv6,
-            has_own_check: raw.checked_patterns.contains(&service.owner.value),
-            has_probes_per_name: false,
-            clusters: Vec::new(),
-            routes: [None; 2],
-        };
-        Some(DynamicZoneConfig {
-            keys,
-            clusters,
-            networks,
-            records_max,
-            apex_records: zone.records.clone(),
-            load_balancers,
-            services: zone.steering.services.iter().map(service).collect(),
-        })
+    let mut resolve_keys = |key_names: &[SpannedValue<Name>]| -> Vec<Name> {
+        key_names
+            .iter()
+            .filter_map(|name| Some(secondaries::find_tsig_key(name, keys, diagnostics)?.name.clone()))
+            .collect()
     };
+    // An unknown cluster is reported with the zone's service.
+    let cluster = |(key, key_names): &ClusterTsigKeys| {
+        let keys = resolve_keys(key_names);
+        inventory.find_id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
+    };
+    let clusters: Vec<WritingCluster> = raw.writer_clusters.iter().filter_map(cluster).collect();
+    let keys = resolve_keys(&raw.keys);
 
-    config.zones.iter().zip(secondaries).map(resolve_zone).collect()
+    for (key, _) in &raw.writer_clusters {
+        if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
+            let message = format!(
+                "cluster `{}` is an external target, so it cannot publish addresses in a dynamic zone",
+                format_value(&key.value)
+            );
+            diagnostics.push(
+                Diagnostic::error(key.span.clone(), message)
+                    .with_hint("use a cluster that has a `place` and no `target`"),
+            );
+        }
+    }
+
+    let RawDynamicConfig { networks, records_max, load_balancers, .. } = raw.clone();
+    let service = |service: &RawService| DynamicService {
+        pattern: service.owner.value.clone(),
+        ipv6: service.ipv6,
+        has_own_check: raw.checked_patterns.contains(&service.owner.value),
+        has_probes_per_name: false,
+        clusters: Vec::new(),
+        routes: [None; 2],
+    };
+    Some(DynamicZoneConfig {
+        keys,
+        clusters,
+        networks,
+        records_max,
+        apex_records: zone.records.clone(),
+        load_balancers,
+        services: zone.steering.services.iter().map(service).collect(),
+    })
 }
 
 /// Reports the first record in a dynamic zone's zone file that is not an apex SOA or NS record.

@@ -19,7 +19,7 @@
 //! slow_start        how many slots a recovering cluster or node has regained
 //! admission         failures and slow responses of a recovered cluster -> a limit on its slots
 //! pool              health checks, overrides and slow starts of a pool's members -> its state for a service
-//! fail_open         how and since when the nodes fail -> their ranks in a total outage
+//! fail_open         how the nodes fail -> their ranks in a total outage
 //! ttl_cap           suspect addresses, upcoming overrides and failing open -> a lower TTL
 //! client            the address to steer by: the query's client subnet, or else the resolver's address
 //! choose            ranked list, slot, pool states -> ClusterChoice

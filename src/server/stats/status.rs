@@ -8,7 +8,7 @@ use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::impact::last_resort::LastResortMembers;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
-use steerdns_core::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::certificate::CertificateExpiry;
 use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
@@ -17,9 +17,7 @@ use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::condition::git_sync::GitSyncState;
 use steerdns_core::observability::alert::condition::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpactAnalyzer;
-use steerdns_core::observability::alert::display_state::{
-    ClusterNodeStates, DisplayState, collect_node_states,
-};
+use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
 use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::notification::Alert;
 use steerdns_core::observability::alert::summary::ActiveProblem;
@@ -115,12 +113,10 @@ impl ServerStats {
 
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
-        let cluster = |(index, ((cluster, pools), nodes)): (
-            usize,
-            ((&Cluster, &Arc<ClusterPools>), ClusterNodeStates),
-        )| {
+        let mut statuses = Vec::new();
+        for (index, ((cluster, pools), nodes)) in clusters.enumerate() {
             let path = |(family, path): (IpFamily, _)| (family.rtype().into(), path);
-            status::ClusterStatus {
+            statuses.push(status::ClusterStatus {
                 cluster: Arc::clone(&cluster.key),
                 region: cluster.region.clone(),
                 place: cluster.location.map(|location| [location.lat(), location.lon()]),
@@ -160,9 +156,9 @@ impl ServerStats {
                     .iter()
                     .map(|state| target_status(state, snapshot, &mismatches, now))
                     .collect(),
-            }
-        };
-        clusters.enumerate().map(cluster).collect()
+            });
+        }
+        statuses
     }
 
     /// Lists scheduled overrides last, and leaves the drain progress unset.

@@ -16,7 +16,7 @@ use crate::health::quality::PathQuality;
 use crate::health::quorum::{ClusterVotes, Quorum, digest_requests, fingerprint_targets, hash_each_target};
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::distance::DistanceModel;
-use crate::steering::rank::ClientRanking;
+use crate::steering::rank::{ClientRanking, RankedCluster};
 use crate::steering::ranker::RankReason;
 use crate::steering::rerank::undamped_penalty_ms;
 use crate::steering::rules::QualityWeight;
@@ -196,29 +196,13 @@ pub(super) fn explain_ranked_list(
         rank.map_or(0.0, |rank| placement.list.costs_ms[rank])
     };
     let policy = snapshot.plan.services[route.service.0 as usize].policy;
-    let is_backbone = snapshot.plan.policies[usize::from(policy.0)].distance == DistanceModel::Backbone;
+    let distance = snapshot.plan.policies[usize::from(policy.0)].distance;
 
-    let explain_cluster = |(rank, id): (usize, &ClusterId)| {
+    let mut explained = Vec::with_capacity(clusters.len());
+    for (rank, id) in clusters.iter().enumerate() {
         let cluster = snapshot.plan.inventory.cluster(*id);
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
-        let why = ranked.map(|ranked| {
-            let basis = match ranked.reason {
-                RankReason::Rule => "by rule",
-                RankReason::Cost => "by cost",
-                RankReason::Proximity if is_backbone && ranked.distance_km.is_some() => {
-                    "by distance from the nearest hub"
-                }
-                RankReason::Proximity => "by distance to the best cluster",
-                RankReason::FileOrder => "by configuration order",
-            };
-            match ranked.distance_km {
-                Some(km) if !ranked.via.is_empty() => {
-                    format!("{basis}, {km:.0} km from the client via {}", ranked.via.join(", "))
-                }
-                Some(km) => format!("{basis}, {km:.0} km from the client"),
-                None => basis.into(),
-            }
-        });
+        let why = ranked.map(|ranked| describe_rank(ranked, distance));
 
         let pool = service.cluster_state(pools, *id);
         let nodes = explain_nodes(service, *id, now);
@@ -262,7 +246,7 @@ pub(super) fn explain_ranked_list(
             _ => pools[*id].pool(route.kind).answering,
         };
 
-        ExplainedCluster {
+        explained.push(ExplainedCluster {
             cluster: cluster.key.to_string(),
             cost_ms: cost(id),
             client_ms: ranked.map(|ranked| ranked.cost_ms as f32),
@@ -287,10 +271,30 @@ pub(super) fn explain_ranked_list(
             node_count: count_nodes(members),
             nodes_in_rotation: count_nodes(answering),
             is_forced_up: pool.is_forced_up,
+        });
+    }
+    explained
+}
+
+fn describe_rank(ranked: &RankedCluster, distance: DistanceModel) -> String {
+    let is_backbone = distance == DistanceModel::Backbone;
+    let basis = match ranked.reason {
+        RankReason::Rule => "by rule",
+        RankReason::Cost => "by cost",
+        RankReason::Proximity if is_backbone && ranked.distance_km.is_some() => {
+            "by distance from the nearest hub"
         }
+        RankReason::Proximity => "by distance to the best cluster",
+        RankReason::FileOrder => "by configuration order",
     };
 
-    clusters.iter().enumerate().map(explain_cluster).collect()
+    match ranked.distance_km {
+        Some(km) if !ranked.via.is_empty() => {
+            format!("{basis}, {km:.0} km from the client via {}", ranked.via.join(", "))
+        }
+        Some(km) => format!("{basis}, {km:.0} km from the client"),
+        None => basis.into(),
+    }
 }
 
 /// Returns `None` if the cluster could serve `slot`. `chosen` is the reason for the cluster that does.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::authority::impact::diversions::find_diversions;
+use crate::authority::impact::diversions::{Diversion, find_diversions};
 use crate::authority::snapshot::Snapshot;
 use crate::steering::admission::PROLONGED_AFTER;
 use crate::topology::cluster::ClusterId;
@@ -22,51 +22,63 @@ pub(super) fn prolonged_limit_conditions(
     to_unix_time: impl Fn(Instant) -> Duration,
 ) -> Vec<AlertCondition> {
     let diversions = LazyCell::new(|| find_diversions(snapshot));
-    let condition = |(id, affected): (ClusterId, &AffectedCluster)| {
+    let mut conditions = Vec::new();
+    for (id, affected) in snapshot.plan.inventory.ids().zip(all_clusters) {
         let pools = &snapshot.pools[id];
-        let since = pools.pools.iter().filter_map(|pool| pool.limited_since).min();
-        let since = since.filter(|since| now >= *since + PROLONGED_AFTER)?;
-        let key = &affected.cluster;
-        let percent = 100.0 * pools.client_limit()?;
-
-        let mut sources = BTreeMap::new();
-        let mut targets = BTreeMap::new();
-        let limited =
-            || diversions.iter().filter(|diversion| pools.pools[usize::from(diversion.kind)].pool.is_limited);
-        for diversion in limited().filter(|diversion| diversion.to == id && diversion.is_failover) {
-            *sources.entry(diversion.from).or_default() += diversion.share;
+        let Some(since) = pools.pools.iter().filter_map(|pool| pool.limited_since).min() else { continue };
+        if now < since + PROLONGED_AFTER {
+            continue;
         }
-        // A standby cluster is nobody's first choice, so it turns away only the clients of failed clusters.
-        let is_standby = !limited().any(|diversion| diversion.from == id);
-        for diversion in limited().filter(|diversion| diversion.to != id) {
-            if diversion.from == id || is_standby && sources.contains_key(&diversion.from) {
-                *targets.entry(diversion.to).or_default() += diversion.share;
-            }
-        }
+        let Some(limit) = pools.client_limit() else { continue };
 
-        let rest = match name_largest(all_clusters, &targets) {
-            Some(targets) => format!("the rest go to {targets}"),
-            None => "no other cluster takes the rest".to_owned(),
+        let key = AlertKey {
+            kind: AlertKind::ClusterLimited,
+            labels: vec![(AlertLabel::Cluster, Arc::clone(&affected.cluster))],
         };
-        let restore = name_largest(all_clusters, &sources).map(|sources| format!("restore {sources}, or "));
-        Some(AlertCondition {
+        let summary = describe_limit(snapshot, all_clusters, &diversions, id, 100.0 * limit);
+        conditions.push(AlertCondition {
             place: Some(affected.clone()),
-            ..AlertCondition::new(
-                AlertKey {
-                    kind: AlertKind::ClusterLimited,
-                    labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
-                },
-                sanitize_line(&format!(
-                    "cluster {key} is limited to {percent:.0}% of its clients to prevent an overload, and {rest}; \
-                 {}add capacity to {key}",
-                    restore.unwrap_or_default()
-                )),
-                to_unix_time(since),
-            )
-        })
-    };
+            ..AlertCondition::new(key, sanitize_line(&summary), to_unix_time(since))
+        });
+    }
+    conditions
+}
 
-    snapshot.plan.inventory.ids().zip(all_clusters).filter_map(condition).collect()
+/// Says where the other clients of cluster `id` go, and suggests a fix.
+fn describe_limit(
+    snapshot: &Snapshot,
+    all_clusters: &[AffectedCluster],
+    diversions: &[Diversion],
+    id: ClusterId,
+    percent: f64,
+) -> String {
+    let pools = &snapshot.pools[id];
+    let mut sources = BTreeMap::new();
+    let mut targets = BTreeMap::new();
+    let limited =
+        || diversions.iter().filter(|diversion| pools.pools[usize::from(diversion.kind)].pool.is_limited);
+    for diversion in limited().filter(|diversion| diversion.to == id && diversion.is_failover) {
+        *sources.entry(diversion.from).or_default() += diversion.share;
+    }
+    // A standby cluster is nobody's first choice, so it turns away only the clients of failed clusters.
+    let is_standby = !limited().any(|diversion| diversion.from == id);
+    for diversion in limited().filter(|diversion| diversion.to != id) {
+        if diversion.from == id || is_standby && sources.contains_key(&diversion.from) {
+            *targets.entry(diversion.to).or_default() += diversion.share;
+        }
+    }
+
+    let rest = match name_largest(all_clusters, &targets) {
+        Some(targets) => format!("the rest go to {targets}"),
+        None => "no other cluster takes the rest".to_owned(),
+    };
+    let restore = name_largest(all_clusters, &sources).map(|sources| format!("restore {sources}, or "));
+    let key = &all_clusters[usize::from(id.0)].cluster;
+    format!(
+        "cluster {key} is limited to {percent:.0}% of its clients to prevent an overload, and {rest}; \
+         {}add capacity to {key}",
+        restore.unwrap_or_default()
+    )
 }
 
 fn name_largest(all_clusters: &[AffectedCluster], shares: &BTreeMap<ClusterId, f64>) -> Option<String> {
