@@ -4,6 +4,10 @@
 //! it in virtual time. It is internal to steerdns and has no stable API.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+// Every other crate depends on this one, so the build stops here.
+#[cfg(not(target_os = "linux"))]
+compile_error!("steerdns needs Linux");
+
 pub mod authority;
 pub mod base;
 pub mod dns;

@@ -9,7 +9,6 @@ mod detached;
 pub mod dns_notify;
 pub mod dnstap;
 pub mod fleet;
-#[cfg(unix)]
 pub mod git;
 pub mod inventory;
 pub mod load;

@@ -4,9 +4,9 @@
 //!
 //! ```text
 //! SocketPool::bind(address, …) -> sockets, inherited or new (`listen`), each read by one worker thread
-//!   udp           Linux: recvmmsg, sendmmsg; one Snapshot and one clock reading per batch
-//!   xdp           Linux: AF_XDP in front of the sockets, with the batch loop of `udp`
-//!   udp_portable  any system: one datagram at a time
+//!   udp           recvmmsg, sendmmsg; one Snapshot and one clock reading per batch
+//!   xdp           AF_XDP in front of the sockets, with the batch loop of `udp`
+//!   udp_portable  one datagram at a time
 //!   hickory       UDP through hickory-server
 //!   stream        TCP (RFC 7766), with TLS and HTTP on top, on tokio; a connection stays on the thread that accepted it
 //!   http          request handlers: DNS over HTTPS, HTTPDNS, Content Steering
@@ -25,7 +25,6 @@ pub mod quic;
 pub mod socket_pool;
 pub mod stream;
 pub mod tls_cert;
-#[cfg(target_os = "linux")]
 pub mod udp;
 pub mod udp_portable;
 pub mod xdp;

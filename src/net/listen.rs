@@ -32,7 +32,7 @@ pub struct BoundSockets {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BindOptions {
-    /// Permits an address that this machine does not have yet (`IP_FREEBIND`). Requires Linux.
+    /// Permits an address that this machine does not have yet (`IP_FREEBIND`).
     pub(crate) is_nonlocal: bool,
     /// Leaves it to the system whether `[::]` includes IPv4.
     pub(crate) is_dual_stack: bool,
@@ -41,8 +41,6 @@ pub(crate) struct BindOptions {
 }
 
 /// Binds `udp_count` UDP sockets and `tcp_count` TCP listeners to the same address and port.
-///
-/// Only Linux balances load between sockets on one port, so other systems get at most one of each.
 pub fn bind_listeners(address: SocketAddr, udp_count: usize, tcp_count: usize) -> io::Result<BoundSockets> {
     bind_with_retries(address, udp_count, tcp_count, BindOptions::default())
 }
@@ -54,9 +52,6 @@ pub(crate) fn bind_with_retries(
     tcp_count: usize,
     options: BindOptions,
 ) -> io::Result<BoundSockets> {
-    let max_count = if cfg!(target_os = "linux") { usize::MAX } else { 1 };
-    let udp_count = udp_count.min(max_count);
-    let tcp_count = tcp_count.min(max_count);
     let mut attempts_left =
         if address.port() == 0 && udp_count > 0 && tcp_count > 0 { MAX_BIND_ATTEMPTS } else { 1 };
     loop {
@@ -94,7 +89,7 @@ fn try_bind_sockets(
         for _ in 0..count {
             let socket = create_socket(address, kind, options)?;
             if count > 1 || options.joins_port {
-                enable_reuse_port(&socket)?;
+                socket.set_reuse_port(true)?;
             }
             socket.bind(&address.into())?;
             if kind == Type::DGRAM {
@@ -117,7 +112,6 @@ fn try_bind_sockets(
 /// Creates a socket with all options that must be set before binding.
 fn create_socket(address: SocketAddr, kind: Type, options: BindOptions) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, None::<Protocol>)?;
-    #[cfg(target_os = "linux")]
     match address {
         _ if !options.is_nonlocal => {}
         SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
@@ -154,10 +148,7 @@ fn configure_socket(socket: &Socket, address: SocketAddr, kind: Type) -> io::Res
         // The system may silently limit the size (net.core.wmem_max).
         let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
         socket.set_read_timeout(Some(STOP_POLL_INTERVAL))?;
-        #[cfg(target_os = "linux")]
         crate::udp::options::apply_udp_options(socket, address)?;
-        #[cfg(not(target_os = "linux"))]
-        let _ = address;
     } else {
         socket.set_reuse_address(true)?; // connections from the previous run may still be in TIME_WAIT
         socket.set_nonblocking(true)?;
@@ -187,18 +178,6 @@ pub fn find_source_address(destination: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.as_socket()?.ip())
 }
 
-/// Sets `SO_REUSEPORT`, so that each worker thread can bind its own socket to the same address.
-#[cfg(unix)]
-fn enable_reuse_port(socket: &Socket) -> io::Result<()> {
-    socket.set_reuse_port(true)
-}
-
-/// Does nothing, because only Unix has `SO_REUSEPORT`.
-#[cfg(not(unix))]
-fn enable_reuse_port(_: &Socket) -> io::Result<()> {
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -213,9 +192,7 @@ mod tests {
         for listener in &listeners.tcp {
             assert_eq!(listener.local_addr().unwrap(), listeners.address);
         }
-        if cfg!(target_os = "linux") {
-            assert_eq!((listeners.udp.len(), listeners.tcp.len()), (3, 2));
-        }
+        assert_eq!((listeners.udp.len(), listeners.tcp.len()), (3, 2));
     }
 
     #[test]
@@ -227,7 +204,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn nonlocal_address_can_be_bound() {
         // TEST-NET-1: no machine has it.
         let absent = "192.0.2.53:0".parse().unwrap();

@@ -72,7 +72,7 @@ impl SocketPool {
     }
 
     /// Returns `udp_count` UDP sockets and `tcp_count` TCP listeners on `address`, one for each thread.
-    /// Inherited sockets are used first, except for port 0. On Linux, `address` may be one that this machine
+    /// Inherited sockets are used first, except for port 0. `address` may be one that this machine
     /// does not have yet, such as a floating IP address.
     ///
     /// An inherited UDP socket keeps its blocking mode, because the previous process may still be reading it.
@@ -251,7 +251,7 @@ fn gather_sockets(
     }
 
     let missing = count.saturating_sub(sockets.len());
-    if missing == 0 || (!sockets.is_empty() && !cfg!(target_os = "linux")) {
+    if missing == 0 {
         return Ok(sockets);
     }
 
@@ -320,7 +320,6 @@ fn collect_addresses<'e>(entries: impl Iterator<Item = &'e PoolEntry>) -> Vec<So
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

@@ -10,7 +10,6 @@
 mod support;
 
 mod config;
-#[cfg(target_os = "linux")]
 mod daemons;
 mod deployment;
 mod dns;

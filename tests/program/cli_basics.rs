@@ -27,7 +27,6 @@ fn all_version_spellings_print_the_version() {
 }
 
 #[test]
-#[cfg(unix)]
 fn bash_completes_commands_and_flags() {
     let script = "source <(\"$0\" completions bash); COMP_WORDS=(steerdns \"$@\"); COMP_CWORD=$#; \
                   _steerdns steerdns \"${COMP_WORDS[-1]}\" \"${COMP_WORDS[-2]}\"; echo \"${COMPREPLY[*]}\"";

@@ -1,6 +1,5 @@
 //! Tests the dashboard without a browser: it agrees with the other reports, stays small, loads no external
 //! resources, and escapes all markup.
-#![cfg(unix)]
 
 mod lists;
 

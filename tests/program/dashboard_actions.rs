@@ -1,6 +1,5 @@
 //! Tests the dashboard's form for draining and clearing without a browser: the prediction, authorization,
 //! cross-site requests and the audit log.
-#![cfg(unix)]
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,5 +1,4 @@
 //! Tests the dashboard's graphs, health timelines and event list on a running server, without a browser.
-#![cfg(unix)]
 
 use std::fs;
 use std::time::UNIX_EPOCH;

@@ -1,6 +1,5 @@
 //! Tests expectations with `steerdns check`, run manually and from a Git hook, as described in
 //! docs/reloads.md.
-#![cfg(unix)]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -58,7 +57,6 @@ fn example_meets_its_expectations() {
     );
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn ten_thousand_expectations_by_country_fit_in_a_gigabyte() {
     let dir = copy_example();

@@ -188,7 +188,6 @@ fn drains_that_are_confirmed_during_a_handover_reach_the_fleet() {
 }
 
 /// Only Linux has more than one IPv4 loopback address by default.
-#[cfg(target_os = "linux")]
 #[test]
 fn member_that_is_listed_in_its_own_peers_logs_no_warning() {
     let mut fleet = TestFleet::start(1, "");
@@ -242,7 +241,6 @@ fn peer_that_was_never_reached_is_listed_and_delays_a_drain() {
 }
 
 /// ns2 listens on 127.0.0.2, but its connections come from 127.0.0.1, where it cannot reach itself.
-#[cfg(target_os = "linux")]
 #[test]
 fn own_address_behind_nat_is_not_missing() {
     let mut fleet = TestFleet::start(2, "");

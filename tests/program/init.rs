@@ -1,6 +1,5 @@
 //! Tests `steerdns init`: the generated configuration passes `check --strict` and serves queries, and
 //! existing files are never lost.
-#![cfg(unix)]
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,6 +1,5 @@
 //! Runs the pods of packaging/kubernetes/fleet as processes on loopback, with the arguments, configuration
 //! and volumes from the manifests. Only paths, addresses and the shutdown delay are replaced.
-#![cfg(unix)]
 
 use std::fs::{self, Permissions};
 use std::io::{Read, Write};

@@ -1,5 +1,4 @@
 //! Tests how the Debian package's postinst script moves a running server to the new release.
-#![cfg(unix)]
 
 use std::fs;
 use std::process::Command;

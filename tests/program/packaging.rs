@@ -1,5 +1,4 @@
 //! Tests that the example configurations in packaging/ pass `check`, answer queries, and become healthy.
-#![cfg(unix)]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,5 @@
 //! Runs the quick start guides and the routing guide verbatim, and compares the output of each command with
 //! the page.
-#![cfg(unix)]
 
 use crate::support::report_missing;
 use std::fs;

@@ -1,6 +1,5 @@
 //! End-to-end tests of a running server, using the real binary and real sockets: startup, reloads, reporting
 //! and shutdown.
-#![cfg(unix)]
 
 mod acme;
 mod alerting;
@@ -21,17 +20,14 @@ mod emptied_files;
 mod eviction;
 mod expectations;
 mod failback;
-#[cfg(target_os = "linux")]
 mod file_limit;
 mod file_watcher;
-#[cfg(target_os = "linux")]
 mod geo_memory;
 mod git_sync;
 pub(crate) mod handover;
 mod incident_report;
 mod incremental_reload;
 // Only Linux has more than one IPv4 loopback address by default.
-#[cfg(target_os = "linux")]
 mod inventory;
 mod last_good;
 mod listen_addresses;
@@ -40,7 +36,6 @@ mod map_cache;
 mod overrides;
 mod permissions;
 mod probe_footprint;
-#[cfg(target_os = "linux")]
 mod proxy_protocol;
 mod query_log;
 mod query_loop;

@@ -77,25 +77,15 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 /// The implementation that serves UDP.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum UdpEngine {
-    #[cfg(target_os = "linux")]
     Mmsg,
     Portable,
     Hickory,
 }
 
 impl UdpEngine {
-    const ALL: &[UdpEngine] = &[
-        #[cfg(target_os = "linux")]
-        UdpEngine::Mmsg,
-        UdpEngine::Portable,
-        UdpEngine::Hickory,
-    ];
+    const ALL: &[UdpEngine] = &[UdpEngine::Mmsg, UdpEngine::Portable, UdpEngine::Hickory];
     /// The engines that steerdns implements itself.
-    const NATIVE: &[UdpEngine] = &[
-        #[cfg(target_os = "linux")]
-        UdpEngine::Mmsg,
-        UdpEngine::Portable,
-    ];
+    const NATIVE: &[UdpEngine] = &[UdpEngine::Mmsg, UdpEngine::Portable];
 }
 
 /// Builds a query whose first label selects the behavior of the stub handler.
@@ -187,7 +177,6 @@ impl StubServer {
         threads.push(thread::spawn(move || {
             let socket = Arc::new(socket);
             match engine {
-                #[cfg(target_os = "linux")]
                 UdpEngine::Mmsg => {
                     steerdns_net::udp::serve(&socket, &udp_context, Worker::default(), &udp, 1232)
                 }

@@ -40,16 +40,10 @@ pub(crate) fn shut_down_listener(listener: &impl AsFd) {
 
 /// Tries to reserve a port by binding an abstract socket, which is released when this process exits. Returns
 /// whether that succeeded.
-#[cfg(target_os = "linux")]
 fn try_reserve_port(port: u16) -> bool {
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixListener};
 
     let name = SocketAddr::from_abstract_name(format!("steerdns-test-port-{port}")).unwrap();
     UnixListener::bind_addr(&name).map(std::mem::forget).is_ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn try_reserve_port(_: u16) -> bool {
-    true
 }

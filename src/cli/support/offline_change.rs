@@ -88,10 +88,7 @@ impl StateDirAccess<'_> {
         if let Some(directory) = &self.entered {
             return Ok(directory.clone());
         }
-        #[cfg(unix)]
         let directory = steerdns_server::process::privileges::switch_to_state_owner(self.server)?;
-        #[cfg(not(unix))]
-        let directory = self.server.state.clone();
         self.entered = Some(directory.clone());
         Ok(directory)
     }

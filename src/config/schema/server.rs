@@ -253,9 +253,9 @@ static UDP: TableSchema = TableSchema::new(&[
         "engine",
         Enum(&["auto", "mmsg", "portable", "hickory", "xdp"]),
         "auto",
-        "I/O engine for UDP. `auto` selects `mmsg` where it is available. `mmsg` (Linux only) processes \
+        "I/O engine for UDP. `auto` selects `mmsg`, which processes \
          datagrams in batches. `portable` makes one system call per datagram. `hickory` uses the \
-         hickory-server library. `xdp` (Linux only) bypasses kernel sockets for queries that arrive on \
+         hickory-server library. `xdp` bypasses kernel sockets for queries that arrive on \
          `interface`, and behaves like `auto` for all other traffic. See [XDP](xdp.md).",
     ),
     optional_key(

@@ -21,23 +21,23 @@ pub struct UdpConfig {
 /// An implementation of UDP socket I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UdpEngine {
-    /// `mmsg` on Linux, `portable` elsewhere.
+    /// Selects `mmsg`.
     Auto,
-    /// Batched I/O with recvmmsg and sendmmsg; Linux only.
+    /// Batched I/O with recvmmsg and sendmmsg.
     Mmsg,
-    /// One datagram per system call; all platforms.
+    /// One datagram per system call.
     Portable,
     /// hickory-server.
     Hickory,
 }
 
 impl UdpEngine {
-    /// Returns the name of the engine that this setting actually selects on this platform.
+    /// Returns the name of the engine that this setting actually selects.
     pub fn effective_name(self) -> &'static str {
         match self {
-            UdpEngine::Auto | UdpEngine::Mmsg if cfg!(target_os = "linux") => "mmsg",
+            UdpEngine::Auto | UdpEngine::Mmsg => "mmsg",
             UdpEngine::Hickory => "hickory",
-            _ => "portable",
+            UdpEngine::Portable => "portable",
         }
     }
 }

@@ -15,7 +15,6 @@ use steerdns_core::base::lock::lock_ignore_poison;
 
 /// The nice value of threads that build responses: on a busy CPU, each gets half the time of a normal thread.
 /// It is not higher because an operator who is investigating the load needs the response.
-#[cfg(unix)]
 const NICE_VALUE: i32 = 3;
 
 /// Runs `work` on a new low-priority thread and waits for its result.
@@ -25,7 +24,6 @@ pub(super) async fn run_in_background<T: Send + 'static>(
     let (sender, receiver) = oneshot::channel();
     let body = move || {
         // If the call fails, the thread keeps its priority.
-        #[cfg(unix)]
         let _ = rustix::process::nice(NICE_VALUE);
         // The client may have disconnected.
         let _ = sender.send(work());

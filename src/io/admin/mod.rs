@@ -14,7 +14,6 @@ pub(crate) mod authorization;
 pub mod backend;
 mod background;
 mod connection_limit;
-#[cfg(unix)]
 pub mod control;
 pub mod dashboard;
 pub mod error;

@@ -80,7 +80,6 @@ fn open_and_lock(path: &Path) -> io::Result<File> {
 pub(super) fn open_for_append(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).append(true).create(true);
-    #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)
 }

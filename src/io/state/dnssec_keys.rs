@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -46,18 +47,8 @@ pub fn list_key_files(state_dir: &Path) -> Result<Vec<PrivateKeyFile>, String> {
 }
 
 /// Returns when a file's contents, owner or mode last changed, in seconds and nanoseconds.
-#[cfg(unix)]
 fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
-    use std::os::unix::fs::MetadataExt;
     (metadata.ctime(), metadata.ctime_nsec())
-}
-
-/// The fallback for platforms without ctime: the modification time, in seconds and nanoseconds.
-#[cfg(not(unix))]
-fn change_time(metadata: &fs::Metadata) -> (i64, i64) {
-    let since =
-        metadata.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-    (since.as_secs().cast_signed(), i64::from(since.subsec_nanos()))
 }
 
 /// Returns the keys oldest first. Fails on the first unusable file: a zone is signed with all of its keys or
@@ -112,23 +103,17 @@ fn read_key_file(path: &Path) -> Result<String, String> {
 
 /// Rejects a file that is accessible to anyone but its owner.
 fn require_owner_only(path: &Path) -> Result<(), String> {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::PermissionsExt;
-        let metadata = fs::metadata(path).map_err(|error| format!("cannot be read: {error}"))?;
-        let mode = metadata.permissions().mode() & 0o777;
-        if mode & 0o077 != 0 {
-            return Err(format!("is accessible to other users (mode {mode:o}); run `chmod 600` on it"));
-        }
+    let metadata = fs::metadata(path).map_err(|error| format!("cannot be read: {error}"))?;
+    let mode = metadata.permissions().mode() & 0o777;
+    if mode & 0o077 != 0 {
+        return Err(format!("is accessible to other users (mode {mode:o}); run `chmod 600` on it"));
     }
     Ok(())
 }
 
 /// A file that cannot be changed is reported when its key is loaded.
 pub fn revoke_group_access_to_keys(state_dir: &Path) {
-    #[cfg(unix)]
     for file in list_key_files(state_dir).unwrap_or_default() {
-        use std::os::unix::fs::PermissionsExt;
         let path = state_dir.join(KEYS_DIR).join(file.name);
         if let Ok(metadata) = fs::symlink_metadata(&path)
             && metadata.is_file()
@@ -292,17 +277,13 @@ mod tests {
         assert_eq!(read_zone_keys(other.path(), &origin).unwrap()[0].key.public_key(), key.public_key());
         let private =
             state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
-        #[cfg(unix)]
-        {
-            use std::os::unix::fs::PermissionsExt;
-            fs::set_permissions(&private, fs::Permissions::from_mode(0o640)).unwrap();
-            assert!(
-                read_zone_keys(state_dir, &origin)
-                    .unwrap_err()
-                    .contains("is accessible to other users (mode 640)")
-            );
-            fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
-        }
+        fs::set_permissions(&private, fs::Permissions::from_mode(0o640)).unwrap();
+        assert!(
+            read_zone_keys(state_dir, &origin)
+                .unwrap_err()
+                .contains("is accessible to other users (mode 640)")
+        );
+        fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
         fs::write(&private, "Algorithm: 13").unwrap();
         assert!(
             read_zone_keys(state_dir, &origin)

@@ -241,12 +241,9 @@ pub fn random_replica_seed() -> u64 {
 }
 
 /// Returns a string that distinguishes a file from its copies: its inode number and creation time, where the
-/// platform provides them.
+/// file system provides them.
 fn file_identity(metadata: &Metadata) -> String {
-    #[cfg(unix)]
     let inode = std::os::unix::fs::MetadataExt::ino(metadata);
-    #[cfg(not(unix))]
-    let inode = 0;
     let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     format!("{inode}-{}", created.unwrap_or_default().as_nanos())
 }

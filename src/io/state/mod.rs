@@ -192,7 +192,6 @@ fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()
 fn create_private_file(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)
 }
@@ -295,7 +294,6 @@ mod tests {
         fs::write(state_dir.join(SERIALS_FILE), "[").unwrap();
         assert!(read_serials(&state_dir).unwrap_err().ends_with("SOA serials will be reset"));
         let files: Vec<_> = fs::read_dir(&state_dir).unwrap().map(|entry| entry.unwrap()).collect();
-        #[cfg(unix)]
         for file in files {
             use std::os::unix::fs::PermissionsExt;
             let mode = file.metadata().unwrap().permissions().mode() & 0o777;

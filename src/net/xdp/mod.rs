@@ -1,5 +1,5 @@
 //! UDP over AF_XDP: takes queries from the queues of one Ethernet interface before the kernel's network stack
-//! sees them. Linux only.
+//! sees them.
 //!
 //! ```text
 //! interface -> filter   UDP to an address and port in `listen` -> the AF_XDP socket of its receive queue
@@ -27,22 +27,14 @@
 //! through a stale next hop do so. Unlike the `bpf_fib_lookup` helper, which Knot DNS uses, this method does
 //! not need IP forwarding.
 
-#[cfg(target_os = "linux")]
 pub mod attach;
-#[cfg(target_os = "linux")]
 pub mod error;
-#[cfg(target_os = "linux")]
 mod filter;
 pub mod frame;
-#[cfg(target_os = "linux")]
 pub mod interface;
-#[cfg(target_os = "linux")]
 pub mod kernel;
-#[cfg(target_os = "linux")]
 pub mod queue;
-#[cfg(target_os = "linux")]
 mod return_path;
-#[cfg(target_os = "linux")]
 mod watchdog;
 
 use steerdns_core::base::metrics::Counter;

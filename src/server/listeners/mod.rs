@@ -8,9 +8,7 @@ pub(crate) mod slow_path;
 pub(crate) mod start_gate;
 mod surplus;
 pub(crate) mod tls;
-#[cfg(unix)]
 pub(crate) mod tsig_log;
-#[cfg_attr(not(target_os = "linux"), path = "no_xdp.rs")]
 pub mod xdp;
 
 use std::net::{SocketAddr, UdpSocket};
@@ -56,7 +54,6 @@ pub(crate) struct BoundListeners {
 }
 
 /// What the XDP threads share with the socket threads of one listen address.
-#[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 pub(crate) struct ServedUdpAddress {
     address: SocketAddr,
     /// One of the sockets that are bound to the address.
@@ -158,12 +155,13 @@ impl BoundListeners {
 
                 threads.push(self.gate.spawn("dns-udp", move || {
                     log_thread_error(match engine {
-                        #[cfg(target_os = "linux")]
                         UdpEngine::Auto | UdpEngine::Mmsg => {
                             steerdns_net::udp::serve(&socket, &handler_context, worker, &counters, max_len)
                         }
                         UdpEngine::Hickory => hickory::serve(&socket, &handler_context, worker, &counters),
-                        _ => udp_portable::serve(&socket, &handler_context, worker, &counters),
+                        UdpEngine::Portable => {
+                            udp_portable::serve(&socket, &handler_context, worker, &counters)
+                        }
                     });
                 }));
             }

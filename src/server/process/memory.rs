@@ -2,13 +2,13 @@
 #![allow(unsafe_code)]
 
 /// Allocations of at least this size get their own memory mapping.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[cfg(target_env = "gnu")]
 const MMAP_THRESHOLD_BYTES: libc::c_int = 1 << 20;
 
 /// Makes the allocator return large allocations to the OS as soon as they are freed. By default, glibc would
 /// retain them after the first load.
 pub(crate) fn tune_allocator() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[cfg(target_env = "gnu")]
     // SAFETY: these calls set two allocator parameters, which may be changed at any time.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
@@ -18,7 +18,7 @@ pub(crate) fn tune_allocator() {
 
 /// Returns all free heap memory to the OS.
 pub(crate) fn release_free_memory() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` has no preconditions and does not touch memory that is in use.
     unsafe {
         libc::malloc_trim(0);

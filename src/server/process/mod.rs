@@ -5,7 +5,6 @@ pub(crate) mod clock_check;
 pub(crate) mod file_budget;
 pub(crate) mod kubernetes;
 pub(crate) mod memory;
-#[cfg(unix)]
 pub mod privileges;
 pub(crate) mod status_line;
 pub(crate) mod threads;
@@ -13,7 +12,6 @@ pub(crate) mod threads;
 use crate::error::StartError;
 use steerdns_core::base::metrics::Exposition;
 
-#[cfg(target_os = "linux")]
 pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;
@@ -45,10 +43,6 @@ pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
             .add_sample(&[], max_fds);
     }
 }
-
-/// Writes nothing, because process metrics are only collected on Linux.
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn write_process_metrics(_text: &mut Exposition) {}
 
 pub(crate) fn random_u64() -> Result<u64, StartError> {
     let mut bytes = [0; 8];

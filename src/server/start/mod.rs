@@ -17,7 +17,6 @@ use crate::error::StartError;
 use crate::lifecycle::Server;
 use crate::listeners::start_gate::StartGate;
 use crate::listeners::xdp::drop_capabilities;
-#[cfg(unix)]
 use crate::process::privileges::drop_privileges;
 use crate::start::early_serve::EarlyServer;
 use steerdns_config::diagnostic::{Diagnostic, Severity, render};
@@ -61,7 +60,6 @@ pub(crate) fn start_in_mode(
     let meets_expectations = log_load_diagnostics(&initial.loaded);
     panics::install_panic_hook();
     let bound = bind_sockets(mode, &initial.loaded.server, sockets)?;
-    #[cfg(unix)]
     drop_privileges(&initial.loaded.server, &initial.file_versions)?;
     drop_capabilities(&initial.loaded.server, &initial.loaded.plan);
     let restored = restore_state(initial, meets_expectations, &bound.stats)?;

@@ -157,7 +157,6 @@ impl ServerStats {
     }
 
     /// Writes the number of UDP queries that the kernel dropped, summed over all sockets and XDP.
-    #[cfg(target_os = "linux")]
     fn write_kernel_drops(&self, text: &mut Exposition) {
         let sockets = lock_ignore_poison(&self.metrics.sockets).clone();
         let drops: u64 = sockets
@@ -166,14 +165,10 @@ impl ServerStats {
             .map(u64::from)
             .sum();
         let help = "Total number of UDP queries dropped by the kernel because a socket or XDP receive queue \
-                    was full. Linux only.";
+                    was full.";
         text.family("steerdns_udp_kernel_drops_total", MetricKind::Counter, help)
             .add_sample(&[], drops + self.metrics.udp.xdp_drops());
     }
-
-    /// Writes nothing, because kernel drops are only counted on Linux.
-    #[cfg(not(target_os = "linux"))]
-    fn write_kernel_drops(&self, _text: &mut Exposition) {}
 }
 
 /// Writes the metric for the build times of the GeoIP databases, including the built-in country table if

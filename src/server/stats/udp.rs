@@ -35,7 +35,6 @@ impl UdpStats {
 
     /// Records why some traffic uses regular sockets or a slower mode while XDP is active. Returns the
     /// reasons that are new.
-    #[cfg(target_os = "linux")]
     pub(crate) fn set_xdp_restrictions(&self, mut restrictions: Vec<String>) -> Vec<String> {
         let previous =
             std::mem::replace(&mut lock_ignore_poison(&self.engine).xdp_restrictions, restrictions.clone());
@@ -65,7 +64,6 @@ impl UdpStats {
     }
 
     /// Returns the number of queries that the kernel dropped because an XDP queue was full.
-    #[cfg(target_os = "linux")]
     pub(super) fn xdp_drops(&self) -> u64 {
         self.sum_queues(|queue| &queue.dropped)
     }

@@ -188,8 +188,7 @@ fn no_line_takes_two_locks() {
 #[test]
 fn type_names_are_unique() {
     let mut paths_by_name: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
-    // The stub for other platforms repeats the names of the module that it replaces.
-    for file in source_files().iter().filter(|file| !file.module.ends_with("no_xdp")) {
+    for file in source_files() {
         for (_, line) in file.code_lines() {
             let mut words = line.split(' ');
             if let (Some(visibility), Some("struct" | "enum" | "trait" | "type"), Some(name)) =

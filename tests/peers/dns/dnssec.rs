@@ -1,6 +1,5 @@
 //! Tests signed zones with third-party software. unbound, PowerDNS Recursor, Knot Resolver and delv validate
 //! every answer; ldns, Knot and BIND verify transferred zones.
-#![cfg(target_os = "linux")]
 
 mod rollovers;
 mod validators;

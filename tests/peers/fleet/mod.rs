@@ -8,7 +8,6 @@
 //!
 //! If `STEERDNS_OLDER=/path/of/steerdns` names the binary of an earlier release, the scenario runs again with
 //! one nameserver on that release, as in a rolling upgrade.
-#![cfg(target_os = "linux")]
 
 mod clients;
 mod model;

@@ -6,7 +6,6 @@
 //!
 //! Part of the `peers` tier. With `STEERDNS_LONG=1` it takes ten minutes; `STEERDNS_SEED=7` selects another
 //! schedule.
-#![cfg(target_os = "linux")]
 
 mod backends;
 mod ground_truth;

@@ -5,7 +5,6 @@
 //! Requires nginx with its RTMP module. Link failures and packet loss also require network namespaces (root,
 //! or unprivileged user namespaces). `STEERDNS_LONG=1` runs longer; `STEERDNS_SEED=7` changes which nodes
 //! fail and when.
-#![cfg(target_os = "linux")]
 
 mod client;
 mod nodes;

@@ -4,7 +4,6 @@
 //! Requires nginx with its RTMP module, node-media-server, srt-live-transmit, coturn and ffmpeg. Packet loss
 //! also requires network namespaces (root, or unprivileged user namespaces). `STEERDNS_LONG=1` runs longer;
 //! `STEERDNS_SEED=7` changes the timing of the faults.
-#![cfg(target_os = "linux")]
 
 mod backends;
 mod fault;

@@ -1,6 +1,5 @@
 //! Tests the encrypted listeners with third-party clients: curl and kdig (the sessions in the manual),
 //! unbound, dnsperf, dig, and two players in a browser.
-#![cfg(unix)]
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;

@@ -3,5 +3,4 @@
 mod eviction;
 mod media_servers;
 mod publish;
-#[cfg(target_os = "linux")]
 mod viewer_failover;

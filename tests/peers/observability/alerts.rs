@@ -1,6 +1,5 @@
 //! Tests alert delivery to real receivers: Alertmanager, a mail server (aiosmtpd) with STARTTLS and
 //! authentication, and webhooks behind an HTTP proxy (Tinyproxy).
-#![cfg(unix)]
 
 use crate::support::report_missing;
 use std::fs::File;

@@ -1,6 +1,5 @@
 //! Tests draining and clearing from the dashboard in a real browser: Debian's chromium, driven by Playwright
 //! (tests/peers/observability/dashboard_actions.js), with accessibility checks by axe-core.
-#![cfg(unix)]
 
 use std::path::Path;
 use std::process::Command;

@@ -1,6 +1,5 @@
 //! Tests the dashboard in a real browser: Debian's chromium, driven by Playwright
 //! (tests/peers/dashboard_*.js), with accessibility checks by axe-core.
-#![cfg(unix)]
 
 use std::path::Path;
 use std::process::Command;

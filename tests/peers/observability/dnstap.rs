@@ -1,5 +1,4 @@
 //! Tests dnstap with real consumers: fstrm_capture records the stream, and dnstap-ldns prints it.
-#![cfg(unix)]
 
 use std::process::Command;
 

@@ -7,7 +7,6 @@
 //! steerdns --> unbound --> Knot                          resolves the addresses to probe
 //!         \--> edges                                     GET / with the service's name as the Host
 //! ```
-#![cfg(target_os = "linux")]
 
 mod caches;
 mod edge;

@@ -2,5 +2,4 @@
 
 mod acme;
 mod acme_update;
-#[cfg(target_os = "linux")]
 mod dynamic;

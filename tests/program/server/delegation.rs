@@ -34,7 +34,6 @@ async fn check_child(parent: SocketAddr, nameserver: IpAddr) -> Vec<DelegationFi
 }
 
 /// Only Linux has more than one IPv4 loopback address by default.
-#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn errors_in_the_parent_zone_are_found() {
     use DelegationFinding::{ExtraRecord, LameServer, MissingRecord, UntrustedKeys};

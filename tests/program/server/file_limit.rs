@@ -52,7 +52,6 @@ fn idle_connections_leave_descriptors_for_new_connections_probes_and_state_files
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn budget_leaves_room_for_all_descriptors_of_the_listening_sockets() {
     let fixture = ServerFixture::new();
     // Enough sockets that the fixed reserve for files cannot hide a miscount.

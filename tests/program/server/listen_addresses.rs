@@ -51,7 +51,6 @@ fn settings_that_await_a_restart_are_reported_until_they_are_reverted() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn an_address_that_the_machine_lacks_does_not_prevent_the_next_start() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();

@@ -37,7 +37,7 @@ fn anonymous_kib(server: &ServerProcess) -> usize {
 }
 
 #[test]
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[cfg(target_env = "gnu")]
 fn waiting_probes_are_small_and_their_memory_is_returned() {
     const WAITING_PROBES: usize = 400;
     const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";

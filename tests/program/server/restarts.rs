@@ -1,5 +1,4 @@
 //! Tests that the listening sockets, and the queries in them, survive a restart under systemd.
-#![cfg(target_os = "linux")]
 
 use std::io::{self, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;

@@ -397,7 +397,6 @@ fn shutdown_drains_pending_queries() {
 }
 
 /// Reruns itself in a separate process with a low limit on open files.
-#[cfg(unix)]
 #[test]
 fn running_out_of_file_descriptors_evicts_the_longest_idle_connection() {
     const CHILD_ENV_VAR: &str = "STEERDNS_TEST_FEW_FILES";

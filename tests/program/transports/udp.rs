@@ -186,7 +186,6 @@ fn a_full_slow_path_queue_drops_and_counts_queries() {
     }
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn a_wildcard_listener_responds_from_the_queried_address() {
     let wildcards = [("0.0.0.0:0", &["127.0.0.1", "127.0.0.2", "127.9.8.7"][..]), ("[::]:0", &["::1"])];
