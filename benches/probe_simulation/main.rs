@@ -1,12 +1,10 @@
 //! Produces the simulated figures in benches/README.md: failure detection time and false positive rate of
 //! health checks.
 //!
-//! Run `cargo bench --bench probe_simulation`. With `-- years 10`, it only simulates ten years of
-//! restarts, flaps and cable cuts.
+//! Run `cargo bench --bench probe_simulation`.
 
 #![allow(clippy::unwrap_used)]
 
-mod incidents;
 mod simulation;
 
 use std::time::Duration;
@@ -17,11 +15,6 @@ use simulation::{
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
-    if let [mode, years] = &args[..]
-        && mode == "years"
-    {
-        return incidents::simulate_years(years.parse().unwrap());
-    }
     let hours: u64 = args.first().map_or(1000, |hours| hours.parse().unwrap());
     println!("False deaths, {hours} address-hours each (interval 1 s, timeout 2.5 s, fall 5)");
     println!(

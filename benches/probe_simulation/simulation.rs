@@ -17,9 +17,7 @@ use std::time::{Duration, Instant};
 use steerdns_core::health::check::{CheckKind, HealthCheck, HoldDown};
 use steerdns_core::health::isolation_detector::IsolationConfig;
 use steerdns_core::health::quality::QualityMonitor;
-use steerdns_core::health::scheduler::{
-    HealthReport, ProbeId, ProbeList, ProbeListEntry, ProbeScheduler, SchedulerAction,
-};
+use steerdns_core::health::scheduler::{ProbeId, ProbeList, ProbeListEntry, ProbeScheduler, SchedulerAction};
 use steerdns_core::health::state_machine::VerdictTracker;
 use steerdns_core::health::target::{ProbeSpec, TargetKey};
 use steerdns_core::health::target_status::TargetVerdict;
@@ -193,9 +191,6 @@ pub(crate) struct ProbeSimulation {
     pub(crate) response_delay: Duration,
     /// The longest time that a server stayed suspect past its announced deadline.
     pub(crate) max_overdue: Duration,
-    /// Whether reports for the publisher are collected in `reports`.
-    pub(crate) collects_reports: bool,
-    pub(crate) reports: Vec<HealthReport>,
     /// The path quality that the publisher would compute, if it is tracked.
     pub(crate) quality: Option<QualityMonitor>,
     check: Arc<HealthCheck>,
@@ -280,8 +275,6 @@ impl ProbeSimulation {
             removal_count: 0,
             response_delay: Duration::ZERO,
             max_overdue: Duration::ZERO,
-            collects_reports: false,
-            reports: Vec::new(),
             quality: None,
             check,
             start_time: now,
@@ -469,9 +462,6 @@ impl ProbeSimulation {
                 self.recovered_at[server as usize] = Some(self.now);
             }
             self.failures.extend(change.failure.map(|failure| (server, failure)));
-        }
-        if self.collects_reports {
-            self.reports.push(report);
         }
     }
 

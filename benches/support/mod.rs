@@ -1,7 +1,6 @@
 //! Shared benchmark code: the example configuration with all nodes up, and queries for it.
 #![allow(dead_code, unreachable_pub, reason = "each benchmark uses a subset")]
 
-use std::fmt::Write;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -23,7 +22,7 @@ use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 /// The environment variable with the path of a City database. If it is unset, benchmarks use the built-in
 /// country table.
-pub const CITY_DB_VAR: &str = "STEERDNS_CITY_DB";
+const CITY_DB_VAR: &str = "STEERDNS_CITY_DB";
 /// The number of client subnets that queries cycle through.
 const NETWORK_COUNT: usize = 100_000;
 /// The fixed wall-clock time.
@@ -116,9 +115,8 @@ pub struct BenchFixture {
     many_policies: OnceLock<Snapshot>,
 }
 
-/// Loads the example configuration with `extra_names` more static names, and with a City database if one is
-/// given.
-pub fn load_example(extra_names: usize, database: Option<&Path>) -> LoadedConfig {
+/// Loads the example configuration, with a City database if one is given.
+fn load_example(database: Option<&Path>) -> LoadedConfig {
     let config = match database {
         Some(path) => {
             format!("listen = ['127.0.0.1:5300']\n[geoip]\ndatabases = [{:?}]\n", path.to_string_lossy())
@@ -127,7 +125,7 @@ pub fn load_example(extra_names: usize, database: Option<&Path>) -> LoadedConfig
     };
     let clusters = [include_str!("../../zones/clusters.toml"), VANTAGES_TOML].concat();
     let services = [include_str!("../../zones/live.example.com.toml"), "\n[dnssec]\nsign = true\n"].concat();
-    load_texts(&config, &clusters, &services, &example_zone_text(extra_names))
+    load_texts(&config, &clusters, &services, &example_zone_text())
 }
 
 /// Loads two clusters of eight nodes, with a service for each case that has an address count, and another
@@ -148,7 +146,7 @@ fn load_answer_sizes(countries: &str) -> LoadedConfig {
             &format!("[[policy.p{number}.rule]]\nfrom.country = ['{country}']\nprefer = ['{cluster}']\n");
         services.push(format!("[service.s{number}]\npolicy = 'p{number}'\n"));
     }
-    load_texts("listen = ['127.0.0.1:5300']\n", &clusters, &services.concat(), &example_zone_text(0))
+    load_texts("listen = ['127.0.0.1:5300']\n", &clusters, &services.concat(), &example_zone_text())
 }
 
 fn load_texts(config: &str, clusters: &str, services: &str, zone: &str) -> LoadedConfig {
@@ -173,24 +171,21 @@ fn load_texts(config: &str, clusters: &str, services: &str, zone: &str) -> Loade
 }
 
 /// Returns the example zone file, extended with a delegation and `extra_names` A records.
-fn example_zone_text(extra_names: usize) -> String {
+fn example_zone_text() -> String {
     let mut zone = include_str!("../../zones/live.example.com.zone").to_string();
     zone.push_str("sub NS ns.sub\nsub NS ns2.sub\nns.sub A 192.0.2.54\nns2.sub A 192.0.2.55\n");
-    for n in 0..extra_names {
-        writeln!(zone, "n{n} A 192.0.2.{}", n % 256).expect("writing to a String cannot fail");
-    }
     zone
 }
 
 /// Returns the path of the City database, if the environment sets one.
-pub fn city_db_path() -> Option<PathBuf> {
+fn city_db_path() -> Option<PathBuf> {
     std::env::var_os(CITY_DB_VAR).map(PathBuf::from)
 }
 
 impl BenchFixture {
     /// Loads the example configuration, using the City database from the environment if there is one.
     pub fn new() -> BenchFixture {
-        let LoadedConfig { plan, geo_data: geography, .. } = load_example(0, city_db_path().as_deref());
+        let LoadedConfig { plan, geo_data: geography, .. } = load_example(city_db_path().as_deref());
         let locations = geography.build_location_table();
         let mut networks = Vec::with_capacity(NETWORK_COUNT);
         let mut state = 1_u64;
