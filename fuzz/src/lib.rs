@@ -10,6 +10,9 @@
 //! ```
 
 mod frames;
+#[path = "../../tests/support/geo_databases.rs"]
+#[allow(dead_code, clippy::duplicate_mod, reason = "shared with the tests, which also include this crate")]
+mod geo_databases;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
@@ -129,7 +132,6 @@ $GENERATE 1-3/2 h${0,3,x} A 192.0.2.$
 $INCLUDE more.zone
 ";
 const INCLUDED_ZONE_TEXT: &str = "more 60 IN TXT included\n";
-const MMDB: &[u8] = include_bytes!("../../tests/data/maxmind/GeoIP2-Country-Test.mmdb");
 
 /// Reads a file of the in-memory configuration. `texts` holds the four fuzzed files: steerdns.toml,
 /// clusters.toml, the services and the zone file.
@@ -142,7 +144,7 @@ fn read_virtual_file(path: &Path, texts: &[&[u8]; 4]) -> io::Result<Vec<u8>> {
         "zones/more.zone" => INCLUDED_ZONE_TEXT.as_bytes(),
         "own.csv" => b"11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n",
         "cookies" => b"e5e973e5a6b2a43f48e7dc849e37bfcf\n",
-        "small.mmdb" => MMDB,
+        "small.mmdb" => return Ok(geo_databases::country().encode()),
         _ => return Err(ErrorKind::NotFound.into()),
     };
     Ok(bytes.to_vec())
@@ -318,7 +320,7 @@ pub fn fuzz_tcp_stream(data: &[u8]) {
 /// Fuzzes the GeoIP database parser and address lookups.
 pub fn fuzz_geoip_database(data: &[u8]) {
     let Ok(database) = GeoDatabase::parse("fuzz", data.to_vec()) else { return };
-    for address in ["0.0.0.0", "81.2.69.160", "255.255.255.255", "::", "2001:db8::1", "ffff::"] {
+    for address in ["0.0.0.0", "31.2.7.9", "255.255.255.255", "::", "2001:db8::1", "ffff::"] {
         let address = address.parse().expect("an address");
         let _ = database.lookup(address);
         let _ = database.locations().lookup(address);
@@ -381,7 +383,12 @@ pub fn seed_inputs(target: &str) -> Vec<Vec<u8>> {
             frames.iter().map(|frame| with_selector(0, frame)).chain([pipelined]).collect()
         }
         "frame" => frames::seed_frames(&valid_queries()[0]),
-        "database" => vec![MMDB.into()],
+        "database" => vec![
+            geo_databases::city().encode(),
+            geo_databases::country().encode(),
+            geo_databases::asn().encode(),
+            geo_databases::enterprise().encode(),
+        ],
         other => panic!("unknown fuzz target {other}"),
     }
 }

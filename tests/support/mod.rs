@@ -10,6 +10,7 @@ pub mod fixture;
 pub mod frames;
 pub mod full_stats;
 pub mod generated_page;
+pub mod geo_databases;
 pub mod git;
 pub mod inventory;
 pub mod media;

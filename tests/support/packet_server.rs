@@ -25,7 +25,7 @@ listen = [\"127.0.0.1:5300\"]
 zones = \"zones\"
 nsid = \"ns1\"
 [geoip]
-databases = [\"tests/data/maxmind/GeoIP2-Country-Test.mmdb\"]
+databases = [\"test-country.mmdb\"]
 geofeeds = [\"own.csv\"]
 [explain]
 allow = []
@@ -44,7 +44,7 @@ allow = [\"192.0.2.7\", { key = \"test\" }, { key = \"wide\" }]
 const MINIMAL_SERVER_TOML: &str = "
 listen = [\"127.0.0.1:5300\"]
 zones = \"zones\"
-geoip = { databases = [\"tests/data/maxmind/GeoIP2-Country-Test.mmdb\"] }
+geoip = { databases = [\"test-country.mmdb\"] }
 ";
 
 const CLUSTERS_TOML: &str = "

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::countries;
+use super::{countries, geo_databases};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 use steerdns_config::read::FileSystem;
@@ -51,14 +51,19 @@ impl MemoryFiles {
     }
 
     /// Loads and compiles `steerdns.toml` and every file that it references. `countries.mmdb` is the small
-    /// test database, and `nowhere.mmdb` locates no client.
+    /// test database, `nowhere.mmdb` locates no client, and [`geo_databases::build_file`] supplies others.
     /// With `[git]`, the files are also the working copy. The error lists the diagnostics.
     pub fn load(&self) -> Result<LoadedConfig, String> {
         let read_file = |path: &Path| match self.0.get(&normalize_path(path)) {
             Some(text) => Ok(text.clone().into_bytes()),
             None if path.ends_with(countries::DATABASE_FILE) => Ok(countries::build_database()),
             None if path.ends_with("nowhere.mmdb") => Ok(countries::build_nowhere_database()),
-            None => std::fs::read(repository_root().join(normalize_path(path))),
+            None => {
+                match geo_databases::build_file(&path.file_name().unwrap_or_default().to_string_lossy()) {
+                    Some(database) => Ok(database),
+                    None => std::fs::read(repository_root().join(normalize_path(path))),
+                }
+            }
         };
         let file_system =
             FileSystem { read_file: &read_file, list_dir: &|directory| self.list_dir(directory) };

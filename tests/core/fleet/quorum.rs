@@ -35,7 +35,7 @@ fn start_server() -> SimServer {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"tests/data/maxmind/GeoLite2-ASN-Test.mmdb\", \"nowhere.mmdb\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\n",
     );
     files.insert("zones/clusters.toml", CLUSTERS);
     files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"in-order\"\nttl = \"20s\"\n");

@@ -14,7 +14,7 @@ use steerdns_io::load::map_cache::MapCache;
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 use crate::support::config_dir::ConfigDir;
-use crate::support::countries;
+use crate::support::{countries, geo_databases};
 
 const REGIONS: &str = "builtin = \"regions\"";
 const BERKELEY: &str = "128.32.0.9";
@@ -39,12 +39,10 @@ fn write_config(geoip: &str, rules: &str) -> ConfigDir {
     dir.write_file("zones/clusters.toml", format!("{CLUSTERS}{rules}"));
     dir.write_file("zones/example.com.toml", "[service.play]\npolicy = \"near\"\ncheck = \"web\"\n");
     dir.write_file("countries.mmdb", countries::build_database());
+    dir.write_file("city.mmdb", geo_databases::city().encode());
+    dir.write_file("country.mmdb", geo_databases::country().encode());
+    dir.write_file("asn.mmdb", geo_databases::asn().encode());
     dir
-}
-
-/// Returns the path of a MaxMind test database, as a TOML string.
-fn test_database_path(kind: &str) -> String {
-    format!("'{}/tests/data/maxmind/{kind}-Test.mmdb'", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Returns the cluster that each client gets.
@@ -137,17 +135,13 @@ fn small_european_ipv6_networks_keep_their_country() {
 
 #[test]
 fn databases_and_geofeeds_take_precedence_and_the_region_table_fills_in_the_rest() {
-    let databases = format!(
-        "databases = [{}, {}]",
-        test_database_path("GeoIP2-City"),
-        test_database_path("GeoLite2-ASN")
-    );
+    let databases = "databases = ['city.mmdb', 'asn.mmdb']";
     let dir = write_config(&format!("{REGIONS}\n{databases}\ngeofeeds = [\"own.csv\"]"), "");
     dir.write_file("own.csv", "128.59.0.0/24,US,US-OR,,\n");
     let LoadedConfig { geo_data: geography, locations, .. } = dir.load().unwrap();
     let (locations, sources) = (locations.unwrap(), ActiveGeoSources::new(geography));
     let locate = |address: &str| *locations.lookup(address.parse().unwrap());
-    assert_eq!(locate("81.2.69.160").subdivision.unwrap().to_string(), "GB-ENG");
+    assert_eq!(locate("31.2.7.9").subdivision.unwrap().to_string(), "GB-ENG");
     assert_eq!(locate(NEW_YORK).subdivision.unwrap().to_string(), "US-OR");
     assert!(locate("1.128.0.1").asn.is_some() && locate("1.128.0.1").point.is_some());
 
@@ -166,11 +160,9 @@ fn the_country_table_locates_the_families_that_no_database_locates() {
     let record = ipv4_only.insert_value(serde_json::json!({ "country_code": "SG" })).unwrap();
     ipv4_only.insert_node("11.0.0.0/8".parse::<maxminddb_writer::paths::IpAddrWithMask>().unwrap(), record);
 
-    for (database, expected) in [
-        (test_database_path("GeoLite2-ASN"), [true, true]),
-        ("'ipv4.mmdb'".into(), [false, true]),
-        (test_database_path("GeoIP2-City"), [false, false]),
-    ] {
+    for (database, expected) in
+        [("'asn.mmdb'", [true, true]), ("'ipv4.mmdb'", [false, true]), ("'city.mmdb'", [false, false])]
+    {
         let dir = write_config(&format!("databases = [{database}]"), "");
         dir.write_file("ipv4.mmdb", ipv4_only.write_to(Vec::new()).unwrap());
         let loaded = dir.load().unwrap();
@@ -206,16 +198,15 @@ fn imprecise_sources_and_a_table_older_than_a_year_get_notes() {
     assert_eq!(notes("builtin = \"countries\"", BuiltinTable::Countries, [365, 366]), [0, 1]);
     assert_eq!(notes(REGIONS, BuiltinTable::Regions, [365, 366]), [0, 1]);
     assert_eq!(notes("databases = [\"countries.mmdb\"]", BuiltinTable::Countries, [0, 999]), [0, 0]);
-    let with_asn = format!("databases = [{}]", test_database_path("GeoLite2-ASN"));
-    assert_eq!(notes(&with_asn, BuiltinTable::Countries, [0, 999]), [1, 2]);
-    let with_city = format!("{REGIONS}\ndatabases = [{}]", test_database_path("GeoIP2-City"));
+    assert_eq!(notes("databases = ['asn.mmdb']", BuiltinTable::Countries, [0, 999]), [1, 2]);
+    let with_city = format!("{REGIONS}\ndatabases = ['city.mmdb']");
     assert_eq!(notes(&with_city, BuiltinTable::Regions, [0, 999]), [0, 1]);
 
-    let [city, country, asn] = ["GeoIP2-City", "GeoIP2-Country", "GeoLite2-ASN"].map(test_database_path);
-    assert_eq!(notes(&format!("databases = [{city}]"), BuiltinTable::Countries, [0, 999]), [1, 1]);
+    assert_eq!(notes("databases = ['city.mmdb']", BuiltinTable::Countries, [0, 999]), [1, 1]);
 
     // Changing the table after the load saves compiling the region table for each list.
-    for (list, count) in [(format!("{city}, {country}"), 1), (format!("{country}, {city}, {asn}"), 0)] {
+    for (list, count) in [("'city.mmdb', 'country.mmdb'", 1), ("'country.mmdb', 'city.mmdb', 'asn.mmdb'", 0)]
+    {
         let mut loaded = write_config(&format!("databases = [{list}]"), "").load().unwrap();
         loaded.server.geoip.builtin = Some(BuiltinTable::Regions);
         let notes = lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, Duration::ZERO);

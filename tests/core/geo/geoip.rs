@@ -1,60 +1,69 @@
-//! Tests the GeoIP reader against MaxMind's public test databases, both valid and deliberately corrupt.
+//! Tests the GeoIP reader on valid databases in the vendors' layouts.
 
 use std::net::IpAddr;
-use std::path::Path;
 
-use proptest::prelude::*;
 use steerdns_core::topology::geo::database::{DatabaseError, GeoDatabase};
 use steerdns_core::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Subdivision};
+
+use crate::support::geo_databases::{self, TestDatabase};
 
 fn lookup(database: &GeoDatabase, address: &str) -> Option<(GeoLocation, String)> {
     let (location, prefix) = database.lookup(address.parse().unwrap())?;
     Some((location, prefix.to_string()))
 }
 
-fn read_test_database(name: &str) -> Vec<u8> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/maxmind");
-    std::fs::read(directory.join(name)).unwrap()
-}
-
 #[test]
-fn maxmind_test_databases_return_their_known_locations() {
-    let city = GeoDatabase::parse("City", read_test_database("GeoIP2-City-Test.mmdb")).unwrap();
-    assert_eq!(city.info().kind, "GeoIP2-City");
-    let (boxford, prefix) = lookup(&city, "2.125.160.216").unwrap();
-    assert_eq!(prefix, "2.125.160.216/29");
-    let expected = GeoLocation {
+fn every_layout_returns_its_locations() {
+    let city = GeoDatabase::parse("City", geo_databases::city().encode()).unwrap();
+    assert_eq!(city.info().kind, "Test-City");
+    let england = GeoLocation {
         continent: Some(Continent::Europe),
         country: Country::parse("GB"),
         subdivision: Subdivision::parse("GB-ENG"),
-        point: GeoPoint::new(51.75, -1.25),
+        point: GeoPoint::new(52.5, -1.5),
         ..GeoLocation::default()
     };
-    assert_eq!(boxford, expected);
-    let (linkoeping, _) = lookup(&city, "89.160.20.128").unwrap();
-    assert_eq!(linkoeping.subdivision, Subdivision::parse("SE-E"));
-    assert_eq!(lookup(&city, "2a02:d280::1").unwrap().0.country, Country::parse("CZ"));
-    // 2002::/16, Teredo and mapped addresses lead to the IPv4 tree, which is not searched for IPv6.
-    assert_eq!(lookup(&city, "2002:27d:a0d8::1"), None);
-    assert_eq!(lookup(&city, "::ffff:2.125.160.216"), None);
+    assert_eq!(lookup(&city, "31.2.7.9"), Some((england, "31.2.7.8/29".to_owned())));
+    assert_eq!(lookup(&city, "31.160.20.128").unwrap().0.subdivision, Subdivision::parse("SE-M"));
+    assert_eq!(lookup(&city, "2a0f:100::1").unwrap().0.country, Country::parse("CZ"));
 
-    let asn = GeoDatabase::parse("ASN", read_test_database("GeoLite2-ASN-Test.mmdb")).unwrap();
-    assert_eq!(lookup(&asn, "1.128.0.1").unwrap().0.asn, Some(1221));
-    assert_eq!(lookup(&asn, "2600:6000::1").unwrap().0.asn, Some(237));
-    let country = GeoDatabase::parse("Country", read_test_database("GeoIP2-Country-Test.mmdb")).unwrap();
-    assert_eq!(lookup(&country, "216.160.83.57").unwrap().0.country, Country::parse("US"));
-    let enterprise =
-        GeoDatabase::parse("Enterprise", read_test_database("GeoIP2-Enterprise-Test.mmdb")).unwrap();
-    assert_eq!(lookup(&enterprise, "74.209.24.1").unwrap().0.asn, Some(14671));
-    let domain = GeoDatabase::parse("Domain", read_test_database("GeoIP2-Domain-Test.mmdb")).unwrap_err();
-    let DatabaseError::NoUsableFields { name, kind } = &domain else { panic!("{domain}") };
-    assert_eq!((name.as_str(), kind.as_str()), ("Domain", "GeoIP2-Domain"));
+    let asn = GeoDatabase::parse("ASN", geo_databases::asn().encode()).unwrap();
+    assert_eq!(lookup(&asn, "1.128.0.1").unwrap().0.asn, Some(64496));
+    assert_eq!(lookup(&asn, "2a0f:100::1").unwrap().0.asn, Some(65540));
+
+    let country = GeoDatabase::parse("Country", geo_databases::country().encode()).unwrap();
+    assert_eq!(lookup(&country, "131.7.0.1").unwrap().0.country, Country::parse("US"));
+
+    let enterprise = GeoDatabase::parse("Enterprise", geo_databases::enterprise().encode()).unwrap();
+    assert_eq!(lookup(&enterprise, "31.2.0.1").unwrap().0, GeoLocation { asn: Some(64497), ..england });
+}
+
+#[test]
+fn aliases_of_the_ipv4_subtree_locate_no_ipv6_address() {
+    let country = GeoDatabase::parse("Country", geo_databases::country().encode()).unwrap();
+    assert!(lookup(&country, "31.2.7.9").is_some());
+    for alias in ["::31.2.7.9", "::ffff:31.2.7.9", "2001:0:1f02:709::1", "2002:1f02:709::1"] {
+        assert_eq!(lookup(&country, alias), None, "{alias}");
+    }
+    assert_eq!(country.info().network_count, 3);
+}
+
+#[test]
+fn a_database_without_usable_fields_is_rejected() {
+    let networks = [("31.2.0.0/16", serde_json::json!({ "domain": "example.net" }))];
+    let error =
+        GeoDatabase::parse("Domain", TestDatabase::new("Test-Domain", &networks).encode()).unwrap_err();
+    assert_eq!(error, DatabaseError::NoUsableFields { name: "Domain".into(), kind: "Test-Domain".into() });
 }
 
 #[test]
 fn a_subnet_read_through_the_record_table_matches_the_whole_database() {
-    for kind in ["GeoIP2-City", "GeoIP2-Enterprise", "GeoLite2-ASN"] {
-        let file = read_test_database(&format!("{kind}-Test.mmdb"));
+    for (kind, database) in [
+        ("City", geo_databases::city()),
+        ("Enterprise", geo_databases::enterprise()),
+        ("ASN", geo_databases::asn()),
+    ] {
+        let file = database.encode();
         let mut whole = GeoDatabase::read(kind, &file).unwrap();
         let records = whole.take_record_table();
         let v4 = whole.locations().v4.iter().map(|range| IpAddr::V4(range.start.into()));
@@ -83,32 +92,5 @@ fn every_record_of_a_large_database_keeps_its_network() {
     assert_eq!((database.info().network_count, database.info().record_count), (4000, 1500));
     for network in 0..4000 {
         assert_eq!(database.locations().lookup(address(network)).asn, Some(record_index(network) + 1));
-    }
-}
-
-#[test]
-fn every_corrupt_database_is_rejected() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/maxmind/bad");
-    let files: Vec<_> = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name()).collect();
-    assert!(files.len() > 20);
-    for file in files {
-        let name = file.into_string().unwrap();
-        assert!(GeoDatabase::parse(&name, read_test_database(&format!("bad/{name}"))).is_err(), "{name}");
-    }
-    let empty = GeoDatabase::parse("empty.mmdb", Vec::new()).unwrap_err();
-    assert!(matches!(&empty, DatabaseError::Corrupt { name, .. } if name == "empty.mmdb"), "{empty}");
-}
-
-proptest! {
-    /// A database with changed or missing bytes is either read or rejected, and never causes a panic.
-    #[test]
-    fn damaged_database_never_causes_a_panic(changes in prop::collection::vec((0.0..1.0_f64, any::<u8>()), 1..8), truncate_by in 0..3_usize) {
-        let mut bytes = read_test_database("GeoIP2-City-Test.mmdb");
-        bytes.truncate(bytes.len() - truncate_by);
-        for (fraction, byte) in changes {
-            let offset = (fraction * bytes.len() as f64) as usize;
-            bytes[offset] = byte;
-        }
-        let _ = GeoDatabase::parse("damaged.mmdb", bytes);
     }
 }

@@ -59,7 +59,7 @@ fn config_files() -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"tests/data/maxmind/GeoLite2-ASN-Test.mmdb\", \"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
     );
     files.insert("own.csv", "20.2.0.0/16,DE,,,\n");
     files.insert("zones/clusters.toml", CLUSTERS);
