@@ -6,15 +6,24 @@
   dialog.setAttribute("aria-labelledby", "action-title");
   dialog.setAttribute("aria-describedby", "action-effect");
   // A remembered token is only in this variable: never in the document, a cookie or the browser's storage.
-  let remembered, forgetTimer;
+  /** @type {{token: string, until: number} | undefined} */
+  let remembered;
+  /** @type {number | undefined} */
+  let forgetTimer;
   // The link that opened the dialog, and its target. A refresh may replace the link.
-  let opener, openerTarget;
+  /** @type {HTMLElement} */
+  let opener;
+  /** @type {string | undefined} */
+  let openerTarget;
   // Counts requests, so that a slow preview cannot replace a later one.
   let latestRequest = 0;
 
-  // Keeps `token` for a limited time, or discards the remembered token if `token` is undefined.
+  /**
+   * Keeps `token` for a limited time, or discards the remembered token if `token` is undefined.
+   * @param {string | undefined} token
+   */
   const remember = (token) => {
-    remembered = token && { token, until: Date.now() + REMEMBER_MS };
+    remembered = token ? { token, until: Date.now() + REMEMBER_MS } : undefined;
     clearTimeout(forgetTimer);
     if (token) forgetTimer = setTimeout(() => remember(undefined), REMEMBER_MS);
     document.getElementById("forget-token")?.toggleAttribute("hidden", !token);
@@ -22,16 +31,24 @@
   };
 
   // Returns the remembered token, if any. Checks the clock, because timers stop while a computer sleeps.
-  const currentToken = () => (remembered?.until > Date.now() ? remembered.token : undefined);
+  const currentToken = () => (remembered && remembered.until > Date.now() ? remembered.token : undefined);
+
+  const findCheckbox = () => /** @type {HTMLInputElement | null} */ (dialog.querySelector(".remember input"));
 
   // Shows the token field and the "remember" checkbox only while no token is remembered.
   const updateTokenFields = () => {
-    const field = dialog.querySelector(".token"), isKnown = Boolean(currentToken());
+    const field = /** @type {HTMLLabelElement | null} */ (dialog.querySelector(".token"));
     if (!field) return;
-    field.hidden = field.control.disabled = dialog.querySelector(".remember").hidden = isKnown;
+    const input = /** @type {HTMLInputElement} */ (field.control);
+    const checkboxLabel = /** @type {HTMLElement} */ (dialog.querySelector(".remember"));
+    field.hidden = input.disabled = checkboxLabel.hidden = Boolean(currentToken());
   };
 
-  // Requests a page of the form. Returns its status, its content, and whether it is the result of a change.
+  /**
+   * Requests a page of the form. Returns its status, its content, and whether it is the result of a change.
+   * @param {string} path
+   * @param {RequestInit} [options]
+   */
   const load = async (path, options) => {
     // Browsers reject a relative URL if the page's URL contains credentials.
     const response = await fetch(new URL(path, location.origin), {
@@ -42,7 +59,10 @@
     return { status: response.status, content, isResult: response.redirected };
   };
 
-  // Shows `content` in the dialog, and focuses the first empty field, or else the first button.
+  /**
+   * Shows `content` in the dialog, and focuses the first empty field, or else the first button.
+   * @param {Element} content
+   */
   const show = (content) => {
     dialog.replaceChildren(content);
     // Without a name, the token cannot end up in a URL, whatever else handles the form.
@@ -50,11 +70,17 @@
     updateTokenFields();
     if (!dialog.isConnected) document.body.append(dialog);
     if (!dialog.open) dialog.showModal();
-    const empty = [...dialog.querySelectorAll("input:required:enabled")].find((input) => !input.validity.valid);
-    (empty ?? dialog.querySelector("button, .button")).focus();
+    const required = /** @type {NodeListOf<HTMLInputElement>} */ (dialog.querySelectorAll("input:required:enabled"));
+    const empty = [...required].find((input) => !input.validity.valid);
+    const button = /** @type {HTMLElement} */ (dialog.querySelector("button, .button"));
+    (empty ?? button).focus();
   };
 
-  // Shows `message` at the top of `form`, in place of any earlier error.
+  /**
+   * Shows `message` at the top of `form`, in place of any earlier error.
+   * @param {HTMLFormElement} form
+   * @param {string} message
+   */
   const showError = (form, message) => {
     form.querySelector("#action-error")?.remove();
     const error = Object.assign(document.createElement("p"), { id: "action-error", className: "refused", textContent: message });
@@ -63,11 +89,13 @@
   };
 
   document.addEventListener("click", async (event) => {
-    if (event.target.closest("#forget-token")) return remember(undefined);
-    const link = event.target.closest("a[data-action]");
+    const target = /** @type {Element} */ (event.target);
+    if (target.closest("#forget-token")) return remember(undefined);
+    const link = /** @type {HTMLElement | null} */ (target.closest("a[data-action]"));
     if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
     event.preventDefault();
-    const request = ++latestRequest, path = link.getAttribute("href");
+    const request = ++latestRequest;
+    const path = /** @type {string} */ (link.getAttribute("href"));
     [opener, openerTarget] = [link, link.dataset.action];
     try {
       const { content } = await load(path);
@@ -79,7 +107,8 @@
   });
 
   dialog.addEventListener("click", (event) => {
-    if (!event.target.closest("[data-close]")) return;
+    const target = /** @type {Element} */ (event.target);
+    if (!target.closest("[data-close]")) return;
     event.preventDefault();
     dialog.close();
   });
@@ -88,26 +117,29 @@
     event.preventDefault();
     event.stopPropagation();
     if (dialog.ariaBusy === "true") return;
-    const form = event.target, typed = form.querySelector(".token input");
+    const form = /** @type {HTMLFormElement} */ (event.target);
+    const typed = /** @type {HTMLInputElement} */ (form.querySelector(".token input"));
     const token = typed.disabled ? currentToken() : typed.value;
     if (!token) {
       remember(undefined);
       return typed.focus();
     }
-    const shouldRemember = !typed.disabled && form.querySelector(".remember input").checked;
-    const body = new URLSearchParams(new FormData(form));
+    const shouldRemember = !typed.disabled && findCheckbox()?.checked;
+    const path = /** @type {string} */ (form.getAttribute("action"));
+    const body = new URLSearchParams(/** @type {string[][]} */ ([...new FormData(form)]));
     body.set("token", token);
     dialog.ariaBusy = "true";
     try {
-      const { status, content, isResult } = await load(form.getAttribute("action"), { method: "POST", body });
+      const { status, content, isResult } = await load(path, { method: "POST", body });
       if (status === 403 || status === 429) remember(undefined);
       else if (isResult && shouldRemember) remember(token);
       // This reopens the dialog if it was closed in the meantime, because the change was not canceled.
       show(content);
-      if (shouldRemember && !isResult) dialog.querySelector(".remember input")?.click();
+      if (shouldRemember && !isResult) findCheckbox()?.click();
     } catch (error) {
-      show(form.closest("#action"));
-      showError(form, `Error: the request failed (${error.message}). Check the list of overrides, because the change may have been applied.`);
+      const { message } = /** @type {Error} */ (error);
+      show(/** @type {Element} */ (form.closest("#action")));
+      showError(form, `Error: the request failed (${message}). Check the list of overrides, because the change may have been applied.`);
     }
     dialog.ariaBusy = "false";
     dashboard.refresh();
@@ -118,7 +150,7 @@
     // This discards a typed token.
     dialog.querySelector("form")?.reset();
     dialog.replaceChildren();
-    const links = [opener, ...document.querySelectorAll("a[data-action]")];
+    const links = /** @type {HTMLElement[]} */ ([opener, ...document.querySelectorAll("a[data-action]")]);
     links.find((link) => link.isConnected && link.dataset.action === openerTarget)?.focus();
   });
 }

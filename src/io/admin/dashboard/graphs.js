@@ -1,6 +1,11 @@
 
 // Shows the values of one step of a graph under the pointer, or as selected with the arrow keys.
 {
+  /**
+   * @param {string} tag
+   * @param {Partial<HTMLElement>} properties
+   * @param {...(Node | string)} children
+   */
   const create = (tag, properties, ...children) => {
     const element = Object.assign(document.createElement(tag), properties);
     element.append(...children);
@@ -13,15 +18,33 @@
   // Disables the coarser tooltips that the server renders.
   document.documentElement.classList.add("graph-scripted");
   // The graph and step that the tooltip shows, if any.
+  /** @type {{graph: HTMLElement, step: number} | undefined} */
   let shown;
 
-  // Returns the legend entries of a graph, each with its values. An empty value is a gap.
-  const readLayers = (graph) => [...graph.querySelectorAll("[data-values]")].map((entry) => ({ entry, values: entry.dataset.values.split(",") }));
-  const countSteps = (graph) => graph.querySelector(".graph-data").viewBox.baseVal.width;
-  // The bounding box of an SVG element can include its labels, so a grid line supplies the edges.
+  /**
+   * Returns the legend entries of a graph, each with its values. An empty value is a gap.
+   * @param {HTMLElement} graph
+   */
+  const readLayers = (graph) => {
+    const entries = /** @type {NodeListOf<HTMLElement>} */ (graph.querySelectorAll("[data-values]"));
+    return [...entries].map((entry) => ({
+      key: /** @type {Element} */ (entry.querySelector(".graph-key")),
+      name: entry.querySelector(".graph-name")?.textContent,
+      values: /** @type {string} */ (entry.dataset.values).split(","),
+    }));
+  };
+
+  /** @param {HTMLElement} graph */
+  const countSteps = (graph) => /** @type {SVGSVGElement} */ (graph.querySelector(".graph-data")).viewBox.baseVal.width;
+
+  /**
+   * The bounding box of an SVG element can include its labels, so a grid line supplies the edges.
+   * @param {HTMLElement} graph
+   */
   const measurePlot = (graph) => {
     const lines = [...graph.querySelectorAll(".graph-grid")].map((line) => line.getBoundingClientRect());
-    return { left: lines[0].left, width: lines[0].width, top: lines.at(-1).top, height: lines.at(-1).height };
+    const { top, height } = lines[lines.length - 1];
+    return { left: lines[0].left, width: lines[0].width, top, height };
   };
 
   const hide = () => {
@@ -29,12 +52,16 @@
     cursor.hidden = tip.hidden = true;
   };
 
+  /**
+   * @param {HTMLElement} graph
+   * @param {number} wanted
+   */
   const show = (graph, wanted) => {
     const steps = countSteps(graph), step = Math.max(0, Math.min(steps - 1, wanted));
     shown = { graph, step };
-    const time = new Date(1000 * (Number(graph.dataset.start) + step * graph.dataset.step)).toISOString();
-    const rows = readLayers(graph).reverse().filter(({ values }) => values[step]).map(({ entry, values }) => create(
-      "div", {}, entry.querySelector(".graph-key").cloneNode(), `${entry.querySelector(".graph-name").textContent} `,
+    const time = new Date(1000 * (Number(graph.dataset.start) + step * Number(graph.dataset.step))).toISOString();
+    const rows = readLayers(graph).reverse().filter(({ values }) => values[step]).map(({ key, name, values }) => create(
+      "div", {}, key.cloneNode(), `${name} `,
       create("b", {}, Number(values[step]).toLocaleString("en-US")),
     ));
     tip.replaceChildren(create("b", {}, `${time.slice(0, 10)} ${time.slice(11, 19)} UTC`), ...(rows.length ? rows : [create("div", {}, "No data")]));
@@ -43,12 +70,18 @@
     const x = left + width * (step + 0.5) / steps;
     Object.assign(cursor.style, { left: `${x}px`, top: `${top}px`, height: `${height}px` });
     const tipLeft = x > left + width / 2 ? x - 12 - tip.offsetWidth : x + 12;
+    /** @type {(position: number, limit: number) => string} */
     const fit = (position, limit) => `${Math.max(8, Math.min(position, limit - 8))}px`;
     Object.assign(tip.style, { left: fit(tipLeft, innerWidth - tip.offsetWidth), top: fit(top, innerHeight - tip.offsetHeight) });
   };
 
-  const findGraph = ({ target }) => target.closest?.(".graph-mark") ? null : target.closest?.(".graph-plot")?.closest(".graph");
+  /** @param {Event} event */
+  const findGraph = ({ target }) => {
+    if (!(target instanceof Element) || target.closest(".graph-mark")) return null;
+    return /** @type {HTMLElement | null | undefined} */ (target.closest(".graph-plot")?.closest(".graph"));
+  };
 
+  /** @param {PointerEvent} event */
   const followPointer = (event) => {
     const graph = findGraph(event);
     if (!graph) return hide();
