@@ -58,9 +58,18 @@ jobs:
           path: target/release-files
           if-no-files-found: error
 
+  msrv:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: ./check msrv
+
   publish:
     if: github.ref_type == 'tag'
-    needs: check
+    needs: [check, msrv]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
