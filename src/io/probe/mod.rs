@@ -6,7 +6,8 @@
 //!   run_probe   runs one probe
 //!     tcp       connects; graceful_close ends the connection without causing an error at the target
 //!     tls       performs the handshake; tls/expiry finds the certificate that expires first; tls/eof ends a response
-//!     http      one request through http/client (HTTP/1.1 or HTTP/2); http/body and http/load read the response
+//!     http      one request through http/client (HTTP/1.1 or HTTP/2); http/body and http/load read the response;
+//!               http/counter_rate turns a counter into a load
 //!     rtmp      handshake, then `connect` -> `_result` (rtmp/amf, rtmp/chunk); rtmp/play waits for media; rtmp/publish sends test_frame
 //!     hls       fetches a playlist or its first variant (hls/playlist, uri_reference), and checks that it advances (hls/position);
 //!               hls/segments identifies its newest segments, and hls/media requests them; hls/session keeps a viewer's state,
@@ -59,15 +60,18 @@ mod webrtc;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use check_state::SharedCheckState;
 use deadline::ProbeDeadline;
 use error::ProbeError;
+use http::load::PendingLoad;
 pub use target_state::TargetProbeState;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{CheckKind, RtmpCheck};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::stalls::LONG_STALL;
@@ -81,6 +85,13 @@ struct ProbeContext<'p> {
     /// State from earlier probes of the same target.
     target_state: &'p TargetProbeState,
     deadline: ProbeDeadline,
+    pending_load: Mutex<Option<Box<PendingLoad>>>,
+}
+
+struct ProbeOutput {
+    result: ProbeResult,
+    details: Vec<ProbeDetail>,
+    pending_load: Option<Box<PendingLoad>>,
 }
 
 impl ProbeContext<'_> {
@@ -107,11 +118,26 @@ pub async fn run_probe(
     target_state: &TargetProbeState,
     timeout: Duration,
 ) -> (ProbeResult, Vec<ProbeDetail>) {
+    let mut output = run_until_result(spec, check_state, target_state, timeout).await;
+    if let Some(load) = output.pending_load {
+        output.details.extend(load.read(target_state).await);
+    }
+    (output.result, output.details)
+}
+
+/// Like [`run_probe`], but does not wait for a load in the response body.
+async fn run_until_result(
+    spec: &ProbeSpec,
+    check_state: &SharedCheckState,
+    target_state: &TargetProbeState,
+    timeout: Duration,
+) -> ProbeOutput {
     let deadline = ProbeDeadline::with_clock(target_state.stall_clock.clone(), timeout)
         .with_connected_timeout(spec.check.extended_timeout(timeout));
     let mut details = Vec::new();
     let resolved_spec;
-    let mut probe = ProbeContext { spec, check_state, target_state, deadline };
+    let mut probe =
+        ProbeContext { spec, check_state, target_state, deadline, pending_load: Mutex::default() };
 
     let result = match &spec.named_host {
         None => dispatch_probe(&probe, &mut details).await,
@@ -133,8 +159,9 @@ pub async fn run_probe(
         }
     };
 
+    let pending_load = lock_ignore_poison(&probe.pending_load).take();
     let has_count = details.iter().any(|detail| matches!(detail, ProbeDetail::Clients(_)));
-    if spec.check.kind.counts_clients() && !has_count {
+    if spec.check.kind.counts_clients() && !has_count && pending_load.is_none() {
         // An outdated count could end a drain too early, or keep it from ending.
         details.push(ProbeDetail::Clients(None));
     }
@@ -153,7 +180,7 @@ pub async fn run_probe(
         Err(ProbeError::Local(message)) => ProbeResult::Local(message),
         Err(ProbeError::Unsent(message)) => ProbeResult::Unsent(message),
     };
-    (probe_result, details)
+    ProbeOutput { result: probe_result, details, pending_load }
 }
 
 /// Returns the elapsed time on success. Adds anything else that the probe learns, such as the node's load, to
@@ -171,7 +198,7 @@ fn start_protocol<'p>(
     probe: &'p ProbeContext<'_>,
     details: &'p mut Vec<ProbeDetail>,
 ) -> Pin<Box<dyn Future<Output = Result<(), ProbeError>> + Send + 'p>> {
-    let ProbeContext { spec, check_state, target_state, deadline } = probe;
+    let ProbeContext { spec, check_state, target_state, deadline, .. } = probe;
     match &spec.check.kind {
         CheckKind::Tcp => Box::pin(async move {
             let stream = probe.connect().await?;

@@ -10,9 +10,9 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::check_state::SharedCheckState;
-use super::run_probe;
 use super::stall_clock::StallClock;
 use super::target_state::TargetProbeState;
+use super::{ProbeOutput, run_until_result};
 use steerdns_core::health::check::HealthCheck;
 use steerdns_core::health::drill::DrilledNodes;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -77,6 +77,7 @@ pub async fn run_prober(
         check_states: HashMap::new(),
         target_states: HashMap::new(),
         tasks: JoinSet::new(),
+        load_reads: JoinSet::new(),
         start_permits: Arc::new(Semaphore::new(MAX_STARTS_PER_BATCH.into())),
         probe_by_task: HashMap::new(),
         in_flight: HashMap::new(),
@@ -111,6 +112,9 @@ pub async fn run_prober(
                 Err(_) => return,
             },
             Some(joined) = prober.tasks.join_next_with_id() => prober.collect_finished(joined),
+            Some(details) = prober.load_reads.join_next() => {
+                PendingWork { details: details.unwrap_or_default(), ..PendingWork::default() }
+            }
             () = wait_for_next_batch(wakeup, &prober.start_permits) => prober.handle_timer(),
         };
     }
@@ -128,6 +132,8 @@ struct ProbeRunner {
     /// The state of each target, by target number.
     target_states: HashMap<u64, Arc<TargetProbeState>>,
     tasks: JoinSet<FinishedProbe>,
+    /// Tasks that read the load from the response to a finished probe. They may use half of `max_in_flight`.
+    load_reads: JoinSet<Vec<(Arc<ProbeSpec>, ProbeDetail)>>,
     /// A probe holds one of these until it first runs.
     start_permits: Arc<Semaphore>,
     /// The probe that each task runs.
@@ -151,8 +157,8 @@ struct ProbeRunner {
 
 struct FinishedProbe {
     spec: Arc<ProbeSpec>,
-    result: ProbeResult,
-    details: Vec<ProbeDetail>,
+    target_state: Arc<TargetProbeState>,
+    output: ProbeOutput,
 }
 
 /// Actions to execute and details to forward.
@@ -250,10 +256,7 @@ impl ProbeRunner {
         work: &mut PendingWork,
     ) {
         let (task, result) = match joined {
-            Ok((task, FinishedProbe { spec, result, details })) => {
-                work.details.extend(details.into_iter().map(|detail| (spec.clone(), detail)));
-                (task, result)
-            }
+            Ok((task, finished)) => (task, self.collect_details(finished, work)),
             // The result of a canceled probe is ignored. Any other error here is a bug in a probe and reveals
             // nothing about the target.
             Err(error) => {
@@ -264,6 +267,27 @@ impl ProbeRunner {
             self.in_flight.remove(&probe);
             self.scheduler.complete_probe(probe, result, now, &mut work.actions);
         }
+    }
+
+    /// Adds the probe's details to `work`, starts to read any pending load, and returns the probe's result.
+    fn collect_details(&mut self, finished: FinishedProbe, work: &mut PendingWork) -> ProbeResult {
+        let FinishedProbe { spec, target_state, mut output } = finished;
+        match output.pending_load {
+            Some(load) if 2 * self.load_reads.len() >= self.max_in_flight => {
+                output.details.extend(load.fail("too many response bodies are being read"));
+            }
+            Some(load) => {
+                let spec = Arc::clone(&spec);
+                self.load_reads.spawn(async move {
+                    let details = load.read(&target_state).await;
+                    details.into_iter().map(|detail| (Arc::clone(&spec), detail)).collect()
+                });
+            }
+            None => {}
+        }
+
+        work.details.extend(output.details.into_iter().map(|detail| (Arc::clone(&spec), detail)));
+        output.result
     }
 
     /// Sends the details in `work` to `publisher`, then executes its actions and any that follow from them.
@@ -344,7 +368,7 @@ impl ProbeRunner {
         if let Some(drilled) = drilled.filter(|drilled| drilled.affects_target(&spec.key, now)) {
             return self.scheduler.complete_probe(probe, drilled.probe_result(), now, actions);
         }
-        if self.in_flight.len() >= self.max_in_flight {
+        if self.in_flight.len() + self.load_reads.len() >= self.max_in_flight {
             let message = format!("limit of {} concurrent probes reached", self.max_in_flight);
             return self.scheduler.complete_probe(probe, ProbeResult::Local(message.into()), now, actions);
         }
@@ -361,8 +385,8 @@ impl ProbeRunner {
         let task = self.tasks.spawn(async move {
             drop(permit);
             let check_state = check_state.unwrap_or_default();
-            let (result, details) = run_probe(&spec, &check_state, &target_state, timeout).await;
-            FinishedProbe { spec, result, details }
+            let output = run_until_result(&spec, &check_state, &target_state, timeout).await;
+            FinishedProbe { spec, target_state, output }
         });
         self.probe_by_task.insert(task.id(), probe);
         self.in_flight.insert(probe, task);

@@ -2,6 +2,7 @@
 
 pub(super) mod body;
 pub(super) mod client;
+pub(super) mod counter_rate;
 mod head_only;
 pub(super) mod keep_alive;
 pub(super) mod load;
@@ -27,7 +28,7 @@ const SKEW_CHANGE_THRESHOLD_SECS: u64 = 60;
 /// A server's clock skew is reported again after this time, even if it is unchanged.
 const SKEW_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Adds any load that the node reports, and the skew of its clock, to `details`.
+/// Adds any load that the node reports in a header, and the skew of its clock, to `details`.
 pub(super) async fn probe_http(
     probe: &ProbeContext<'_>,
     check: &HttpCheck,
@@ -65,7 +66,8 @@ async fn probe_with_hyper(
         validate_json(probe.deadline.run_step("body", body.read_to_end()).await?, &check.json)?;
     }
     if let Some(source) = &check.load {
-        load::collect_body_load(probe, source, &mut body, details).await;
+        let pending = load::PendingLoad::new(source, body, connection, &probe.deadline);
+        *lock_ignore_poison(&probe.pending_load) = Some(Box::new(pending));
     }
     Ok(())
 }
