@@ -15,6 +15,8 @@ use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck,
 };
 use steerdns_core::health::detection_bound::DetectionBound;
+use steerdns_core::health::load_source::{LoadMetric, LoadSource};
+use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::ProbeList;
 use steerdns_core::health::state_table::HealthTable;
 use steerdns_core::health::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
@@ -321,7 +323,8 @@ async fn probes_with_and_without_hyper_agree() {
         ("content-length: +1\r\n", false),
         ("content-length:\r\n", false),
         ("x : y\r\n", false),
-        ("x: y\r\n z\r\n", false),
+        ("x: y\r\n z\r\n", true),
+        ("x: \n\ty;\n   z;\n  \r\n", true),
         ("x: \0\r\n", false),
         (&padding(100, 1), true),
         (&padding(101, 1), false),
@@ -357,6 +360,16 @@ async fn probes_with_and_without_hyper_agree() {
             let shown = &response[..response.len().min(80)];
             assert_eq!((&outcomes[0], outcomes[0] == "succeeded"), (&outcomes[1], is_valid), "{shown:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn folded_header_is_matched_as_one_line() {
+    let addr = spawn_replying_server("HTTP/1.1 200 OK\r\nx: a; \n\t  b\r\ncontent-length: 0\r\n\r\n").await;
+    for version in [HttpVersion::Http1, HttpVersion::Any] {
+        let check =
+            HttpCheck { version, expect_headers: vec![("x".into(), "a; b".into())], ..default_http() };
+        assert_eq!(probe_to_text(CheckKind::Http(check), addr).await, "succeeded");
     }
 }
 
@@ -685,6 +698,44 @@ async fn reload_keeps_verdicts_and_probes_new_targets() {
     assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Up);
     prober.wait_for_verdict(&[1], Verdict::Down).await;
     assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Up);
+}
+
+/// If probes waited for the body, every one would be late.
+#[tokio::test]
+async fn slow_body_yields_its_load_without_delaying_the_probe() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let load =
+        LoadSource { metric: LoadMetric::Json("/x".into()), max: 4.0, is_rate: false, client_baseline: None };
+    let kind = CheckKind::Http(HttpCheck { load: Some(load), ..crate::support::web::default_http_check() });
+    let mut targets = build_targets(&[(kind, listener.local_addr().unwrap())]);
+    Arc::make_mut(&mut Arc::make_mut(&mut targets[0].spec).check).timeout = 2 * TEST_TIMEOUT;
+    let (release, released) = watch::channel(false);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut released = released.clone();
+            tokio::spawn(async move {
+                let _ = stream.read(&mut [0; 4096]).await;
+                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\n{").await;
+                let _ = released.changed().await;
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                let _ = stream.write_all(b"\"x\":3}").await;
+            });
+        }
+    });
+
+    let mut prober = ProberHarness::new(&[], 100);
+    prober.table = prober.table.rebuild_for_targets(targets, Instant::now());
+    prober.list_tx.send(probe_list(&prober.table)).unwrap();
+    prober.wait_for_verdict(&[0], Verdict::Up).await;
+
+    release.send(true).unwrap();
+    loop {
+        match prober.message_rx.recv().await.unwrap() {
+            ProberMessage::Detail(_, ProbeDetail::Load { used }) => break assert_eq!(used, 0.75),
+            ProberMessage::Detail(_, ProbeDetail::Warning(warning)) => assert_eq!(warning, None),
+            _ => {}
+        }
+    }
 }
 
 #[tokio::test]

@@ -160,6 +160,7 @@ pub(crate) async fn exchange<Reading: Future>(
     read_response: impl FnOnce(Response<Incoming>) -> Reading,
 ) -> Result<Reading::Output, DeliveryError> {
     let mut builder = http1::Builder::new();
+    builder.allow_obsolete_multiline_headers_in_responses(true);
     let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
     let round_trip = async {

@@ -59,6 +59,7 @@ async fn open_tunnel(
         .body(Full::new(Bytes::new()))
         .map_err(|error| DeliveryError::Transient(format!("cannot build the request: {error}")))?;
     let mut builder = http1::Builder::new();
+    builder.allow_obsolete_multiline_headers_in_responses(true);
     let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
 

@@ -178,7 +178,7 @@ impl HttpOrigin {
             RequestSender::Http2(sender)
         } else {
             let mut builder = http1::Builder::new();
-            builder.max_buf_size(MAX_HEAD_BYTES);
+            builder.max_buf_size(MAX_HEAD_BYTES).allow_obsolete_multiline_headers_in_responses(true);
             // HTTP/1.1 has no handshake on the wire, so this never waits.
             let (sender, connection) =
                 builder.handshake(io).await.map_err(|error| convert_hyper_error("request", &error))?;

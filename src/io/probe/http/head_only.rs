@@ -106,10 +106,13 @@ fn read_available(stream: &TcpStream, received: &mut Vec<u8>) -> io::Result<usiz
 /// Removes interim responses from `received`. Returns `None` if the final one is incomplete.
 fn take_final_head(received: &mut Vec<u8>, check: &HttpCheck) -> Result<Option<ResponseHead>, ProbeError> {
     let invalid = |reason: &str| ProbeError::at_layer(LAYER, format!("invalid HTTP/1.1 response: {reason}"));
+    let mut parser = httparse::ParserConfig::default();
+    parser.allow_obsolete_multiline_headers_in_responses(true);
     loop {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut response = httparse::Response::new(&mut headers);
-        let len = match response.parse(received).map_err(|error| invalid(&error.to_string()))? {
+        let parsed = parser.parse_response(&mut response, received);
+        let len = match parsed.map_err(|error| invalid(&error.to_string()))? {
             httparse::Status::Complete(len) => len,
             httparse::Status::Partial if received.len() < MAX_HEAD_BYTES => return Ok(None),
             httparse::Status::Partial => return Err(invalid("message head is too large")),
@@ -151,6 +154,12 @@ fn has_valid_framing(response: &httparse::Response<'_, '_>) -> bool {
     lengths.next().is_none_or(|first| first.is_some() && lengths.all(|other| other == first))
 }
 
+/// Joins the lines of a folded header value with spaces (RFC 9112 §5.2).
+fn unfold(value: &[u8]) -> Vec<u8> {
+    let lines: Vec<&[u8]> = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+    lines.join(&b' ')
+}
+
 fn select_headers(headers: &[httparse::Header<'_>], check: &HttpCheck) -> HeaderMap {
     let expected = check.expect_headers.iter().map(|(name, _)| name.as_str());
     let used = ["date", "age", ORCA_HEADER].into_iter().chain(expected);
@@ -159,7 +168,7 @@ fn select_headers(headers: &[httparse::Header<'_>], check: &HttpCheck) -> Header
     for header in headers {
         if used.clone().any(|name| header.name.eq_ignore_ascii_case(name))
             && let (Ok(name), Ok(value)) =
-                (header.name.parse::<HeaderName>(), HeaderValue::from_bytes(header.value))
+                (header.name.parse::<HeaderName>(), HeaderValue::from_bytes(&unfold(header.value)))
         {
             selected.append(name, value);
         }
