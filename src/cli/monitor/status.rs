@@ -99,7 +99,12 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         let NodeStateCounts { in_rotation, total: all, other_states: rest } = cluster.count_nodes();
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();
         let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
-        vec![cluster.cluster.to_string(), region, format!("{in_rotation}/{all} in rotation"), share, rest]
+        let details = match cluster.reported_load().map(status_text::format_load) {
+            Some(load) if rest.is_empty() => load,
+            Some(load) => format!("{load}; {rest}"),
+            None => rest,
+        };
+        vec![cluster.cluster.to_string(), region, format!("{in_rotation}/{all} in rotation"), share, details]
     });
     let overrides = status.overrides.iter().map(|entry| vec![status_text::format_override(entry)]);
     for (title, rows) in [

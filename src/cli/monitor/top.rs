@@ -168,6 +168,8 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             format!("{in_rotation}/{nodes}"),
             if matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) {
                 "   –".into()
+            } else if let Some(load) = cluster.reported_load() {
+                format!("{:4.0}%", 100.0 * load)
             } else {
                 format_utilization(cluster.load.as_ref())
             },

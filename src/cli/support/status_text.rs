@@ -163,8 +163,9 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
         target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
     let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
     let dissent = dissent.map(|cause| format!("down only from this nameserver ({cause})"));
-    let details: Vec<String> =
-        problems.into_iter().chain(dissent).chain(target.clients.map(format_client_count)).collect();
+    let load = target.current_load().map(format_load);
+    let clients = target.clients.map(format_client_count);
+    let details: Vec<String> = [problems, dissent, load, clients].into_iter().flatten().collect();
     vec![
         node,
         address.clone(),
@@ -173,6 +174,10 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
         format_age(target.health().age_s),
         details.join("; "),
     ]
+}
+
+pub(crate) fn format_load(utilization: f64) -> String {
+    format!("load {:.0}%", 100.0 * utilization)
 }
 
 pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {

@@ -4,17 +4,21 @@
 //! Runs once a second with the current snapshot and the latest measurements, outside the publisher thread.
 
 mod capacity;
+mod overloads;
 mod remap;
+pub mod reports;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::capacity::{CapacityTracker, ClusterAvailability, aggregate_load_reports, find_overloads};
+use self::capacity::{CapacityTracker, ClusterAvailability};
+use self::overloads::OverloadTracker;
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
+use self::reports::{ClusterReports, NodeReports};
 use crate::authority::plan::{Plan, ServiceGroup};
-use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::{PoolSnapshot, Snapshot};
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};
 use crate::steering::balance::balancer::{LearnedDemand, LoadBalancer, PreviousList};
 use crate::steering::balance::input::{BalanceInput, ClusterCapacity, RANKS_MAX, WeightedList};
@@ -36,8 +40,11 @@ pub struct Reranker {
     balancer: Option<LoadBalancer>,
     last_step: Option<Instant>,
     capacity_tracker: CapacityTracker,
+    overload_tracker: OverloadTracker,
     /// The full capacity of each cluster in the last step.
     nominal_capacities: Vec<Option<f64>>,
+    /// The slots that the last step found open, by cluster and pool kind.
+    open_slots: Vec<Vec<u64>>,
     /// The penalty of each cluster, by group.
     penalties: Vec<Vec<PathPenalty>>,
     /// In a fleet, the penalties for the clients of each vantage region, indexed by region, group and
@@ -89,6 +96,14 @@ impl Reranker {
     /// `learned` is each cluster's demand from before the restart, by cluster key.
     pub fn from_learned_demand(learned: HashMap<Arc<str>, LearnedDemand>) -> Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
+    }
+
+    /// Returns whether a cluster has closed since the last step. Until the next one, all of its clients get the
+    /// nearest other cluster, where they then stay.
+    pub fn has_unbalanced_failover(&self, snapshot: &Snapshot) -> bool {
+        let clusters = self.open_slots.iter().zip(&snapshot.pools);
+        let mut pools = clusters.flat_map(|(before, pools)| before.iter().zip(&pools.pools));
+        self.balancer.is_some() && pools.any(|(before, pool)| *before != 0 && open_slots(pool) == 0)
     }
 
     /// Updates the path penalties, advances the load balancer by one step, and returns the resulting
@@ -152,7 +167,10 @@ impl Reranker {
             })
             .collect();
 
-        let summary = self.balance_load(snapshot, &availability, &lists, &measurements.loads, now);
+        let elapsed =
+            self.last_step.replace(now).map(|last| now.saturating_duration_since(last)).unwrap_or_default();
+        let reports = NodeReports::new(&plan, &measurements.loads, now);
+        let summary = self.balance_load(snapshot, &availability, &lists, &reports, elapsed);
         let groups = self.build_reranked_groups(&plan, lists);
 
         if reranking.penalties.iter().all(is_all_zero) {
@@ -162,7 +180,7 @@ impl Reranker {
             reranking.vantage_penalties = Vec::new();
         }
         let BalanceSummary { clusters, shortage: short, .. } = summary.unwrap_or_default();
-        let overloads = find_overloads(snapshot, &measurements.loads, now);
+        let overloads = self.overload_tracker.update(snapshot, &reports, elapsed);
         RankAdjustments { groups, cluster_balances: clusters, shortage: short, overloads, ..reranking }
     }
 
@@ -211,35 +229,26 @@ impl Reranker {
         snapshot: &Snapshot,
         availability: &[ClusterAvailability],
         penalized: &[Vec<PenalizedList>],
-        loads: &[ReportedLoad],
-        now: Instant,
+        reports: &NodeReports<'_>,
+        elapsed: Duration,
     ) -> Option<BalanceSummary> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
-        let reports =
-            aggregate_load_reports(plan, |cluster, node| availability[cluster].nodes[node], loads, now);
 
-        let open_slots: Vec<Vec<u64>> = snapshot
-            .pools
-            .iter()
-            .map(|pools| {
-                let open = |pool: &crate::authority::snapshot::PoolSnapshot| match pool.pool.status {
-                    PoolStatus::Up => pool.pool.open_slots,
-                    _ => 0,
-                };
-                pools.pools.iter().map(open).collect()
-            })
-            .collect();
-        let clusters: Vec<ClusterCapacity<'_>> = open_slots
-            .iter()
-            .zip(availability.iter().zip(reports))
-            .map(|(open, (availability, report))| {
-                Some(
-                    ClusterCapacity::new(availability.nominal_capacity?, open, report)?
-                        .with_available_fraction(availability.share),
-                )
-            })
-            .collect::<Option<_>>()?;
+        self.open_slots =
+            snapshot.pools.iter().map(|pools| pools.pools.iter().map(open_slots).collect()).collect();
+        let mut clusters = Vec::new();
+        for ((cluster, open), availability) in
+            plan.inventory.clusters.iter().zip(&self.open_slots).zip(availability)
+        {
+            let reports = reports.for_cluster(cluster, |node| availability.nodes[node]);
+            let total_load = reports.as_ref().map(ClusterReports::total_load);
+            clusters.push(
+                ClusterCapacity::new(availability.nominal_capacity?, open, total_load)?
+                    .with_available_fraction(availability.share)
+                    .with_node_load(reports.as_ref().map(ClusterReports::node_load)),
+            );
+        }
 
         let mut lists = Vec::new();
         for ((group, penalized), weights) in plan.groups.iter().zip(penalized).zip(&self.weights) {
@@ -264,8 +273,6 @@ impl Reranker {
             balancer.migrate(remap.settings, &input, &lists, &remap.clusters);
         }
 
-        let elapsed = self.last_step.map(|last| now.saturating_duration_since(last)).unwrap_or_default();
-        self.last_step = Some(now);
         Some(balancer.step(&input, elapsed))
     }
 
@@ -295,6 +302,10 @@ impl Reranker {
         let groups: Vec<_> = plan.groups.iter().zip(penalized).map(group).collect();
         if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups }
     }
+}
+
+fn open_slots(pool: &PoolSnapshot) -> u64 {
+    if pool.pool.status == PoolStatus::Up { pool.pool.open_slots } else { 0 }
 }
 
 /// Returns the penalties in ms, by group and cluster. They are frozen while the server `is_isolated`.

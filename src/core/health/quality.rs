@@ -110,7 +110,11 @@ impl QualityMonitor {
     /// `used` is the fraction of the node's capacity in use. The caller must check that the node exists:
     /// loads of unknown nodes would accumulate until the next [`QualityMonitor::retain_targets`].
     pub fn record_pushed_load(&mut self, cluster: Arc<str>, node: Arc<str>, used: f64, now: Instant) {
-        self.pushed_loads.insert((cluster, node), (used, now));
+        let latest = self.pushed_loads.entry((cluster, node)).or_insert((used, now));
+        // Reports that peers relay can arrive out of order.
+        if now >= latest.1 {
+            *latest = (used, now);
+        }
     }
 
     /// Keeps the measurements of the addresses that `specs` probe, even if a reload renamed them.

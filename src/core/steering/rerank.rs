@@ -142,7 +142,8 @@ pub struct RankAdjustments {
     pub cluster_balances: Vec<ClusterBalance>,
     /// The demand that no cluster can carry, in capacity units.
     pub shortage: f64,
-    /// The reported utilization of each cluster that is far above its capacity, by key. Also set without `[balance]`.
+    /// The reported utilization of each cluster that is far above its capacity or stays full, by key. Also set
+    /// without `[balance]`.
     pub overloads: BTreeMap<Arc<str>, f64>,
 }
 

@@ -191,7 +191,12 @@ impl AdminBackend for ServerBackend {
         };
         let selector = target.map(resolve_target).transpose()?;
         let mismatches = self.context.stats.state.segment_mismatches(&snapshot, Instant::now());
-        Ok(status::target_statuses(&snapshot, &mismatches, selector.as_ref(), Instant::now()))
+        let mut targets = status::target_statuses(&snapshot, &mismatches, selector.as_ref(), Instant::now());
+
+        let nodes = targets.chunk_by_mut(|a, b| a.cluster == b.cluster && a.node == b.node);
+        let nodes = nodes.map(|targets| (Arc::clone(&targets[0].cluster), targets));
+        self.context.stats.state.add_missing_loads(nodes, Instant::now());
+        Ok(targets)
     }
 
     fn plan(&self) -> Value {

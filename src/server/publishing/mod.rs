@@ -65,6 +65,7 @@ pub(crate) struct PublishingTask {
     pub(crate) context: ServerContext,
     /// Wakes `zone_export::run_zone_export` on each new snapshot, to build zone versions for secondaries.
     pub(crate) export_trigger: Arc<Notify>,
+    pub(crate) balancer_trigger: Arc<Notify>,
     pub(crate) presign_trigger: PresignTrigger,
     /// Sends NOTIFY to secondaries.
     pub(crate) notify_sender: NotifySender,
@@ -144,6 +145,7 @@ impl PublishingTask {
                 }
                 self.notify_sender.notify_versions(&changes.zone_versions, &snapshot);
                 self.export_trigger.notify_one();
+                self.balancer_trigger.notify_one();
                 // A full channel is harmless: the presigning thread has yet to wake up, and will then read
                 // the latest snapshot.
                 let _ = self.presign_trigger.try_send(());

@@ -30,7 +30,6 @@ use crate::journal::committer::UpdateCommitter;
 use crate::lifecycle::Server;
 use crate::listeners::query_service::QueryService;
 use crate::listeners::slow_path;
-#[cfg(unix)]
 use crate::process::privileges::log_security_warnings;
 use crate::process::threads::{build_runtime, spawn_background, spawn_dedicated_task};
 use crate::process::{clock_check, kubernetes};
@@ -135,7 +134,6 @@ pub(super) fn spawn_tasks(
     let (admin_address, admin_task) =
         start_admin_listener(&control, admin_listener, &backend, shutdown)?.unzip();
     let control_task = start_control_socket(&control, &config, &backend, &handle, control_listener)?;
-    #[cfg(unix)]
     log_security_warnings(&config);
 
     let config_tx = watch::Sender::new(Arc::clone(&config));
@@ -171,8 +169,9 @@ pub(super) fn spawn_tasks(
     };
     let config_rx = reloader.config_tx.subscribe();
     let export_trigger = Arc::default();
+    let balancer_trigger = Arc::default();
     let [eviction_task, alerting_task, balancer_task] =
-        spawn_background_tasks(&control, &handle, &reloader, &export_trigger, &addresses);
+        spawn_background_tasks(&control, &handle, &reloader, &export_trigger, &balancer_trigger, &addresses);
     let (drill_runner, drill) = DrillRunner::new(Arc::clone(stats));
     let recorder = Arc::new(RecorderHandle::start(
         snapshot_cell,
@@ -196,6 +195,7 @@ pub(super) fn spawn_tasks(
         recorder: Arc::clone(&recorder),
         wall_clock,
         export_trigger,
+        balancer_trigger,
         presign_trigger: presign::start_presigner(snapshot_cell, stats)?,
         notify_sender: NotifySender::new(&addresses, control.handle().clone(), Arc::clone(stats)),
         context: context.clone(),
@@ -282,6 +282,7 @@ fn spawn_background_tasks(
     ServerHandle { context, fleet, .. }: &ServerHandle,
     reloader: &ConfigReloader,
     export_trigger: &Arc<Notify>,
+    balancer_trigger: &Arc<Notify>,
     addresses: &[SocketAddr],
 ) -> [JoinHandle<()>; 3] {
     let ServerContext { snapshot_cell, stats, requests, state_dir, .. } = context;
@@ -324,7 +325,8 @@ fn spawn_background_tasks(
     let eviction =
         control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));
     let alerting = supervise_alerting(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe());
-    [eviction, control.spawn(alerting), control.spawn(balancer::run_balancer(context.clone(), fleet.clone()))]
+    let balancing = balancer::run_balancer(context.clone(), fleet.clone(), Arc::clone(balancer_trigger));
+    [eviction, control.spawn(alerting), control.spawn(balancing)]
 }
 
 /// If `is_accepted` is false, also reports that the configuration on disk was rejected and the last good one

@@ -10,11 +10,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use steerdns_core::authority::export::secondaries::{LaggingSecondary, SecondaryMonitor};
 use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::rerank::RerankMeasurements;
+use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::clock_skew::ClockSkewDetector;
 use steerdns_core::health::probe_lag::ProbeLag;
-use steerdns_core::health::quality::PathQualityByFamily;
+use steerdns_core::health::quality::{PathQualityByFamily, ReportedLoad};
 use steerdns_core::health::segments::{SegmentTracker, SegmentWindow};
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::observability::alert::active::ActiveAlerts;
@@ -23,6 +25,7 @@ use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::condition::git_sync::GitSyncState;
 use steerdns_core::observability::alert::condition::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::condition::signing::SigningFault;
+use steerdns_core::observability::status::TargetStatus;
 use steerdns_core::observability::status::{DrainTracker, SteeringDrainTiming};
 use steerdns_core::steering::rerank::RankAdjustments;
 use steerdns_io::load::geo_data::ActiveGeoSources;
@@ -73,6 +76,7 @@ pub(super) struct BalanceStats {
     pub(super) plan: Arc<Plan>,
     pub(super) reranking: Arc<RankAdjustments>,
     pub(super) paths: Vec<PathQualityByFamily>,
+    loads: Vec<ReportedLoad>,
 }
 
 impl SharedState {
@@ -174,10 +178,27 @@ impl SharedState {
         &self,
         plan: &Arc<Plan>,
         reranking: &Arc<RankAdjustments>,
-        paths: Vec<PathQualityByFamily>,
+        RerankMeasurements { paths, loads, .. }: RerankMeasurements,
     ) {
-        let balance = BalanceStats { plan: Arc::clone(plan), reranking: Arc::clone(reranking), paths };
+        let balance = BalanceStats { plan: Arc::clone(plan), reranking: Arc::clone(reranking), paths, loads };
         *lock_ignore_poison(&self.balance) = Some(Arc::new(balance));
+    }
+
+    /// Adds the loads that nodes pushed or peers probed. Each of `nodes` has a cluster key and one node's targets.
+    pub(crate) fn add_missing_loads<'a>(
+        &self,
+        nodes: impl Iterator<Item = (Arc<str>, &'a mut [TargetStatus])>,
+        now: Instant,
+    ) {
+        let Some(balance) = lock_ignore_poison(&self.balance).clone() else { return };
+        let reports = NodeReports::new(&balance.plan, &balance.loads, now);
+        for (cluster, targets) in nodes {
+            if targets.iter().all(|target| target.load.is_none()) {
+                for target in targets {
+                    target.load = reports.get(&cluster, &target.node).map(|report| report.utilization);
+                }
+            }
+        }
     }
 
     /// The result is in cluster order, and empty if nothing has been measured under `plan` yet.

@@ -158,6 +158,12 @@ impl ServerStats {
                     .collect(),
             });
         }
+
+        let nodes = statuses.iter_mut().flat_map(|status| {
+            let nodes = status.targets.chunk_by_mut(|a, b| a.node == b.node);
+            nodes.map(|targets| (Arc::clone(&status.cluster), targets))
+        });
+        self.state.add_missing_loads(nodes, now);
         statuses
     }
 

@@ -1,9 +1,11 @@
-//! The balancer task: once per second, reranks the ranked lists by measured latency and load.
+//! The balancer task: once per second and after a failover, reranks the ranked lists by measured latency and load.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
+
+use tokio::sync::Notify;
 
 use crate::context::{ServerContext, SharedQuality, lock_quality};
 use crate::fleet::FleetHandle;
@@ -39,8 +41,9 @@ pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> Sh
     Arc::new(Mutex::new(quality))
 }
 
-/// Runs until shutdown. Periodically persists the baseline latencies and the learned demand.
-pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
+/// Runs until shutdown. Periodically persists the baseline latencies and the learned demand. `published`
+/// signals each new snapshot.
+pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, published: Arc<Notify>) {
     let ServerContext {
         snapshot_cell, quality, stats, requests, state_dir, state_writer, mut shutdown, ..
     } = context;
@@ -60,6 +63,11 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
     loop {
         tokio::select! {
             _ = tick.tick() => {}
+            () = published.notified() => {
+                if !reranker.has_unbalanced_failover(&snapshot_cell.load()) {
+                    continue;
+                }
+            }
             _ = shutdown.wait_for(|shutdown| *shutdown) => break,
         }
 
@@ -85,7 +93,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
                 measurements.regional_paths = fleet
                     .update(|member, time| member.exchange_path_stats(&snapshot, &measurements.paths, time));
                 let loads = lock_quality(&step_quality).probed_loads(now);
-                fleet.update(|member, time| member.publish_probed_loads(&loads, time));
+                let watermarks = snapshot.plan.balance.unwrap_or_default().watermarks;
+                fleet.update(|member, time| member.publish_probed_loads(&loads, watermarks, time));
             }
             let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
             (reranker, snapshot, measurements, rerankings)
@@ -115,7 +124,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle) {
 
         learned_loads = collect_learned_demand(&plan, &rerankings);
         let rerankings = Arc::new(rerankings);
-        stats.state.set_balance(&plan, &rerankings, measurements.paths);
+        stats.state.set_balance(&plan, &rerankings, measurements);
         if has_changed && !requests.send_event(PublisherEvent::Reranked(plan, rerankings)).await {
             break;
         }
@@ -185,8 +194,10 @@ fn have_overloads_changed(current: &BTreeMap<Arc<str>, f64>, published: &BTreeMa
 /// them there, even while no client is moved.
 fn have_loads_changed(current: &[ClusterBalance], published: &[ClusterBalance]) -> bool {
     let is_close = |(current, published): (&ClusterBalance, &ClusterBalance)| {
-        let difference =
-            (current.assigned - published.assigned).abs() + (current.capacity - published.capacity).abs();
+        let difference = (current.assigned - published.assigned)
+            .abs()
+            .max((current.peak_load() - published.peak_load()).abs())
+            + (current.capacity - published.capacity).abs();
         (current.is_load_known, current.role) == (published.is_load_known, published.role)
             && difference <= LOAD_TOLERANCE * current.capacity
     };
@@ -247,7 +258,7 @@ mod tests {
             state_writer,
             shutdown,
         };
-        let running = tokio::spawn(run_balancer(context, FleetHandle::default()));
+        let running = tokio::spawn(run_balancer(context, FleetHandle::default(), Arc::default()));
         let Some(crate::requests::PublisherRequest::Event(PublisherEvent::Reranked(
             reranked_plan,
             rerankings,
@@ -266,6 +277,7 @@ mod tests {
         let known = ClusterBalance {
             home_demand: 50.0,
             assigned: 50.0,
+            reported: 0.0,
             capacity: 100.0,
             price_ms: 0.0,
             shed_slots: 0,

@@ -326,6 +326,7 @@ fn capacity_shortage_is_reported_until_demand_fits_again() {
         let share = ClusterBalance {
             home_demand: demand,
             assigned,
+            reported: 0.0,
             capacity,
             price_ms,
             shed_slots: shed,
@@ -374,7 +375,11 @@ fn overloaded_cluster_alerts_only_if_its_load_is_reported() {
             }
             active_conditions(&sim).into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
         };
-        assert_eq!(summaries_at(Some(1.1)), [""; 0]);
+        assert_eq!(summaries_at(Some(0.9)), [""; 0]);
+        assert_eq!(
+            summaries_at(Some(0.99)),
+            ["cluster sin is full: its nodes report a load of 99% of capacity"]
+        );
         assert_eq!(
             summaries_at(Some(1.5)),
             ["cluster sin is overloaded: its nodes report a load of 150% of capacity"]

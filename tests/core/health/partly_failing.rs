@@ -90,6 +90,7 @@ fn is_in_rotation_at(sim: &mut SimServer, loads: &[f64]) -> bool {
     let balance = |load: &f64| ClusterBalance {
         home_demand: *load,
         assigned: *load,
+        reported: 0.0,
         capacity: 100.0,
         price_ms: 0.0,
         shed_slots: 0,

@@ -231,8 +231,8 @@ fn flapping_cluster_causes_at_most_one_voluntary_move_per_slot_and_hold() {
 }
 
 #[test]
-fn false_load_reports_neither_empty_a_region_nor_overload_another() {
-    for (false_load, retained) in [(10.0, 0.15), (3.0, 0.15), (0.0, 0.99)] {
+fn false_load_reports_overload_no_other_cluster() {
+    for (false_load, retained) in [(10.0, 0.0), (3.0, 0.0), (0.0, 0.99)] {
         let mut sim = warmed_up_sim(3, 0.5, 0.9);
         let baseline = sim.table_loads()[2];
         sim.false_loads[2] = Some(false_load);
@@ -439,8 +439,8 @@ proptest! {
     }
 }
 
-/// Returns a mask of the shed slots for each list, when demand on cluster 0 is `used` times its capacity and
-/// the others have spare capacity.
+/// Returns a mask of the shed slots for each list, when demand on cluster 0 has grown to `used` times its
+/// capacity and the others have spare capacity. It grows slowly, because a cluster that stays full halves all lists.
 fn shed_slot_masks(seed: u64, used: f64) -> Vec<u64> {
     let mut topology = TestTopology::random(&mut SeededRng::new(seed), 10, 3, 0);
     let hot: f64 = topology.lists.iter().filter(|list| list.clusters[0].0 == 0).map(|list| list.weight).sum();
@@ -448,8 +448,10 @@ fn shed_slot_masks(seed: u64, used: f64) -> Vec<u64> {
     topology.clusters.iter_mut().zip(capacity).for_each(|(cluster, capacity)| cluster.capacity = capacity);
     // Demand is proportional to weight.
     let mut balancer = LoadBalancer::new(ideal_settings(topology.total_weight() / topology.total_capacity()));
-    for _ in 0..100 {
-        let loads = topology.cluster_loads(balancer.table(), |list| topology.lists[list].weight / 64.0);
+    for step in 0..200 {
+        let growth = (0.4 + f64::from(step) / 250.0).min(1.0);
+        let loads =
+            topology.cluster_loads(balancer.table(), |list| growth * topology.lists[list].weight / 64.0);
         topology.report_loads(&loads);
         topology.step_balancer(&mut balancer, SECOND);
     }

@@ -1,6 +1,8 @@
 //! End-to-end tests of reranking, from configuration to answers: penalties for degraded network paths, and
 //! load balancing.
 
+mod live_event;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -100,9 +102,13 @@ fn rerank_for(sim: &mut SimServer, reranker: &mut Reranker, measurements: &Reran
 /// Counts how many of 4096 client networks get each cluster. The networks start at `first_byte`.0.0.0 and are
 /// in one country.
 fn count_by_cluster(sim: &SimServer, first_byte: u8) -> BTreeMap<String, u32> {
+    count_networks(sim, first_byte, 4096)
+}
+
+fn count_networks(sim: &SimServer, first_byte: u8, networks: u32) -> BTreeMap<String, u32> {
     let mut counts = BTreeMap::new();
     let route = sim.snapshot.plan.routes[0];
-    for network in 0..4096u32 {
+    for network in 0..networks {
         let address = IpAddr::V4(Ipv4Addr::from(u32::from(first_byte) << 24 | network << 16));
         let subnet = ClientSubnet::new(address, 24).unwrap();
         let client = sim.snapshot.plan.identify_client(&route, Some(&subnet), address);
@@ -282,7 +288,9 @@ fn clients_of_a_failed_region_are_split_so_that_no_neighbor_is_overloaded() {
     }
     let immediate = count_by_cluster(&sim, 64);
     assert_eq!(immediate, all_clients_at("sin"), "failover does not wait for load balancing");
-    rerank_with_loads(&mut sim, &mut reranker, [0.6; 4], 2);
+    assert!(reranker.has_unbalanced_failover(&sim.snapshot));
+    rerank_with_loads(&mut sim, &mut reranker, [0.6; 4], 1);
+    assert!(!reranker.has_unbalanced_failover(&sim.snapshot));
     let divided = count_by_cluster(&sim, 64);
     assert!(divided.len() > 1 && !divided.contains_key("jkt"), "{divided:?}");
     let shares = &sim.snapshot.rank_adjustments.cluster_balances;
@@ -319,10 +327,7 @@ fn cluster_that_reports_overload_sheds_clients_and_takes_them_back() {
         rerank_once(&mut sim, &mut reranker, &measurements);
     }
     let shed = count_by_cluster(&sim, 16);
-    assert!(
-        shed["sin"] < 4096 && shed["sin"] >= 1024,
-        "some clients are shed, but at least a quarter always stay: {shed:?}"
-    );
+    assert!(shed["sin"] < 4096 / 20, "a cluster that stays full gets almost no new clients: {shed:?}");
     for _ in 0..900 {
         let measurements = measure(&sim, 0.2);
         rerank_once(&mut sim, &mut reranker, &measurements);
@@ -413,7 +418,7 @@ fn reports_from_down_nodes_and_invalid_reports_are_ignored() {
     for second in 0..90 {
         let mut loads: Vec<ReportedLoad> =
             ["sin", "bkk", "fra"].map(|key| load_report(&sim, key, 0.5)).into();
-        loads.push(load_report(&sim, "jkt", 1.0));
+        loads.push(load_report(&sim, "jkt", 0.94));
         loads.push(ReportedLoad {
             reported_at: if second < 20 { sim.now } else { last.reported_at },
             ..last.clone()
@@ -698,7 +703,7 @@ fn config_edit_moves_no_clients_and_preserves_balancer_state() {
             .inventory
             .clusters
             .iter()
-            .map(|cluster| load_report(sim, &cluster.key, if *cluster.key == *key { 1.1 } else { 0.3 }))
+            .map(|cluster| load_report(sim, &cluster.key, if *cluster.key == *key { 0.94 } else { 0.3 }))
             .collect(),
         paths: Vec::new(),
     };

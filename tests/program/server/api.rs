@@ -161,6 +161,24 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
 }
 
 #[test]
+fn status_and_nodes_show_a_pushed_load() {
+    let fixture = fixture_with_tokens();
+    let clusters =
+        fixture.clusters_toml(&["sin-1", "sin-2"], "").replace("place =", "capacity = 10\nplace =");
+    fixture.write_file("zones/clusters.toml", &clusters);
+    let server = fixture.start_warm_server();
+    crate::support::server_process::wait_until("the loads are shown", || {
+        for (path, body) in [("/load/sin/sin-1", r#"{"load": 0.4}"#), ("/load/sin/sin-2", r#"{"load": 0.6}"#)]
+        {
+            admin_request(&server, "PUT", path, Some(NODE_TOKEN), body);
+        }
+        server.cli_stdout(&["status", "--format", "text"]).contains("load 50%")
+            && server.cli_stdout(&["nodes", "sin-2"]).contains("load 60%")
+    });
+    assert!(!server.cli_stdout(&["nodes", "fra"]).contains("load"));
+}
+
+#[test]
 fn srs_heartbeat_recipe_authenticates_and_rejections_are_logged_without_the_token() {
     let fixture = fixture_with_tokens();
     let server = fixture.start_warm_server();

@@ -3,7 +3,9 @@
 
 use serde_json::json;
 
-use crate::support::fixture::{SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict};
+use crate::support::fixture::{
+    SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
+};
 use crate::support::server_process::wait_until;
 
 const SINGAPORE_ADDRESSES: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
@@ -48,4 +50,26 @@ fn manual_failback_waits_for_the_operator_even_after_a_crash() {
     drop(server);
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+}
+
+#[test]
+fn nodes_are_in_rotation_unless_every_service_awaits_failback() {
+    for (failback, expected) in [("auto", "2/2 in rotation"), ("manual", "0/2 in rotation")] {
+        let mut fixture = ServerFixture::new();
+        let ingest = SERVICES_TOML.replace("play", "ingest");
+        let services = format!("{SERVICES_TOML}failback = '{failback}'\n{ingest}failback = 'manual'\n");
+        fixture.write_file("zones/live.example.com.toml", &services);
+        let server = fixture.start_warm_server();
+        fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
+        wait_for_verdict(&server, "sin-1", "down");
+        wait_for_verdict(&server, "sin-2", "down");
+
+        fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
+        wait_for_verdict(&server, "sin-1", "up");
+        wait_for_verdict(&server, "sin-2", "up");
+        wait_until(expected, || {
+            let status = server.cli_stdout(&["status", "--format", "text"]);
+            status.contains("awaiting manual failback") && status.contains(expected)
+        });
+    }
 }

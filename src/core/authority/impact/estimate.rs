@@ -118,7 +118,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         let (total, added_load) = incoming.entry(*to).or_insert((0.0, Some(0.0)));
         *total += clients;
         let moved_load =
-            load(*from).map(|load| load.assigned * clients / cluster_clients[usize::from(from.0)]);
+            load(*from).map(|load| load.peak_load() * clients / cluster_clients[usize::from(from.0)]);
         *added_load = added_load.zip(moved_load).map(|(added_load, moved_load)| added_load + moved_load);
     }
 
@@ -126,7 +126,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
     let to_estimate = |(cluster, (clients, added_load)): (ClusterId, (f64, Option<f64>))| {
         let utilization = load(cluster)
             .zip(added_load)
-            .map(|(load, added_load)| (load.assigned + added_load) / load.capacity);
+            .map(|(load, added_load)| (load.peak_load() + added_load) / load.capacity);
         ClusterEstimate { cluster, share: clients / total, utilization }
     };
     let mut takeovers: Vec<ClusterEstimate> =
@@ -139,7 +139,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
             (plan.inventory.cluster(id), [before, after].map(|snapshot| &*snapshot.pools[index]));
         let [old, new] = [old, new].map(|pools| weight_in_rotation(cluster, pools));
         let utilization =
-            load(id).map(|load| load.assigned / load.capacity * f64::from(old) / f64::from(new));
+            load(id).map(|load| load.peak_load() / load.capacity * f64::from(old) / f64::from(new));
         (cluster_clients[index] > 0.0 && 0 < new && new < old).then_some(ClusterEstimate {
             cluster: id,
             share: 0.0,

@@ -20,6 +20,8 @@ use crate::topology::geo::location_table::LocationTable;
 /// Maximum number of steps before the failure, and again after it. Each step can move up to an eighth of a
 /// full cluster's load, so a balancer that converges does so much earlier.
 const STEPS_MAX: usize = 120;
+/// Maximum number of short steps after a failure.
+const SHORT_STEPS_MAX: usize = 40;
 /// Number of steps without a change after which the balancer is considered converged.
 const STABLE_STEPS: usize = 3;
 /// A cluster's demand counts as unchanged if it changes by less than this fraction of its capacity.
@@ -98,7 +100,8 @@ pub fn simulate_rebalance(
 /// A converged load balancer that has learned client demand from the loads that the baseline computes.
 ///
 /// Each step lasts as long as a slot is held, so all clients have followed it and clusters report its effect
-/// before the next step.
+/// before the next step. While a failure still has effects, steps are short, because where a cluster settles after
+/// it was full depends on the reports in between.
 #[derive(Clone, Debug)]
 pub struct SimulatedBalancer {
     settings: BalanceConfig,
@@ -117,45 +120,57 @@ impl SimulatedBalancer {
             reranker: Reranker::default(),
             now,
         };
-        balancer.run_to_convergence(baseline, before);
+        balancer.run_to_convergence(baseline, before, 0);
         Some(balancer)
     }
 
     /// `after` must have the same configuration.
     pub fn rebalance_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
-        self.clone().run_to_convergence(baseline, after)
+        self.clone().run_to_convergence(baseline, after, SHORT_STEPS_MAX)
     }
 
     /// Steps the balancer until no more clients move, up to a step limit.
-    fn run_to_convergence(&mut self, baseline: &ImpactBaseline<'_>, snapshot: &Snapshot) -> Snapshot {
+    fn run_to_convergence(
+        &mut self,
+        baseline: &ImpactBaseline<'_>,
+        snapshot: &Snapshot,
+        short_steps: usize,
+    ) -> Snapshot {
         let mut snapshot = snapshot.clone();
         let clusters = &snapshot.plan.inventory.clusters;
         let mut capacities: Vec<f64> =
             clusters.iter().map(|cluster| cluster.total_capacity().unwrap_or(1) as f64).collect();
 
         let mut stable_steps = 0;
-        for _ in 0..STEPS_MAX {
-            let loads =
-                self.simulate_load_reports(&snapshot, &baseline.cluster_loads(&snapshot), &capacities);
+        let mut cluster_loads = baseline.cluster_loads(&snapshot);
+        for step in 0..short_steps + STEPS_MAX {
+            let BalanceConfig { hold_time, follow_time, .. } = self.settings;
+            let is_short = step < short_steps && stable_steps == 0;
+            let wait = if is_short { follow_time / 3 } else { hold_time.max(follow_time) };
+            self.now += wait.max(Duration::from_secs(1));
+
+            let loads = self.simulate_load_reports(&snapshot, &cluster_loads, &capacities);
             let measurements = RerankMeasurements {
                 paths: vec![[None; 2]; capacities.len()],
                 regional_paths: Vec::new(),
                 loads,
             };
             let reranking = self.reranker.rerank_lists(&snapshot, &measurements, self.now);
-            self.now += self.settings.hold_time.max(self.settings.follow_time).max(Duration::from_secs(1));
 
             let last = &snapshot.rank_adjustments.cluster_balances;
             let is_demand_stable = last.len() == reranking.cluster_balances.len()
                 && last.iter().zip(&reranking.cluster_balances).all(|(last, share)| {
                     (last.home_demand - share.home_demand).abs() <= DEMAND_TOLERANCE * share.capacity
                 });
-            let is_stable = is_demand_stable && reranking.groups == snapshot.rank_adjustments.groups;
-            stable_steps = if is_stable { stable_steps + 1 } else { 0 };
+            let has_moves = reranking.groups != snapshot.rank_adjustments.groups;
+            stable_steps = if is_demand_stable && !has_moves { stable_steps + 1 } else { 0 };
 
             // The capacities of the nodes that are up.
             capacities = reranking.cluster_balances.iter().map(|share| share.capacity).collect();
             snapshot.rank_adjustments = Arc::new(reranking);
+            if has_moves {
+                cluster_loads = baseline.cluster_loads(&snapshot);
+            }
             if stable_steps == STABLE_STEPS || capacities.is_empty() {
                 break;
             }

@@ -1,19 +1,12 @@
-//! Computes how much of each cluster's capacity is available, and aggregates the load that its nodes report.
+//! Computes how much of each cluster's capacity is available.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
-use crate::health::quality::{MAX_LOAD_AGE, ReportedLoad};
-use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, IpFamily, Node};
-
-/// The utilization at which a cluster counts as overloaded. Load balancing corrects a small excess within a
-/// minute.
-const OVERLOAD_THRESHOLD: f64 = 1.2;
 
 /// A cluster's capacity, and the available fraction of it.
 pub(super) struct ClusterAvailability {
@@ -149,62 +142,4 @@ fn compute_node_availability(
         false => NodeAvailability { available: 0.0, started: 1.0 },
     };
     sums.into_iter().zip(&cluster.nodes).map(to_fractions).collect()
-}
-
-/// Considers the nodes in rotation. One in slow start counts with its full capacity.
-pub(super) fn find_overloads(
-    snapshot: &Snapshot,
-    loads: &[ReportedLoad],
-    now: Instant,
-) -> BTreeMap<Arc<str>, f64> {
-    let in_rotation = |cluster: usize, node: usize| {
-        f64::from(snapshot.pools[cluster].pools.iter().any(|pool| pool.slots[node] > 0))
-    };
-    let reports = aggregate_load_reports(&snapshot.plan, in_rotation, loads, now);
-    let clusters = snapshot.plan.inventory.clusters.iter().zip(reports);
-    clusters
-        .filter_map(|(cluster, report)| Some((Arc::clone(&cluster.key), report?.utilization)))
-        .filter(|(_, utilization)| *utilization >= OVERLOAD_THRESHOLD)
-        .collect()
-}
-
-/// Aggregates node load reports into one report per cluster, weighted by node weight. Uses the newest report
-/// of each node. `availability` takes the indexes of a cluster and a node, and returns a fraction of its capacity.
-///
-/// Ignores unavailable nodes and reports that are out of range or have expired. Nodes without a report
-/// are assumed to be as busy as the reporting nodes of their cluster.
-pub(super) fn aggregate_load_reports(
-    plan: &Plan,
-    availability: impl Fn(usize, usize) -> f64,
-    loads: &[ReportedLoad],
-    now: Instant,
-) -> Vec<Option<UtilizationReport>> {
-    let expiry = plan.balance.map_or(MAX_LOAD_AGE, |balance| balance.report_expiry);
-    let age = |load: &ReportedLoad| now.saturating_duration_since(load.reported_at);
-    let mut newest: HashMap<(&str, &str), &ReportedLoad> = HashMap::new();
-    for load in
-        loads.iter().filter(|load| (0.0..=UTILIZATION_MAX).contains(&load.used) && age(load) <= expiry)
-    {
-        let last = newest.entry((&load.cluster, &load.node)).or_insert(load);
-        if load.reported_at > last.reported_at {
-            *last = load;
-        }
-    }
-    let aggregate = |(index, cluster): (usize, &Cluster)| {
-        let mut used = 0.0;
-        let mut capacity = 0.0;
-        let mut oldest = Duration::ZERO;
-        for (position, node) in cluster.nodes.iter().enumerate() {
-            let Some(load) = newest.get(&(&*cluster.key, &*node.key)) else { continue };
-            let availability = availability(index, position);
-            if availability > 0.0 {
-                used += load.used * f64::from(node.weight);
-                capacity += availability * f64::from(node.weight);
-                oldest = oldest.max(age(load));
-            }
-        }
-        (capacity > 0.0)
-            .then(|| UtilizationReport { utilization: (used / capacity).min(UTILIZATION_MAX), age: oldest })
-    };
-    plan.inventory.clusters.iter().enumerate().map(aggregate).collect()
 }

@@ -237,6 +237,7 @@ impl PlanRemap {
             previous.unwrap_or(ClusterBalance {
                 home_demand: 0.0,
                 assigned: 0.0,
+                reported: 0.0,
                 capacity: cluster.total_capacity().unwrap_or_default() as f64,
                 price_ms: 0.0,
                 shed_slots: 0,

@@ -10,10 +10,11 @@ use crate::fleet::gossip_entry::GossipPriority;
 use crate::health::quality::ReportedLoad;
 use crate::health::quorum::PROBERS_PER_REGION;
 use crate::steering::balance::input::UTILIZATION_MAX;
+use crate::steering::balance::settings::LoadWatermarks;
 
 /// The gossip key prefix for node loads.
 pub(super) const LOAD_PREFIX: &str = "load/";
-/// How often a probed load is republished if it has not changed by more than [`LOAD_CHANGE_THRESHOLD`].
+/// How often a probed load is published if it has not changed by more than [`LOAD_CHANGE_THRESHOLD`].
 const LOAD_PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
 /// A load that changes by more than this is published before [`LOAD_PUBLISH_INTERVAL`] has passed.
 const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
@@ -21,33 +22,46 @@ const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 impl LocalMember {
     /// `used` is the fraction of the node's capacity in use.
     pub fn publish_load(&mut self, cluster: &str, node: &str, used: f64, time: CurrentTime) {
-        self.published_loads.insert((cluster.into(), node.into()), (used, time.instant));
-        let value = format!("{used} {}", time.unix_ms());
-        self.publish(&load_key(cluster, node), &value, GossipPriority::Normal, time);
+        let load =
+            ReportedLoad { cluster: cluster.into(), node: node.into(), used, reported_at: time.instant };
+        self.publish_report(&load, time);
     }
 
     /// Publishes the loads that health checks read, unless the region is so small that each member probes every
-    /// node itself.
-    pub fn publish_probed_loads(&mut self, loads: &[ReportedLoad], time: CurrentTime) {
+    /// node itself. Peers count the reports of a full node, so they get each of those exactly once.
+    pub fn publish_probed_loads(
+        &mut self,
+        loads: &[ReportedLoad],
+        watermarks: LoadWatermarks,
+        time: CurrentTime,
+    ) {
         if self.quorum.region_probers.len() <= PROBERS_PER_REGION {
             return;
         }
         for load in loads {
             let key = (Arc::clone(&load.cluster), Arc::clone(&load.node));
-            let is_due = self.published_loads.get(&key).is_none_or(|(used, published_at)| {
-                (load.used - used).abs() > LOAD_CHANGE_THRESHOLD
-                    || time.instant >= *published_at + LOAD_PUBLISH_INTERVAL
+            let is_due = self.published_loads.get(&key).is_none_or(|&(used, reported_at)| {
+                let is_urgent = (load.used - used).abs() > LOAD_CHANGE_THRESHOLD
+                    || load.used.max(used) >= watermarks.high();
+                load.reported_at > reported_at
+                    && (is_urgent || time.instant >= reported_at + LOAD_PUBLISH_INTERVAL)
             });
             if is_due {
-                self.publish_load(&load.cluster, &load.node, load.used, time);
+                self.publish_report(load, time);
             }
         }
     }
 
+    fn publish_report(&mut self, load: &ReportedLoad, time: CurrentTime) {
+        let ReportedLoad { cluster, node, used, reported_at } = load;
+        self.published_loads.insert((Arc::clone(cluster), Arc::clone(node)), (*used, *reported_at));
+        let value = format!("{used} {}", time.unix_time_at(*reported_at).as_millis());
+        self.publish(&load_key(cluster, node), &value, GossipPriority::Normal, time);
+    }
+
     pub(super) fn prune_loads(&mut self, now: Instant) {
         let retention = self.settings.retention.load;
-        let expired =
-            self.published_loads.extract_if(|_, (_, published_at)| now >= *published_at + retention);
+        let expired = self.published_loads.extract_if(|_, (_, reported_at)| now >= *reported_at + retention);
         self.actions
             .extend(expired.map(|((cluster, node), _)| FleetAction::Delete(load_key(&cluster, &node))));
         for peer in self.peers.iter_mut() {

@@ -14,6 +14,9 @@ use crate::observability::alert::display_state::DisplayState;
 use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
 
+const SERVING_STATES: [DisplayState; 4] =
+    [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect, DisplayState::PartlyDown];
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterStatus {
@@ -144,6 +147,11 @@ impl TargetStatus {
         (is_down && counts_as_up && !is_withdrawn).then_some("still in rotation")
     }
 
+    /// Returns `None` while the check is down, because its last report is then outdated.
+    pub fn current_load(&self) -> Option<f64> {
+        if self.health().verdict == DisplayState::Down { None } else { self.load }
+    }
+
     /// Returns a phrase such as "expires in 3 days" if the certificate expires soon.
     pub fn certificate_notice(&self) -> Option<String> {
         // Earlier releases report only whole days.
@@ -224,9 +232,24 @@ impl ClusterStatus {
         }
     }
 
+    /// Returns the mean load that the nodes report. Nodes out of rotation count only if no other reports one.
+    pub fn reported_load(&self) -> Option<f64> {
+        let nodes = self.node_statuses();
+        let mut serving = Vec::new();
+        let mut others = Vec::new();
+        for node in nodes.iter() {
+            let targets = self.targets.iter().filter(|target| target.node == node.node);
+            let loads = if SERVING_STATES.contains(&node.state) { &mut serving } else { &mut others };
+            loads.extend(targets.filter_map(TargetStatus::current_load).reduce(f64::max));
+        }
+
+        let loads = if serving.is_empty() { others } else { serving };
+        (!loads.is_empty()).then(|| loads.iter().sum::<f64>() / loads.len() as f64)
+    }
+
     pub fn count_nodes(&self) -> NodeStateCounts {
         let nodes = self.node_statuses();
-        let is_bypassed = self.failover.is_some() || self.held_back_s.is_some();
+        let is_bypassed = self.failover.is_some();
         let mut others: Vec<(DisplayState, usize)> = Vec::new();
         for node in nodes.iter().filter(|node| is_bypassed || node.state != DisplayState::Up) {
             match others.iter_mut().find(|(state, _)| *state == node.state) {
@@ -237,9 +260,8 @@ impl ClusterStatus {
         let other_states: Vec<String> =
             others.iter().map(|(state, count)| format!("{count} {}", state.display_name())).collect();
 
-        let serving =
-            [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect, DisplayState::PartlyDown];
-        let in_rotation = nodes.iter().filter(|node| !is_bypassed && serving.contains(&node.state)).count();
+        let in_rotation =
+            nodes.iter().filter(|node| !is_bypassed && SERVING_STATES.contains(&node.state)).count();
         NodeStateCounts { in_rotation, total: nodes.len(), other_states: other_states.join(", ") }
     }
 }

@@ -19,7 +19,7 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use super::fair_share::fair_utilization;
 use super::input::BalanceInput;
-use super::settings::{BalanceConfig, HIGH_WATERMARK_PRICE_MS};
+use super::settings::{BalanceConfig, HIGH_WATERMARK_PRICE_MS, PRICE_MAX_MS};
 use super::working_state::{MoveConstraint, SlotGroup, StepState, count_fitting_slots};
 
 /// The minimum price increment when clients leave because of the price. Smaller values give a better
@@ -27,8 +27,9 @@ use super::working_state::{MoveConstraint, SlotGroup, StepState, count_fitting_s
 const MIN_INCREMENT_MS: f64 = 0.5;
 /// The minimum increment as a fraction of the price; used when it exceeds [`MIN_INCREMENT_MS`].
 const MIN_INCREMENT_FRACTION: f64 = 1.0 / 64.0;
-/// The price at which a cluster stops shedding. No location on earth is farther away than this.
-const PRICE_MAX_MS: f64 = 4000.0;
+/// The extra cost of a cluster that reports being full although the plan shows spare capacity, for example because
+/// clients that were moved are still connected. Any other cluster with spare capacity is then cheaper.
+const FULL_SURCHARGE_MS: f64 = 1000.0;
 /// The fraction by which a cluster may exceed its fair share when total capacity is insufficient. One more
 /// slot is allowed on top, since slots are indivisible.
 const FAIR_SHARE_SLACK: f64 = 0.01;
@@ -41,6 +42,7 @@ struct LoadAuction<'a> {
     config: &'a BalanceConfig,
     state: &'a mut StepState,
     prices_ms: &'a mut [f64],
+    surcharges_ms: Vec<f64>,
     /// The utilization of each cluster in the fairest assignment; computed lazily.
     fair_utilization: Option<Vec<f64>>,
     /// The demand of the largest slot.
@@ -82,6 +84,7 @@ pub(super) fn run_auction(
     let mut auction = LoadAuction {
         input,
         config,
+        surcharges_ms: compute_surcharges(input, config, state),
         max_slot_demand: state.max_slot_demand(),
         state,
         prices_ms,
@@ -107,6 +110,21 @@ pub(super) fn run_auction(
     }
 }
 
+fn compute_surcharges(input: &BalanceInput<'_>, config: &BalanceConfig, state: &StepState) -> Vec<f64> {
+    let mut planned = state.load.clone();
+    for group in state.groups.iter().filter(|group| group.constraint == MoveConstraint::Forced) {
+        planned[input.lists()[group.list as usize].cluster_at(group.rank)] -= group.demand();
+    }
+
+    let mut surcharges_ms = Vec::new();
+    for (cluster, planned) in input.clusters().iter().zip(planned) {
+        let is_full = cluster.reports_at_least(config.watermarks.full(), config.report_expiry);
+        let seems_free = planned < config.watermarks.low() * cluster.capacity();
+        surcharges_ms.push(if is_full && seems_free { FULL_SURCHARGE_MS } else { 0.0 });
+    }
+    surcharges_ms
+}
+
 impl LoadAuction<'_> {
     /// Moves the groups whose cluster no longer accepts them to the cheapest alternative, at the previous
     /// step's prices.
@@ -126,7 +144,10 @@ impl LoadAuction<'_> {
 
     fn cost_with_price(&self, group: &SlotGroup, rank: u8) -> f64 {
         let list = &self.input.lists()[group.list as usize];
-        self.state.cost_with_stickiness(list, group, rank) + self.prices_ms[list.cluster_at(rank)]
+        let cluster = list.cluster_at(rank);
+        self.state.cost_with_stickiness(list, group, rank)
+            + self.prices_ms[cluster]
+            + self.surcharges_ms[cluster]
     }
 
     /// Returns the rank and the cost in ms, including the price, of the cheapest cluster other than rank

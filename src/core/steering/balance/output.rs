@@ -66,6 +66,9 @@ pub struct ClusterBalance {
     pub home_demand: f64,
     /// The demand that the table assigns to the cluster.
     pub assigned: f64,
+    /// The load according to the latest reports, or 0.0 without any. It includes clients that the table assigns
+    /// elsewhere, but that are still connected.
+    pub reported: f64,
     /// The demand that the cluster can carry.
     pub capacity: f64,
     /// The cost added to the cluster because it is full, in ms.
@@ -77,6 +80,13 @@ pub struct ClusterBalance {
     /// Whether the cluster's load is known from reports.
     pub is_load_known: bool,
     pub role: BalanceRole,
+}
+
+impl ClusterBalance {
+    /// Returns the load that the cluster carries now or is about to, whichever is higher.
+    pub fn peak_load(&self) -> f64 {
+        self.assigned.max(self.reported)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,15 +6,20 @@ use std::time::Duration;
 /// sheds clients that have an alternative within this difference. With 100 ms, clients leave their continent
 /// only when it has no spare capacity.
 pub(crate) const HIGH_WATERMARK_PRICE_MS: f64 = 100.0;
+/// The price at which a cluster stops shedding. No location on earth is farther away than this.
+pub(crate) const PRICE_MAX_MS: f64 = 4000.0;
 /// The minimum gain, in ms, for a slot to move between two clusters that are not its home. A smaller gain is
 /// not worth a new connection.
 pub(crate) const STICKINESS_MS: f64 = 5.0;
-/// The fraction of its home clients, by weight, that a cluster always retains, so that false load reports
-/// cannot empty a region.
+/// The fraction of its home clients, by weight, that the auction leaves at a cluster, so that a wrong demand
+/// estimate cannot empty a region.
 pub(crate) const MIN_RETAINED_FRACTION: f64 = 0.25;
 /// The fraction of its load that a cluster may shed at once. It may shed as much again after clients have
 /// followed, so that reports show the effect before more clients move.
 pub(crate) const MAX_SHED_FRACTION: f64 = 0.125;
+/// The least difference between the utilization up to which clients return and the one at which half of them
+/// leave. Without it, each return would cause the next halving.
+const MIN_HYSTERESIS: f64 = 0.05;
 
 /// Load thresholds as fractions of a cluster's capacity: 0 < low <= high <= 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,6 +49,11 @@ impl LoadWatermarks {
     pub(crate) fn high(&self) -> f64 {
         self.high
     }
+
+    /// A cluster that keeps reporting this utilization is [relieved](super::relief).
+    pub(crate) fn full(&self) -> f64 {
+        self.high.max(self.low + MIN_HYSTERESIS)
+    }
 }
 
 impl Default for LoadWatermarks {
@@ -60,7 +70,8 @@ pub struct BalanceConfig {
     /// The fraction of its capacity that a cluster's home clients are assumed to use while it sends no
     /// reports; above 0, at most 1, default 0.6. This limits how many shed clients such a cluster accepts.
     pub assumed_utilization: f64,
-    /// How long a slot stays after any move, unless its cluster closes; at least `follow_time`, default 60 s.
+    /// How long a slot stays after any move, unless its cluster closes or is full, or its home recovers; at
+    /// least `follow_time`, default 60 s.
     pub hold_time: Duration,
     /// How long clients take to follow a change: the TTL plus the lifetime of their connections; default 30
     /// s. Increase this if load falls below the low watermark right after shedding.

@@ -21,6 +21,8 @@ pub(super) struct SlotPlacement {
     /// The slots that left home because of load rather than an outage. They return only below the low
     /// watermark.
     pub shed_slots: u64,
+    /// The other slots that last moved while their home was closed.
+    pub displaced_slots: u64,
 }
 
 impl SlotPlacement {
@@ -32,6 +34,7 @@ impl SlotPlacement {
             moved_ms: [0; SLOT_COUNT],
             last_move_ms: 0,
             shed_slots: 0,
+            displaced_slots: 0,
         }
     }
 

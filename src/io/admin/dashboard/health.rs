@@ -119,7 +119,9 @@ impl ClusterUtilization {
             {
                 ClusterUtilization::NoCapacity
             }
-            true => ClusterUtilization::Reported(load.assigned / load.capacity),
+            true => {
+                ClusterUtilization::Reported(cluster.reported_load().unwrap_or(load.assigned / load.capacity))
+            }
             false => ClusterUtilization::Estimated(load.assigned / load.capacity),
         })
     }

@@ -38,7 +38,10 @@ pub struct BalanceSimulation {
     pub false_loads: Vec<Option<f64>>,
     /// The time of each slot's last move, indexed by list and then by slot.
     last_moved_secs: Vec<[Option<u64>; 64]>,
-    /// The number of voluntary moves made before the slot's hold had expired.
+    /// Whether the slot's home was closed at that time.
+    is_displaced: Vec<[bool; 64]>,
+    /// The number of voluntary moves made before the slot's hold had expired, except failbacks and moves away from a
+    /// full cluster.
     pub hold_violations: usize,
     /// The number of moves caused by load alone, rather than by a failure.
     pub voluntary_moves: usize,
@@ -81,6 +84,7 @@ impl BalanceSimulation {
             report_interval_secs: 10,
             false_loads: vec![None; clusters],
             last_moved_secs: vec![[None; 64]; lists],
+            is_displaced: vec![[false; 64]; lists],
             hold_violations: 0,
             voluntary_moves: 0,
             last_summary: BalanceSummary::default(),
@@ -132,7 +136,14 @@ impl BalanceSimulation {
                 let is_forced = !self.topology.is_open(list, usize::from(old_rank), slot);
                 let hold_expired =
                     last.is_none_or(|last| self.now_secs - last >= self.settings.hold_time.as_secs());
-                self.hold_violations += usize::from(!is_forced && !hold_expired);
+                let is_displaced = &mut self.is_displaced[list][usize::from(slot)];
+                let is_failback = *is_displaced && new_rank == 0;
+                *is_displaced = !self.topology.is_open(list, 0, slot);
+                let source = self.topology.lists[list].clusters[usize::from(old_rank)];
+                let leaves_full_cluster =
+                    self.reports[usize::from(source.0)].is_some_and(|(_, load)| load >= 0.95);
+                self.hold_violations +=
+                    usize::from(!(is_forced || hold_expired || is_failback || leaves_full_cluster));
                 self.voluntary_moves += usize::from(!is_forced);
             }
         }

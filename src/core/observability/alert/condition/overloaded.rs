@@ -1,4 +1,4 @@
-//! Detects clusters whose load, as reported by their nodes, is far above their capacity.
+//! Reports clusters that stay full or are far above their capacity, according to their nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ pub(super) fn overload_conditions(
         {
             return None;
         }
+        let state = if *utilization > 1.0 { "overloaded" } else { "full" };
         Some(AlertCondition {
             place: Some(affected.clone()),
             ..AlertCondition::new(
@@ -32,7 +33,7 @@ pub(super) fn overload_conditions(
                     labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
                 },
                 sanitize_line(&format!(
-                    "cluster {key} is overloaded: its nodes report a load of {:.0}% of capacity",
+                    "cluster {key} is {state}: its nodes report a load of {:.0}% of capacity",
                     100.0 * utilization
                 )),
                 unix_time,
