@@ -184,13 +184,13 @@ impl LocalMember {
         local_row["records"] = records.clone().into();
         let mut servers = vec![local_row];
 
-        let unknown = self.never_seen_addresses();
+        let unknown = self.never_seen_peers();
         let never_seen = FleetMember::default();
         let current_commands = self
             .commands
             .commands()
             .filter(|signed| !self.commands.has_long_ended(&signed.envelope, self.pruned_at.unix_time));
-        for (name, peer) in self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen))) {
+        for (name, peer) in self.peers.iter().chain(unknown.iter().map(|name| (name, &never_seen))) {
             let newest = &peer.unconfirmed_state().summary;
             let summary = if newest.files.is_empty() { &peer.state().summary } else { newest };
             let region = peer.raw_value(REGION_KEY).map_or("", |region| region);
@@ -252,9 +252,9 @@ impl LocalMember {
         let server = |name: &Arc<str>| (AlertLabel::Nameserver, Arc::clone(name));
         let silence =
             |peer: &FleetMember| now.saturating_duration_since(peer.last_seen.unwrap_or(self.started_at));
-        let unknown = self.never_seen_addresses();
+        let unknown = self.never_seen_peers();
         let never_seen = FleetMember::default();
-        let peers = || self.peers.iter().chain(unknown.iter().map(|address| (address, &never_seen)));
+        let peers = || self.peers.iter().chain(unknown.iter().map(|name| (name, &never_seen)));
         let shortest_silence = peers().map(|(_, peer)| silence(peer)).min();
         if let Some(age) = shortest_silence.filter(|age| *age >= SILENCE_TIMEOUT) {
             let summary =

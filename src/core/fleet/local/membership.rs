@@ -12,6 +12,8 @@ use crate::fleet::signing::{MachineIdentity, MemberVerifier};
 
 /// The gossip key of a member's [`MembershipFacts`]. 7ceb256 and earlier releases do not publish it.
 pub(super) const REGISTRY_KEY: &str = "registry";
+/// The gossip key of the names of the peers that a member lists. 19ccc65 and earlier releases do not publish it.
+const PEER_NAMES_KEY: &str = "members";
 
 /// The result of [`LocalMember::remove_member`].
 #[derive(Debug)]
@@ -48,6 +50,27 @@ impl LocalMember {
             self.learn_facts(facts, verifier, time);
             self.observe_machine(peer.clone(), verifier, time);
         }
+    }
+
+    pub(super) fn publish_peer_names(&mut self, time: CurrentTime) {
+        let names: Vec<&Arc<str>> = self.peers.iter().map(|(name, _)| name).collect();
+        self.publish_if_changed(PEER_NAMES_KEY, &to_json(&names), GossipPriority::Normal, time);
+    }
+
+    /// Returns the registered members of which no gossip has arrived, but which a peer waits for. The registry also
+    /// has those that all peers have unlisted.
+    pub(super) fn members_known_only_to_peers(&self) -> Vec<Arc<str>> {
+        let names = self.registry.member_names();
+        let unknown = names.filter(|name| **name != self.settings.name && self.peers.get(name).is_none());
+        unknown.filter(|name| self.is_listed_by_a_peer(name)).cloned().collect()
+    }
+
+    fn is_listed_by_a_peer(&self, name: &Arc<str>) -> bool {
+        self.peers.iter().any(|(_, peer)| match peer.raw_value(PEER_NAMES_KEY) {
+            Some(json) => serde_json::from_str::<Vec<Arc<str>>>(json).is_ok_and(|names| names.contains(name)),
+            // Any but a new member would have stored the name, unless it had unlisted it.
+            None => self.is_new_member,
+        })
     }
 
     pub fn may_connect(&self, peer: &MachineIdentity) -> bool {

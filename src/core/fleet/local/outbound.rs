@@ -186,7 +186,7 @@ impl LocalMember {
         let pending = self.peers.iter().filter(|(_, peer)| {
             signed.is_none_or(|signed| !has_command(peer, signed)) || self.is_ineffective_on(peer, runtime)
         });
-        pending.map(|(name, _)| Arc::clone(name)).chain(self.never_seen_addresses()).collect()
+        pending.map(|(name, _)| Arc::clone(name)).chain(self.never_seen_peers()).collect()
     }
 
     /// Returns whether a later command has replaced or cleared `runtime`.
@@ -214,7 +214,7 @@ impl LocalMember {
     pub fn describe_propagation(&self, subjects: &[String], now: Instant) -> String {
         let lagging = self.lagging_peers(subjects, now);
         let unreachable = self.peers.iter().filter(|(name, peer)| !self.is_reachable(name, peer, now));
-        let unknown = self.never_seen_addresses();
+        let unknown = self.never_seen_peers();
         let unreachable: Vec<&Arc<str>> = unreachable.map(|(name, _)| name).chain(&unknown).collect();
         let count = self.peers.iter().count() + unknown.len() + 1;
         let mut message = match count - unreachable.len() - lagging.len() {

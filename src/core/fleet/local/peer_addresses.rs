@@ -51,9 +51,9 @@ impl LocalMember {
         unreached
     }
 
-    /// Returns the addresses of nameservers that this server has never seen. There are none if the members that nobody
-    /// has dialed, such as those without `listen`, can account for all unidentified addresses.
-    pub(super) fn never_seen_addresses(&self) -> Vec<Arc<str>> {
+    /// Returns the names, or else the addresses, of nameservers that this server has never seen. There are no addresses
+    /// if the members that nobody has dialed, such as those without `listen`, can account for all unidentified ones.
+    pub(super) fn never_seen_peers(&self) -> Vec<Arc<str>> {
         let addresses = self.identify_addresses();
         let dialed: BTreeSet<Arc<str>> =
             self.peers.iter().flat_map(|(_, peer)| dialed_by(peer).into_values()).collect();
@@ -65,12 +65,16 @@ impl LocalMember {
         let is_unlocated =
             self.peers.iter().next().is_some() && !self.peers.iter().any(|(_, peer)| can_locate(peer));
         let own_name = is_unlocated.then_some(&self.settings.name);
-        let members = self.peers.iter().map(|(name, _)| name).chain(own_name);
+        let mut never_seen = self.members_known_only_to_peers();
+        let members = self.peers.iter().map(|(name, _)| name).chain(own_name).chain(&never_seen);
         let unlocated_count =
             members.filter(|name| !has_member(&addresses, name) && !dialed.contains(*name)).count();
         let unidentified = addresses.into_iter().filter(|(_, name)| name.is_none());
         let unidentified: Vec<Arc<str>> = unidentified.map(|(address, _)| address).collect();
-        if unidentified.len() > unlocated_count { unidentified } else { Vec::new() }
+        if unidentified.len() > unlocated_count {
+            never_seen.extend(unidentified);
+        }
+        never_seen
     }
 
     fn identify_addresses(&self) -> Vec<PeerAddress> {
@@ -159,13 +163,13 @@ mod tests {
 
     #[test]
     fn known_member_is_not_reported_again_by_its_address() {
-        assert!(start_member(&["ns2"], &["ns1", ""]).never_seen_addresses().is_empty());
-        assert_eq!(start_member(&["ns2"], &["ns2", "", "ns1"]).never_seen_addresses().join(" "), "host1");
+        assert!(start_member(&["ns2"], &["ns1", ""]).never_seen_peers().is_empty());
+        assert_eq!(start_member(&["ns2"], &["ns2", "", "ns1"]).never_seen_peers().join(" "), "host1");
     }
 
     #[test]
     fn member_that_nobody_can_dial_does_not_report_its_own_address() {
-        assert!(start_member(&["ns2"], &["", "ns2"]).never_seen_addresses().is_empty());
+        assert!(start_member(&["ns2"], &["", "ns2"]).never_seen_peers().is_empty());
     }
 
     #[test]
@@ -185,6 +189,6 @@ mod tests {
         let mut member = start_member(&[], &[""]);
         member.settings.has_shared_ca = true;
         assert_eq!(member.unreached_peers(member.started_at).join(" "), "host0");
-        assert_eq!(member.never_seen_addresses().join(" "), "host0");
+        assert_eq!(member.never_seen_peers().join(" "), "host0");
     }
 }

@@ -176,3 +176,26 @@ fn certificate_of_a_replaced_member_is_stored_at_once() {
     let is_stored = |action: &FleetAction| matches!(action, FleetAction::Persist(state) if state.members["ns2"] == certificate);
     assert!(ns1.member.take_actions().iter().any(is_stored));
 }
+
+#[test]
+fn new_member_waits_for_a_registered_member_as_long_as_a_peer_does() {
+    let mut ns1 = Observer::new(MemberSettings::default());
+    let own = FakeCredentials::new(&"ns1".into());
+    let is_missed = |ns1: &Observer| ns1.member.describe_propagation(&[], ns1.time.instant).contains("ns3");
+    ns1.member.receive_greeting(
+        &FakeCredentials::new(&"ns3".into()).own_identity(),
+        Default::default(),
+        &own,
+        ns1.time,
+    );
+    assert!(is_missed(&ns1), "an earlier release does not say which members it lists");
+
+    ns1.receive("members", 2, r#"["ns1"]"#);
+    assert!(!is_missed(&ns1));
+    ns1.receive("members", 3, r#"["ns1", "ns3"]"#);
+    assert!(is_missed(&ns1));
+
+    let issuer = CommandIssuer { who: "ana", reason: "", signer: &own, verifier: &own };
+    ns1.member.remove_member("ns3", issuer, ns1.time).unwrap();
+    assert!(!is_missed(&ns1));
+}
