@@ -56,6 +56,8 @@ struct HealthTableEntry {
     failure_restored_at: Option<Instant>,
     /// Whether no nameserver can probe the target.
     is_unprobeable: bool,
+    /// See [`PeerDetails::has_result`](records::PeerDetails::has_result).
+    has_peer_result: bool,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
     followed_status: Option<DatedVerdict>,
     /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::alerts::alert_conditions::{CLUSTERS, active_conditions, config_files};
+use crate::support::sim_fleet::exchange_votes;
 use crate::support::sim_server::SimServer;
 use steerdns_core::health::verdict::{ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind};
@@ -126,4 +127,47 @@ fn staggered_cluster_failures_are_not_isolation() {
         }
     }
     assert_eq!(isolation_summaries(&active_conditions(&sim)), [""; 0]);
+}
+
+#[test]
+fn lost_route_is_reported_soon_unless_something_else_covers_the_nodes() {
+    // What the first `blind` of `count` servers cannot reach, and for how many seconds.
+    for (selector, blind, count, seconds, is_reported) in [
+        ("fra", 1, 1, 30, true),
+        ("fra", 1, 1, 10, false),
+        ("fra/fra-1/2001:db8:2::21", 1, 1, 30, false),
+        ("all", 1, 1, 30, false),
+        ("fra", 2, 3, 30, false),
+        ("fra", 3, 3, 30, true),
+    ] {
+        let mut servers: Vec<_> =
+            (0..count).map(|_| SimServer::start(&config_files(CLUSTERS)).unwrap()).collect();
+        servers.iter_mut().for_each(SimServer::bring_all_up);
+        let mut summaries = Vec::new();
+        for second in 0..40 {
+            for (index, sim) in servers.iter_mut().enumerate() {
+                let lost = sim.select_targets(selector, None);
+                for target in sim.select_targets("all", None) {
+                    if index < blind
+                        && second < seconds
+                        && lost.iter().any(|lost| lost.spec.key == target.spec.key)
+                    {
+                        sim.record_result(&target, ProbeResult::Unsent(NO_ROUTE.into()), sim.now);
+                    } else {
+                        sim.record_success(&target);
+                    }
+                }
+                sim.advance(Duration::from_secs(1));
+            }
+            exchange_votes(&mut servers, |_, details| details);
+
+            assert!(effective_verdicts(&servers[0]).iter().all(|verdict| *verdict == "up"));
+            let mut conditions = active_conditions(&servers[0]);
+            conditions.retain(|condition| condition.identity.kind == AlertKind::CheckBlind);
+            assert!(second < seconds || conditions.is_empty());
+            summaries.extend(conditions.into_iter().map(|condition| condition.summary));
+        }
+        assert_eq!(!summaries.is_empty(), is_reported, "{selector}, {blind} of {count}, {seconds} s");
+        assert!(summaries.iter().all(|summary| summary.contains("fra/fra-1") && summary.contains(NO_ROUTE)));
+    }
 }

@@ -197,7 +197,7 @@ impl Publisher {
         let targets = self.target_ranges[index].clone();
         let quorum = Arc::clone(&self.fleet.quorum);
 
-        let mut ballots: Vec<(u8, Cow<'_, [TargetVote]>)> = Vec::new();
+        let mut ballots: Vec<(u8, Cow<'_, [TargetVote]>, _)> = Vec::new();
         let key = &self.plan.inventory.cluster(cluster).key;
         let mut details = Vec::new();
         if !quorum.peers.is_empty() {
@@ -213,7 +213,7 @@ impl Publisher {
                 let ballot = peer.cluster_votes.get(key);
                 let votes = ballot
                     .and_then(|ballot| ballot.match_to_targets(fingerprint.targets, &hashes, own.len()));
-                ballots.extend(votes.map(|votes| (*region, votes)));
+                ballots.extend(votes.map(|votes| (*region, votes, peer.cluster_details.get(key))));
             }
         }
 
@@ -225,7 +225,7 @@ impl Publisher {
             // An isolated vantage point abstains.
             let observation = if self.isolated_since.is_some() { VoteStatus::Abstain } else { own.status };
 
-            let votes = || ballots.iter().map(|(region, ballot)| (*region, ballot[position]));
+            let votes = || ballots.iter().map(|(region, ballot, _)| (*region, ballot[position]));
             let observations = votes()
                 .map(|(region, vote)| (region, vote.status))
                 .chain([(self.fleet.voter_regions.local, observation)]);
@@ -245,13 +245,18 @@ impl Publisher {
             let result = result
                 .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });
 
-            let peers = match quorum.built_at {
+            let mut peers = match quorum.built_at {
                 Some(time) if !details.is_empty() => {
                     let hash = hash_target(self.health.target(id));
                     PeerDetails::new(details.iter().filter_map(|details| details.get(hash)), time)
                 }
                 _ => PeerDetails::default(),
             };
+            peers.has_result = ballots.iter().any(|(_, ballot, details)| {
+                let details = details.and_then(|details| details.get(hash_target(self.health.target(id))));
+                ballot[position].status != VoteStatus::Abstain
+                    && details.is_none_or(|details| !details.is_unprobeable)
+            });
             let drains = votes().any(|(_, vote)| vote.is_draining());
             if self.health.update_unprobeable(id, result.is_some(), &peers) {
                 unprobeable.push((id, drains, peers));

@@ -12,6 +12,7 @@ impl HealthTable {
     pub(crate) fn update_unprobeable(&mut self, id: TargetId, has_votes: bool, peers: &PeerDetails) -> bool {
         let entry = &mut self.entries[id.0 as usize];
         entry.followed_status = None;
+        entry.has_peer_result = peers.has_result;
         entry.is_unprobeable = !has_votes
             && (entry.status.tracker.is_unprobeable()
                 || entry.handoff_expiry.is_some() && peers.is_unprobeable);

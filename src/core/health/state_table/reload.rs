@@ -101,6 +101,7 @@ impl HealthTableEntry {
             failed_at: None,
             failure_restored_at: None,
             is_unprobeable: false,
+            has_peer_result: false,
             followed_status: None,
             handoff_expiry: None,
             first_success,

@@ -10,10 +10,10 @@ use crate::health::verdict::{FailureCause, Verdict};
 
 /// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// The same for a target whose probes cannot be sent, which keeps its last verdict for much longer.
+const UNSENT_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-/// Returns an alert condition for each health check with addresses whose health is still unknown after there
-/// was enough time to probe them. An address that other nameservers probe counts only if they have no result
-/// either.
+/// Returns an alert condition for each health check with addresses that have had no probe result for too long.
 pub(super) fn unprobeable_check_conditions(
     snapshot: &Snapshot,
     now: Instant,
@@ -29,18 +29,8 @@ pub(super) fn unprobeable_check_conditions(
             first: None,
         });
         counts.total += 1;
-        let Some((since, cause)) = state.local.missing_result() else { continue };
-        let (is_unknown, since, cause) = match state.is_probed_by_peers {
-            true if state.health.follows_other_family => (true, since, None),
-            // The nameservers that probe a booting node do not vote on it.
-            true => {
-                let is_unknown = state.effective_verdict == Verdict::Unknown && !state.is_starting;
-                (is_unknown, since.max(state.health.status.since), state.health.cause())
-            }
-            false => (true, since, cause),
-        };
-        let age = now.saturating_duration_since(since);
-        if is_unknown && age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD {
+        let missing = find_lost_route(snapshot, state, now).or_else(|| find_missing_result(state, now));
+        if let Some((age, cause)) = missing {
             counts.unknown += 1;
             counts.since = counts.since.min(unix_time.saturating_sub(age));
             counts.first = counts.first.or(Some((state, cause)));
@@ -68,6 +58,37 @@ pub(super) fn unprobeable_check_conditions(
         ))
     };
     checks.into_iter().filter_map(condition).collect()
+}
+
+/// Returns for how long probes have not left this server, and why. An isolated server has another alert.
+fn find_lost_route<'s>(
+    snapshot: &Snapshot,
+    state: &'s TargetState,
+    now: Instant,
+) -> Option<(Duration, Option<&'s FailureCause>)> {
+    if snapshot.isolated_since.is_some() || state.is_probed_by_peers {
+        return None;
+    }
+
+    let unsent = state.local.blind_since.as_ref()?;
+    let age = now.saturating_duration_since(unsent.time);
+    (age >= state.target.spec.check.interval + UNSENT_GRACE_PERIOD).then_some((age, Some(&unsent.cause)))
+}
+
+/// Returns for how long the health has been unknown, and why. An address that other nameservers probe counts only if
+/// they have no result either.
+fn find_missing_result(state: &TargetState, now: Instant) -> Option<(Duration, Option<&FailureCause>)> {
+    let (since, cause) = state.local.missing_result()?;
+    let (since, cause) = match state.is_probed_by_peers {
+        true if state.health.follows_other_family => (since, None),
+        // The nameservers that probe a booting node do not vote on it.
+        true if state.effective_verdict != Verdict::Unknown || state.is_starting => return None,
+        true => (since.max(state.health.status.since), state.health.cause()),
+        false => (since, cause),
+    };
+
+    let age = now.saturating_duration_since(since);
+    (age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD).then_some((age, cause))
 }
 
 struct UnknownTargets<'s> {
