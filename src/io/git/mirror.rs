@@ -24,6 +24,7 @@ use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 
 /// The mirror's ref for the followed branch.
 const BRANCH_REF: &str = "refs/steerdns/branch";
+const SHA256_HEX_LEN: usize = 64;
 /// An older lock file was left by a killed git process, because none of our commands runs this long.
 const MAX_LOCK_AGE: Duration = Duration::from_secs(900);
 /// Substrings of git's error messages that indicate a corrupt repository.
@@ -112,20 +113,23 @@ impl GitMirror {
         self.create_directories().map_err(GitError::Io)?;
         let GitConfig { repository, branch, .. } = &self.settings;
         let bare = self.bare_repo_dir();
-        if !bare.join("HEAD").exists() {
-            // A killed `git init` leaves locks that would fail the next one.
-            let _ = fs::remove_dir_all(&bare);
-            self.create_directories().map_err(GitError::Io)?;
-            GitCommand::new_trusted(&bare, &bare)
-                .with_user(self.user.as_ref())
-                .args(["init", "--quiet", "--bare", "--template="])
-                .run(limits)?;
+        // An empty mirror may have the wrong hash format, or the locks of a killed `git init`.
+        if !bare.join("HEAD").exists() || matches!(self.branch_tip(limits), Err(GitError::Exited { .. })) {
+            self.create_empty_mirror(limits)?;
         }
 
         remove_stale_locks(&bare, SystemTime::now());
         let refspec = format!("+refs/heads/{branch}:{BRANCH_REF}");
-        let args =
-            ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules", "--"];
+        // Without `--update-shallow`, git succeeds but keeps the old tip if a shallow source lacks commits in between.
+        let args = [
+            "fetch",
+            "--quiet",
+            "--no-tags",
+            "--no-write-fetch-head",
+            "--no-recurse-submodules",
+            "--update-shallow",
+            "--",
+        ];
         let fetched = self.git_command().args(args).args([&**repository, &refspec]).run(limits);
         let mut tip = fetched.and_then(|_| self.branch_tip(limits));
 
@@ -142,6 +146,25 @@ impl GitMirror {
             stderr.push_str(" (push this branch, or set `branch` in `[git]`)");
         }
         tip
+    }
+
+    /// Replaces the mirror with one that has the repository's hash format.
+    fn create_empty_mirror(&self, limits: GitLimits<'_>) -> Result<(), GitError> {
+        let list_heads = self.git_command().args([
+            "ls-remote",
+            "--heads",
+            "--",
+            &self.settings.repository,
+            &self.settings.branch,
+        ]);
+        let is_sha256 = list_heads.run_for_line(limits)?.find('\t') == Some(SHA256_HEX_LEN);
+        let format = if is_sha256 { "--object-format=sha256" } else { "--object-format=sha1" };
+
+        let bare = self.bare_repo_dir();
+        let _ = fs::remove_dir_all(&bare);
+        self.create_directories().map_err(GitError::Io)?;
+        let git = GitCommand::new_trusted(&bare, &bare).with_user(self.user.as_ref());
+        git.args(["init", "--quiet", "--bare", "--template=", format]).run(limits).map(drop)
     }
 
     /// Returns the ID of the branch's newest commit as of the last fetch.
