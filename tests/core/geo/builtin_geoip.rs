@@ -108,6 +108,21 @@ fn former_and_present_subdivision_codes_match_each_other() {
 }
 
 #[test]
+fn separate_rules_for_a_former_and_a_present_code_are_only_a_note() {
+    for (first, second, severity) in [
+        ("IN-TG", "IN-TS", Severity::Note),
+        ("IN-TS", "in-tg", Severity::Note),
+        ("IN-TS", "IN-TS", Severity::Warning),
+    ] {
+        let rules = format!(
+            "subdivision = ['{first}'] }}\nprefer = ['sjc']\n[[policy.near.rule]]\nfrom = {{ subdivision = ['{second}']"
+        );
+        let found = load_with_rule(&rules, "IN-TS").diagnostics;
+        assert_eq!(Vec::from_iter(found.iter().map(|found| found.severity)), [severity], "{found:?}");
+    }
+}
+
+#[test]
 fn codes_that_match_no_client_get_one_note_for_their_rule() {
     for (from, codes) in [
         ("subdivision = ['IN-KA', 'MX-NLE', 'US-PR']", Some("`MX-NLE`, `US-PR`")),
