@@ -117,14 +117,16 @@ impl DiffArgs {
         let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
 
         // Both versions get the same nodes, so that only the configuration differs.
-        let stored = live.as_ref().and_then(LiveServer::inventory_nodes).unwrap_or_else(|| {
-            let mut stored = StoredNodes::read(&new.state_dir);
-            if stored.is_empty() && old.state_dir != new.state_dir {
-                stored = StoredNodes::read(&old.state_dir);
-            }
+        let live_nodes = live.as_ref().and_then(LiveServer::inventory_nodes);
+        let is_from_disk = live_nodes.is_none();
+        let mut stored = live_nodes.unwrap_or_else(|| StoredNodes::read(&new.state_dir));
+        if is_from_disk && stored.is_empty() && old.state_dir != new.state_dir {
+            stored = StoredNodes::read(&old.state_dir);
+        }
+        stored.follow_renames(&old.plan, &new.plan);
+        if is_from_disk {
             stored.print_notes(&new.plan);
-            stored
-        });
+        }
         old.add_stored_nodes(&stored);
         new.add_stored_nodes(&stored);
 
@@ -444,8 +446,8 @@ fn apply_live_state(
 ) -> LiveNotes {
     // The comparison requires that all clients with the same cluster ranking get the same cluster.
     let had_slow_starts = live.finish_slow_starts(&old.plan);
-    let [(before, mut notes), (after, new_notes)] =
-        [old, new].map(|version| live.start_simulation(&version.plan, &[]));
+    let (before, mut notes) = live.start_simulation(&old.plan, &[]);
+    let (after, new_notes) = live.simulate_reload(&old.plan, &new.plan);
     notes.merge_warnings(new_notes);
     if had_slow_starts {
         notes.add_warning("this prediction applies once the current slow starts have finished");

@@ -1,5 +1,6 @@
 //! Fetches the state of the running server, and starts simulations from it.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -62,9 +63,35 @@ impl LiveServer {
         down: &[NodeSelector],
     ) -> (SimulationBaseline, LiveNotes) {
         let now = Instant::now();
-        let (mut publisher, unmatched) = Publisher::from_live_state(Arc::clone(plan), &self.state, now);
+        let (publisher, unmatched) = Publisher::from_live_state(Arc::clone(plan), &self.state, now);
+        self.build_baseline(publisher, &unmatched, down, now)
+    }
+
+    /// Like [`LiveServer::start_simulation`], after a reload from `old` to `new`.
+    pub(crate) fn simulate_reload(
+        &self,
+        old: &Arc<Plan>,
+        new: &Arc<Plan>,
+    ) -> (SimulationBaseline, LiveNotes) {
+        if self.is_running(new) {
+            return self.start_simulation(new, &[]);
+        }
+
+        let now = Instant::now();
+        let (mut publisher, _) = Publisher::from_live_state(Arc::clone(old), &self.state, now);
+        let unmatched = publisher.simulate_reload(Arc::clone(new), &self.state, now);
+        self.build_baseline(publisher, &unmatched, &[], now)
+    }
+
+    fn build_baseline(
+        &self,
+        mut publisher: Publisher,
+        unmatched: &BTreeSet<Arc<str>>,
+        down: &[NodeSelector],
+        now: Instant,
+    ) -> (SimulationBaseline, LiveNotes) {
         let current = publisher.publish(now).0.unwrap_or_default();
-        let mut notes = LiveNotes::new(&current, self.state.omitted, &unmatched);
+        let mut notes = LiveNotes::new(&current, self.state.omitted, unmatched);
         if !self.is_complete {
             notes.add_warning(
                 "the running server is an older version, so this prediction ignores manual failback, slow \
@@ -86,6 +113,14 @@ impl LiveServer {
     /// Adds a warning if the server is not running the [`ROUTING_SECTIONS`] of `plan`. `subject` names `plan`
     /// in the warning.
     pub(crate) fn check_configuration(&self, plan: &Plan, subject: &str, notes: &mut LiveNotes) {
+        if !self.is_running(plan) {
+            notes.add_warning(format!(
+                "this prediction uses {subject}, which differs from the configuration that the server is running"
+            ));
+        }
+    }
+
+    fn is_running(&self, plan: &Plan) -> bool {
         // Both sides must pass through the parser, which can change the last digit of a number.
         let mut local: Value = serde_json::from_str(&plan.to_json(None).to_string()).unwrap_or_default();
         let mut running = self.plan.clone();
@@ -100,11 +135,7 @@ impl LiveServer {
                 }
             }
         }
-        if ROUTING_SECTIONS.into_iter().any(|section| local[section] != running[section]) {
-            notes.add_warning(format!(
-                "this prediction uses {subject}, which differs from the configuration that the server is running"
-            ));
-        }
+        ROUTING_SECTIONS.into_iter().all(|section| local[section] == running[section])
     }
 }
 
@@ -138,6 +169,7 @@ fn approximate_state(status: &ServerStatus) -> LiveState {
     let active = status.overrides.iter().filter(|entry| entry.begins_in_s.is_none());
     let overrides = active.map(|entry| LiveOverride {
         covered_addresses: Default::default(),
+        current_targets: None,
         target: entry.target.clone(),
         addresses: entry.addresses.clone(),
         kind: entry.verdict.to_string(),

@@ -8,6 +8,7 @@ use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::text::{format_count, format_list};
 use steerdns_core::topology::membership::Memberships;
+use steerdns_core::topology::succession::copy_renamed_memberships;
 use steerdns_io::state;
 
 /// The nodes from inventories in a server's state directory. A running server updates them on every change.
@@ -33,6 +34,10 @@ impl StoredNodes {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.memberships.is_empty()
+    }
+
+    pub(crate) fn follow_renames(&mut self, old: &Plan, new: &Plan) {
+        copy_renamed_memberships(&mut self.memberships, &old.inventory, &new.inventory);
     }
 
     /// A cluster that has an inventory but no stored node list keeps its stand-in nodes.

@@ -2,13 +2,16 @@
 //!
 //! An edit *renames* one if its addresses pass to a single other name, and none passes from or to anything else. It may
 //! also gain unused addresses and lose some. The definition is symmetric, so the revert of a rename is a rename too.
+//! Clusters that share machines can be renamed together if their addresses or node names tell them apart.
 //! After any other edit, state stays with the name.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::Hash;
 use std::net::IpAddr;
 
 use super::cluster::{Cluster, ClusterId, Inventory, Node, NodeOrigin};
+use super::membership::Memberships;
 use crate::dns::wire::name::Name;
 
 /// The keys of a cluster and one of its nodes.
@@ -22,6 +25,8 @@ enum Endpoint<'i> {
     Inventory(String),
     /// A cluster's key, and all addresses of one of its nodes.
     Machine(&'i str, BTreeSet<IpAddr>),
+    /// A cluster's addresses that both configurations have, with or without the key of their node.
+    Members(BTreeSet<(IpAddr, Option<&'i str>)>),
 }
 
 /// The renames between two configurations.
@@ -33,28 +38,66 @@ pub(crate) struct Renames<N> {
 
 impl<'i> Renames<&'i str> {
     pub(crate) fn of_clusters(old: &'i Inventory, new: &'i Inventory) -> Self {
-        Renames::find([old, new].map(|inventory| {
+        let mut renames = Renames::find([old, new].map(|inventory| {
             inventory.clusters.iter().map(|cluster| (&*cluster.key, cluster_endpoints(cluster))).collect()
-        }))
+        }));
+        renames.add_clusters_with_same_members(old, new, |_| None);
+        renames.add_clusters_with_same_members(old, new, |node| Some(&node.key));
+        renames
+    }
+
+    /// Pairs the remaining clusters whose names only one of the configurations has.
+    fn add_clusters_with_same_members(
+        &mut self,
+        old: &'i Inventory,
+        new: &'i Inventory,
+        node_key: fn(&Node) -> Option<&str>,
+    ) {
+        let mut sides = [HashMap::new(), HashMap::new()];
+        for (side, (own, other, paired)) in
+            sides.iter_mut().zip([(old, new, &self.new_names), (new, old, &self.old_names)])
+        {
+            let other_addresses = LazyCell::new(|| all_addresses(other));
+            let other_keys: HashSet<&str> = other.clusters.iter().map(|cluster| &*cluster.key).collect();
+            for cluster in &own.clusters {
+                if other_keys.contains(&*cluster.key) || paired.contains_key(&*cluster.key) {
+                    continue;
+                }
+
+                let mut members = BTreeSet::new();
+                for node in &cluster.nodes {
+                    let kept = fixed_addresses(cluster, node).filter(|ip| other_addresses.contains(ip));
+                    members.extend(kept.map(|ip| (ip, node_key(node))));
+                }
+                if !members.is_empty() {
+                    side.insert(&*cluster.key, HashSet::from([Endpoint::Members(members)]));
+                }
+            }
+        }
+        self.extend(Renames::find(sides));
     }
 }
 
 impl<'i> Renames<NodeName<'i>> {
-    pub(crate) fn of_nodes(old: &'i Inventory, new: &'i Inventory) -> Self {
-        let find_by = |endpoints: fn(&'i Cluster, &'i Node) -> HashSet<Endpoint<'i>>| {
-            Renames::find([old, new].map(|inventory| {
-                let nodes = inventory.nodes();
-                nodes.map(|(cluster, node)| ((&*cluster.key, &*node.key), endpoints(cluster, node))).collect()
-            }))
-        };
-        let mut renames = find_by(node_endpoints);
+    pub(crate) fn of_nodes(old: &'i Inventory, new: &'i Inventory, clusters: &Renames<&'i str>) -> Self {
+        let mut renames = Renames::find([map_nodes(old, node_endpoints), map_nodes(new, node_endpoints)]);
 
         // A machine that is a node of several clusters can be renamed in all of them at once.
-        let within_clusters = find_by(machine_endpoint);
-        renames.new_names.extend(within_clusters.new_names);
-        renames.old_names.extend(within_clusters.old_names);
+        let before = map_nodes(old, |cluster, node| match clusters.successor(&cluster.key) {
+            Some(key) => machine_endpoint(key, cluster, node),
+            None => HashSet::new(),
+        });
+        let after = map_nodes(new, |cluster, node| machine_endpoint(&cluster.key, cluster, node));
+        renames.extend(Renames::find([before, after]));
         renames
     }
+}
+
+fn map_nodes<'i, T>(
+    inventory: &'i Inventory,
+    value: impl Fn(&'i Cluster, &'i Node) -> T,
+) -> HashMap<NodeName<'i>, T> {
+    inventory.nodes().map(|(cluster, node)| ((&*cluster.key, &*node.key), value(cluster, node))).collect()
 }
 
 impl<N: Copy + Eq + Hash> Renames<N> {
@@ -66,6 +109,11 @@ impl<N: Copy + Eq + Hash> Renames<N> {
             new_names: pairs().map(|(old, new)| (*old, *new)).collect(),
             old_names: pairs().map(|(old, new)| (*new, *old)).collect(),
         }
+    }
+
+    fn extend(&mut self, other: Renames<N>) {
+        self.new_names.extend(other.new_names);
+        self.old_names.extend(other.old_names);
     }
 
     pub(crate) fn new_name(&self, old: N) -> Option<N> {
@@ -135,6 +183,17 @@ impl ClusterSuccession {
     }
 }
 
+/// Gives each renamed cluster that has an inventory its nodes. The old entries stay.
+pub fn copy_renamed_memberships(memberships: &mut Memberships, old: &Inventory, new: &Inventory) {
+    let clusters = ClusterSuccession::new(old, new);
+    for id in new.ids().filter(|id| new.cluster(*id).discovery.is_some()) {
+        let Some(old_id) = clusters.predecessor(id) else { continue };
+        if let Some(membership) = memberships.get(&*old.cluster(old_id).key).cloned() {
+            memberships.entry(new.cluster(id).key.to_string()).or_insert(membership);
+        }
+    }
+}
+
 fn cluster_endpoints(cluster: &Cluster) -> HashSet<Endpoint<'_>> {
     if let Some(target) = &cluster.target {
         return HashSet::from([Endpoint::Hostname(target)]);
@@ -147,14 +206,23 @@ fn cluster_endpoints(cluster: &Cluster) -> HashSet<Endpoint<'_>> {
     cluster.nodes.iter().flat_map(|node| node_endpoints(cluster, node)).chain(inventory).collect()
 }
 
-fn machine_endpoint<'i>(cluster: &'i Cluster, node: &Node) -> HashSet<Endpoint<'i>> {
+pub(crate) fn all_addresses(inventory: &Inventory) -> HashSet<IpAddr> {
+    inventory.nodes().flat_map(|(_, node)| &node.addresses).map(|address| address.ip).collect()
+}
+
+/// Yields the addresses that identify a machine, unlike those of an inventory or a CDN.
+pub(crate) fn fixed_addresses(cluster: &Cluster, node: &Node) -> impl Iterator<Item = IpAddr> {
+    node_endpoints(cluster, node).into_iter().filter_map(|endpoint| match endpoint {
+        Endpoint::Address(ip) if cluster.target.is_none() => Some(ip),
+        _ => None,
+    })
+}
+
+fn machine_endpoint<'i>(cluster_key: &'i str, cluster: &Cluster, node: &Node) -> HashSet<Endpoint<'i>> {
     if node_endpoints(cluster, node).is_empty() {
         return HashSet::new();
     }
-    HashSet::from([Endpoint::Machine(
-        &cluster.key,
-        node.addresses.iter().map(|address| address.ip).collect(),
-    )])
+    HashSet::from([Endpoint::Machine(cluster_key, node.addresses.iter().map(|address| address.ip).collect())])
 }
 
 /// Empty for the nodes of inventories and dynamic zones, which reuse addresses.

@@ -353,8 +353,8 @@ impl GitSync {
         }
     }
 
-    /// Verifies, checks out and activates commit `id`, now and for the next start. Returns any warnings about
-    /// destructive changes and about zones whose secondaries will not see the change.
+    /// Verifies, checks out and activates commit `id`, now and for the next start. Returns the notices of the reload,
+    /// and warnings about zones whose secondaries will not see the change.
     pub(crate) fn apply_commit(
         &mut self,
         id: &Arc<str>,

@@ -38,14 +38,15 @@ use crate::requests::{
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use crate::transfers::zone_export::{SerialStore, build_zone_versions};
+use crate::write_permit::WritePermit;
 use steerdns_config::diagnostic::{Diagnostic, Severity, render};
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::drained_nodes::RotationState;
 use steerdns_core::authority::impact::removals::format_names_with_verb;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::text::join_truncated;
-use steerdns_core::dns::dnssec::signer::ZoneSigner;
 use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::health::overrides::RuntimeOverride;
 use steerdns_core::health::state_table::changed_checks::ChangedCheckResults;
@@ -58,6 +59,7 @@ use steerdns_io::load::emptied_files::FileEmptiness;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::geo_data::ActiveGeoSources;
 use steerdns_io::load::{LoadedConfig, TrackedLoad};
+use steerdns_io::state::StoredRemovalBaseline;
 
 /// Maximum number of added zones, and of removed zones, listed in a reload reply. The rest are only counted.
 const MAX_LISTED_ZONES: usize = 10;
@@ -161,84 +163,26 @@ impl ConfigReloader {
         reload: &ReloadJob,
         request_rx: std_mpsc::Receiver<ReloadJob>,
     ) -> impl FnOnce() + Send + use<> {
-        let loader = Arc::clone(&self.loader);
         let requests = self.context.requests.clone();
-        let cookie_secret = self.cookie_secret;
-        let key_manager = self.key_manager.clone();
-        let serial_store = Arc::clone(&self.serial_store);
-        let current = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
-        let tree: Option<PathBuf> =
-            reload.working_copy.clone().or_else(|| self.active_config.working_copy.clone());
-        let non_empty_files = Arc::clone(&self.non_empty_files);
-        let baseline = Arc::clone(&self.removal_guard.baseline);
-        let config = Arc::clone(&self.active_config);
-        let write_permit = Arc::clone(&self.last_good_writer.permit);
-        // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
-        // already chosen the configuration.
-        let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
-            && reload.expectation_mode == ExpectationMode::Enforce;
+        let inputs = LoadInputs {
+            loader: Arc::clone(&self.loader),
+            cookie_secret: self.cookie_secret,
+            key_manager: self.key_manager.clone(),
+            serial_store: Arc::clone(&self.serial_store),
+            current: arc_swap::Guard::into_inner(self.context.snapshot_cell.load()),
+            tree: reload.working_copy.clone().or_else(|| self.active_config.working_copy.clone()),
+            non_empty_files: Arc::clone(&self.non_empty_files),
+            baseline: Arc::clone(&self.removal_guard.baseline),
+            config: Arc::clone(&self.active_config),
+            write_permit: Arc::clone(&self.last_good_writer.permit),
+        };
 
         move || {
             let Ok(reload) = request_rx.recv() else { return };
             let mut stale_serials = Vec::new();
-            let load = || {
-                let mut removal_check = RemovalCheck::default();
-                let mut load_result = match reload.confirmation {
-                    OperatorConfirmation::LastGood => load_last_good(&config),
-                    OperatorConfirmation::Unconfirmed | OperatorConfirmation::Accepted => {
-                        loader(tree.as_deref())
-                    }
-                };
-
-                if reload.expectation_mode == ExpectationMode::Enforce {
-                    load_result.result = load_result.result.and_then(LoadedConfig::require_expectations_met);
-                }
-                if reload.confirmation == OperatorConfirmation::Unconfirmed {
-                    load_result.result = load_result.result.and_then(|loaded| {
-                        loaded.reject_emptied_files(|path| non_empty_files.has_content(path))
-                    });
-                }
-                load_result.result =
-                    load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
-
-                if let Ok(loaded) = &load_result.result {
-                    removal_check = RemovalCheck::evaluate(
-                        &baseline,
-                        &loaded.plan,
-                        || Arc::clone(&current.dynamic),
-                        || RotationState::from_snapshot(&current),
-                    );
-                    if needs_confirmation
-                        && let Err(errors) =
-                            removal_check.require_confirmation(&baseline, &config, unix_now())
-                    {
-                        load_result.result = Err(errors);
-                    }
-                }
-
-                if let Ok(loaded) = &mut load_result.result
-                    && let Err(errors) = write_permit
-                        .run(|| key_manager.attach_signers(&mut loaded.plan, Some(&current)))
-                        .unwrap_or_else(|| Err(vec![SHUTTING_DOWN.to_owned()]))
-                {
-                    load_result.result = Err(errors.into_iter().map(Diagnostic::global_error).collect());
-                }
-
-                if let Ok(loaded) = &mut load_result.result {
-                    cookie_secret.apply_to(loaded);
-                    let serial_warnings = build_zone_versions(loaded, Some(&current), &serial_store);
-                    let warning = |message| Diagnostic {
-                        severity: Severity::Warning,
-                        ..Diagnostic::global_error(message)
-                    };
-                    stale_serials = serial_warnings.into_iter().map(warning).collect();
-                    loaded.diagnostics.extend_from_slice(&stale_serials);
-                }
-                (load_result, removal_check)
-            };
-
             // A panic in the loader is a bug, but it must not block later reloads.
-            let (load_result, removal_check) = catch_unwind(AssertUnwindSafe(load)).unwrap_or_else(|_| {
+            let outcome = catch_unwind(AssertUnwindSafe(|| inputs.load(&reload, &mut stale_serials)));
+            let (load_result, removal_check) = outcome.unwrap_or_else(|_| {
                 let message = "internal error while loading the configuration; this is a bug";
                 let loaded = Err(vec![Diagnostic::global_error(message)]);
                 (TrackedLoad { result: loaded, stamps: FileStamps::default() }, RemovalCheck::default())
@@ -351,18 +295,9 @@ impl ConfigReloader {
         loaded.unusable_files =
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
 
-        let (overrides, mut remarks) = describe_overrides(publisher, &loaded.plan);
-        remarks.extend(publisher.describe_lost_pool_state(&loaded.plan));
-        let records = publisher.dynamic_zones().describe_lost_records(publisher.plan(), &loaded.plan);
-        let removals = ReloadRemovals {
-            services: &removed_services,
-            records: &records,
-            overrides: &overrides,
-            remarks: &remarks,
-            destructive: removed.as_ref(),
-        };
+        let changes = ReloadChanges::new(publisher, &loaded.plan, &removed_services);
         let message =
-            report_reload(&loaded, publisher.plan(), &removals, &self.startup_config, &self.context.stats);
+            report_reload(&loaded, &changes, removed.as_ref(), &self.startup_config, &self.context.stats);
         let stale_serials = render::render_diagnostics(stale_serials, render::DiagnosticFormat::Short);
         let report = ReloadReport {
             message,
@@ -371,7 +306,11 @@ impl ConfigReloader {
                 .take(render::RENDERED_MAX)
                 .map(str::to_owned)
                 .collect(),
-            notices: removed.iter().map(LargeRemoval::format_warning).collect(),
+            notices: changes
+                .remarks
+                .into_iter()
+                .chain(removed.iter().map(LargeRemoval::format_warning))
+                .collect(),
         };
         self.stage = ReloadStage::Activating(reply, report);
 
@@ -416,8 +355,94 @@ impl ConfigReloader {
     }
 }
 
-/// Returns the targets of the active overrides that match no node of `plan`, and remarks about what all cover there.
-fn describe_overrides(publisher: &Publisher, plan: &Plan) -> (Vec<Arc<str>>, Vec<String>) {
+/// What the background thread of a reload needs.
+struct LoadInputs {
+    loader: ConfigLoadFn,
+    cookie_secret: LocalCookieSecret,
+    key_manager: KeyManager,
+    serial_store: Arc<SerialStore>,
+    current: Arc<Snapshot>,
+    /// The Git working copy to load, if any.
+    tree: Option<PathBuf>,
+    non_empty_files: Arc<FileEmptiness>,
+    baseline: Arc<StoredRemovalBaseline>,
+    config: Arc<ServerConfig>,
+    write_permit: Arc<WritePermit>,
+}
+
+impl LoadInputs {
+    /// Sets `stale_serials` to the warnings about zones that changed without a serial increase.
+    fn load(&self, reload: &ReloadJob, stale_serials: &mut Vec<Diagnostic>) -> (TrackedLoad, RemovalCheck) {
+        let LoadInputs {
+            loader,
+            cookie_secret,
+            key_manager,
+            serial_store,
+            current,
+            tree,
+            non_empty_files,
+            baseline,
+            config,
+            write_permit,
+        } = self;
+        // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
+        // already chosen the configuration.
+        let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
+            && reload.expectation_mode == ExpectationMode::Enforce;
+
+        let mut removal_check = RemovalCheck::default();
+        let mut load_result = match reload.confirmation {
+            OperatorConfirmation::LastGood => load_last_good(config),
+            OperatorConfirmation::Unconfirmed | OperatorConfirmation::Accepted => loader(tree.as_deref()),
+        };
+
+        if reload.expectation_mode == ExpectationMode::Enforce {
+            load_result.result = load_result.result.and_then(LoadedConfig::require_expectations_met);
+        }
+        if reload.confirmation == OperatorConfirmation::Unconfirmed {
+            load_result.result = load_result
+                .result
+                .and_then(|loaded| loaded.reject_emptied_files(|path| non_empty_files.has_content(path)));
+        }
+        load_result.result =
+            load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
+
+        if let Ok(loaded) = &load_result.result {
+            removal_check = RemovalCheck::evaluate(
+                baseline,
+                &loaded.plan,
+                || Arc::clone(&current.dynamic),
+                || RotationState::from_snapshot(current),
+            );
+            if needs_confirmation
+                && let Err(errors) = removal_check.require_confirmation(baseline, config, unix_now())
+            {
+                load_result.result = Err(errors);
+            }
+        }
+
+        if let Ok(loaded) = &mut load_result.result
+            && let Err(errors) = write_permit
+                .run(|| key_manager.attach_signers(&mut loaded.plan, Some(current)))
+                .unwrap_or_else(|| Err(vec![SHUTTING_DOWN.to_owned()]))
+        {
+            load_result.result = Err(errors.into_iter().map(Diagnostic::global_error).collect());
+        }
+
+        if let Ok(loaded) = &mut load_result.result {
+            cookie_secret.apply_to(loaded);
+            let serial_warnings = build_zone_versions(loaded, Some(current), serial_store);
+            let warning =
+                |message| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };
+            *stale_serials = serial_warnings.into_iter().map(warning).collect();
+            loaded.diagnostics.extend_from_slice(stale_serials);
+        }
+        (load_result, removal_check)
+    }
+}
+
+/// Returns remarks about the overrides that `plan` renames, and about those that lose machines.
+fn describe_overrides(publisher: &Publisher, plan: &Plan) -> (Vec<String>, Vec<String>) {
     let old = &publisher.plan().inventory;
     let new = &plan.inventory;
     let before = publisher.overrides();
@@ -438,9 +463,21 @@ fn describe_overrides(publisher: &Publisher, plan: &Plan) -> (Vec<Arc<str>>, Vec
     let unmatched = active().filter(|(entry, followed)| {
         entry.count_matching_nodes(old) > 0 && followed.count_matching_nodes(new) == 0 && !is_dynamic(entry)
     });
-    let all = active().chain(before.scheduled_overrides().zip(after.scheduled_overrides()));
-    let remarks = all.flat_map(|(entry, followed)| entry.describe_edit(followed, new));
-    (unmatched.map(|(entry, _)| entry.target.to_string().into()).collect(), remarks.collect())
+    let unmatched: Vec<Arc<str>> = unmatched.map(|(entry, _)| entry.target.to_string().into()).collect();
+
+    let mut renames = Vec::new();
+    let mut losses = Vec::new();
+    if !unmatched.is_empty() {
+        losses.push(format!(
+            "{} no longer overridden because the new configuration has no matching nodes",
+            format_names_with_verb(&unmatched)
+        ));
+    }
+    for (entry, followed) in active().chain(before.scheduled_overrides().zip(after.scheduled_overrides())) {
+        renames.extend(entry.describe_new_names(followed, new));
+        losses.extend(entry.describe_losses(followed, old, new));
+    }
+    (renames, losses)
 }
 
 /// Loads the last good configuration from its copy in the state directory.
@@ -467,58 +504,62 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     })
 }
 
-struct ReloadRemovals<'l> {
-    services: &'l [Arc<str>],
-    /// Messages about dynamic records that are no longer served.
-    records: &'l [String],
-    /// Override targets that no longer match any node.
-    overrides: &'l [Arc<str>],
-    /// What happens to the state of renamed or rearranged nodes and clusters.
-    remarks: &'l [String],
-    destructive: Option<&'l LargeRemoval>,
+/// What the operator is told about a new configuration, whether it comes from disk or from Git.
+struct ReloadChanges {
+    remarks: Vec<String>,
+    removed_zones: Vec<String>,
+    /// Whether names are no longer served, or an override, manual failback or client limit ends.
+    has_removals: bool,
+}
+
+impl ReloadChanges {
+    fn new(publisher: &Publisher, plan: &Plan, removed_services: &[Arc<str>]) -> ReloadChanges {
+        let old_plan = publisher.plan();
+        let mut remarks = Vec::new();
+        let removed_zones = zones_only_in(old_plan, plan);
+        for (zones, label) in [(&removed_zones, "removed"), (&zones_only_in(plan, old_plan), "added")] {
+            let listed = join_truncated(zones, MAX_LISTED_ZONES);
+            match zones.len() {
+                0 => {}
+                1 => remarks.push(format!("{label} zone {listed}")),
+                _ => remarks.push(format!("{label} zones {listed}")),
+            }
+        }
+
+        let (renames, lost_overrides) = describe_overrides(publisher, plan);
+        let mut losses = Vec::new();
+        if !removed_services.is_empty() {
+            losses.push(format!("{} no longer served", format_names_with_verb(removed_services)));
+        }
+        losses.extend(publisher.dynamic_zones().describe_lost_records(old_plan, plan));
+        losses.extend(lost_overrides);
+        losses.extend(publisher.describe_lost_pool_state(plan));
+        let has_removals = !removed_zones.is_empty() || !losses.is_empty();
+        remarks.extend(losses);
+        remarks.extend(renames);
+
+        for zone in plan.signing.zones.iter().flatten().map(|signer| &signer.origin) {
+            if !old_plan.signing.zones.iter().flatten().any(|old| old.origin == *zone) {
+                remarks.push(format!(
+                    "{zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)"
+                ));
+            }
+        }
+        ReloadChanges { remarks, removed_zones, has_removals }
+    }
 }
 
 /// Logs what a successful reload changes, and returns that text as the reply. Settings that differ from
 /// `startup_config` and require a restart are listed, and recorded in `stats`.
 fn report_reload(
     loaded: &LoadedConfig,
-    old_plan: &Plan,
-    removals: &ReloadRemovals<'_>,
+    changes: &ReloadChanges,
+    destructive: Option<&LargeRemoval>,
     startup_config: &ServerConfig,
     stats: &ServerStats,
 ) -> String {
     let mut message = String::from("reloaded");
-    let removed_zones = zones_only_in(old_plan, &loaded.plan);
-    for (zones, label) in [(&removed_zones, "removed"), (&zones_only_in(&loaded.plan, old_plan), "added")] {
-        let listed = join_truncated(zones, MAX_LISTED_ZONES);
-        match zones.len() {
-            0 => {}
-            1 => message += &format!("; {label} zone {listed}"),
-            _ => message += &format!("; {label} zones {listed}"),
-        }
-    }
-
-    if !removals.services.is_empty() {
-        message += &format!("; {} no longer served", format_names_with_verb(removals.services));
-    }
-    removals.records.iter().for_each(|text| message += &format!("; {text}"));
-
-    let is_known =
-        |signer: &ZoneSigner| old_plan.signing.zones.iter().flatten().any(|old| old.origin == signer.origin);
-    for signer in loaded.plan.signing.zones.iter().flatten().filter(|signer| !is_known(signer)) {
-        let zone = &signer.origin;
-        message += &format!(
-            "; {zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)"
-        );
-    }
-
-    if !removals.overrides.is_empty() {
-        message += &format!(
-            "; {} no longer overridden because the new configuration has no matching nodes",
-            format_names_with_verb(removals.overrides)
-        );
-    }
-    removals.remarks.iter().for_each(|text| message += &format!("; {text}"));
+    changes.remarks.iter().for_each(|text| message += &format!("; {text}"));
 
     let changed = startup_config.changes_requiring_restart(&loaded.server);
     if !changed.is_empty() {
@@ -526,18 +567,15 @@ fn report_reload(
     }
     stats.state.listeners.set_pending_restart(changed, unix_now());
 
-    if let Some(destructive) = removals.destructive {
+    if let Some(destructive) = destructive {
         message += &format!("\n{}", destructive.format_warning());
     }
     let diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
     let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short);
     let reply = format!("{message}\n{rendered}").trim_end().to_owned();
 
-    let has_removals = !removed_zones.is_empty()
-        || !removals.services.is_empty()
-        || !removals.records.is_empty()
-        || !removals.overrides.is_empty()
-        || removals.destructive.is_some();
+    let has_removals = changes.has_removals || destructive.is_some();
+    let removed_zones = changes.removed_zones.clone();
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
     let report = reply.clone();
     stats.events().publish(unix_now(), &EventPayload::Reload { commit, removed_zones, report, has_removals });

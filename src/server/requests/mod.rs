@@ -81,7 +81,7 @@ pub(crate) struct ReloadReport {
     pub(crate) message: String,
     /// One line for each zone that changed without a serial increase.
     pub(crate) stale_serial_warnings: Vec<String>,
-    /// What a destructive reload removed, and how many nodes failed a changed health check.
+    /// What the reload added, removed, renamed or ended, and how many nodes failed a changed health check.
     pub(crate) notices: Vec<String>,
 }
 

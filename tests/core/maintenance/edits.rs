@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::plan::Plan;
-use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
+use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{OverrideChange, RuntimeOverride};
 use steerdns_core::observability::status::{DrainInputs, DrainProgress, DrainTracker};
 
@@ -33,6 +34,8 @@ enum Edit {
     /// The neighbor gets the first node's name.
     SwapNames,
     RenameCluster,
+    /// Renames the cluster of `ShareAddress`.
+    RenameTwin,
     /// `preview` gets the check of `play`.
     JoinCheck,
     /// `preview` gets a check that no service has.
@@ -75,6 +78,9 @@ fn load(failback: &str, edits: &[Edit]) -> Arc<Plan> {
     }
     let (in_frankfurt, in_singapore) = if edits.contains(&MoveNode) { ("", &*first) } else { (&*first, "") };
     let frankfurt = pick(RenameCluster, "frankfurt", "fra");
+    let twin = pick(RenameTwin, "double", "twin");
+    let is_shared = edits.contains(&ShareAddress);
+    let twin_table = format!("[cluster.{twin}]\nplace = 'Frankfurt'\nnode.five = ['192.0.2.11']");
     let clusters = [
         "check.main = { kind = 'tcp', port = 80 }\ncheck.minor = { kind = 'tcp', port = 81 }",
         pick(NewCheck, "check.new = { kind = 'tcp', port = 82 }", ""),
@@ -84,11 +90,11 @@ fn load(failback: &str, edits: &[Edit]) -> Arc<Plan> {
         pick(AddNode, "node.four = ['192.0.2.14']", ""),
         "[cluster.sin]\nplace = 'Singapore'\nnode.three = ['192.0.2.21', '2001:db8::3']",
         in_singapore,
-        pick(ShareAddress, "[cluster.twin]\nplace = 'Frankfurt'\nnode.five = ['192.0.2.11']", ""),
+        if is_shared { &twin_table } else { "" },
     ];
 
     let check = pick(JoinCheck, "main", pick(NewCheck, "new", "minor"));
-    let twin = pick(ShareAddress, "'twin', ", "");
+    let twin = if is_shared { format!("'{twin}', ") } else { String::new() };
     let services = format!(
         "service.play = {{ check = 'main', ipv6 = 'off', rule = [{{ only = ['{frankfurt}', 'sin'] }}] }}\n\
          service.preview = {{ check = '{check}', ipv6 = 'off', rule = [{{ only = [{twin}'{frankfurt}', 'sin'] }}] }}\n"
@@ -124,11 +130,15 @@ fn reload_healthy(server: &mut SimServer, plan: &Arc<Plan>) {
 }
 
 fn answers(server: &SimServer, service: &str) -> Vec<BTreeSet<IpAddr>> {
+    answers_from(&server.snapshot, server.now, service)
+}
+
+fn answers_from(snapshot: &Snapshot, now: Instant, service: &str) -> Vec<BTreeSet<IpAddr>> {
     let mut worker = Worker::default();
     let answers = (0..8).map(|client| {
         let query =
             TestQuery::new(&format!("{service}.x.test."), "A").with_subnet(&format!("11.{client}.0.0/24"));
-        query.resolve(&server.snapshot, &mut worker, server.now).addresses().into_iter().collect()
+        query.resolve(snapshot, &mut worker, now).addresses().into_iter().collect()
     });
     answers.collect()
 }
@@ -167,11 +177,6 @@ fn service_that_is_not_edited_keeps_its_answers() {
     for (failback, port) in [("auto", 80), ("auto", 81), ("manual", 80), ("manual", 81)] {
         let original = load(failback, &[]);
         for edits in singles_and_pairs().filter(|edits| edits.iter().all(spares_play)) {
-            // Two clusters would gain Frankfurt's address, which makes this no rename.
-            if edits == [ShareAddress, RenameCluster] {
-                continue;
-            }
-
             let edited = load(failback, &edits);
             for reload_at in 0..incident.len() {
                 let mut servers = [(); 2].map(|()| start(&original));
@@ -275,6 +280,88 @@ fn drain_follows_a_rename_but_never_spreads_to_the_neighbor() {
         for served in [served(&reloaded), served(&joined)] {
             assert!(served.contains(&address(12)) || !is_neighbor_known, "{edits:?}");
             assert!(!served.contains(&address(11)) || !edits.iter().all(keeps_machine), "{edits:?}");
+        }
+    }
+}
+
+/// Calls `check` with a drained server, an edited plan and a description. In half of the cases, the first machine
+/// is in two clusters from the start, and the edit also renames the second.
+fn for_each_drain_and_edit(check: impl Fn(SimServer, &Arc<Plan>, &str)) {
+    for (before, after) in [(&[][..], &[][..]), (&[ShareAddress], &[ShareAddress, RenameTwin])] {
+        let original = load("auto", before);
+        for edits in singles_and_pairs().step_by(quick_or_full(3, 1)) {
+            let edited = load("auto", &[&edits, after].concat());
+            for target in TARGETS {
+                let mut server = start_with_drain(&original, target);
+                if !before.is_empty() {
+                    server.apply_override("drain", "twin", None).unwrap();
+                }
+                check(server, &edited, &format!("{target}, {edits:?}, {after:?}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn live_diff_predicts_the_answers_after_the_reload() {
+    for_each_drain_and_edit(|mut server, edited, case| {
+        let original = Arc::clone(&server.snapshot.plan);
+        for (old, new) in [(&original, edited), (edited, &original)] {
+            let state = server.publisher().export_live_state(server.now);
+            let (mut publisher, _) = Publisher::from_live_state(Arc::clone(old), &state, server.now);
+            publisher.simulate_reload(Arc::clone(new), &state, server.now);
+            let prediction = publisher.publish(server.now).0.unwrap();
+
+            reload_healthy(&mut server, new);
+            for service in SERVICES {
+                assert_eq!(
+                    answers_from(&prediction, server.now, service),
+                    answers(&server, service),
+                    "{case}"
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn reload_keeps_a_machine_drained_if_a_restart_does() {
+    for_each_drain_and_edit(|mut server, edited, case| {
+        let drained = &BTreeSet::from([address(11), address(12)]) - &served(&server);
+        let mut restarted = start(edited);
+        for runtime in server.snapshot.overrides.iter() {
+            restarted
+                .handle_event(PublisherEvent::Override(OverrideChange::Set(RuntimeOverride::clone(runtime))));
+        }
+        reload_healthy(&mut server, edited);
+
+        // An override must not spread to a node with an address that was in rotation.
+        let is_merged = edited
+            .inventory
+            .nodes()
+            .any(|(_, node)| [11, 12].iter().all(|host| node.has_any_address(&[address(*host)])));
+        let lost = &(&drained & &served(&server)) - &served(&restarted);
+        assert!(lost.is_empty() || is_merged && drained.len() == 1, "{case}: {lost:?}");
+    });
+}
+
+#[test]
+fn renaming_both_clusters_of_a_machine_changes_no_answer() {
+    let original = load("auto", &[ShareAddress]);
+    for extra in [RenameTwin, RenameNode, SwapNames, AddIpv6] {
+        let edited = load("auto", &[ShareAddress, RenameCluster, RenameTwin, extra]);
+        for targets in [&["fra"][..], &["twin"], &["fra/one"], &["fra", "twin"], &["fra/one", "twin/five"]] {
+            let mut server = start(&original);
+            targets.iter().for_each(|target| _ = server.apply_override("drain", target, None).unwrap());
+            let before = SERVICES.map(|service| answers(&server, service));
+            for plan in [&edited, &original] {
+                reload_healthy(&mut server, plan);
+                assert_eq!(
+                    SERVICES.map(|service| answers(&server, service)),
+                    before,
+                    "{targets:?}, {extra:?}"
+                );
+            }
         }
     }
 }

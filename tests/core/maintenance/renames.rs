@@ -275,6 +275,21 @@ fn machine_in_two_clusters_stays_drained_when_both_of_its_nodes_are_renamed() {
 }
 
 #[test]
+fn indistinguishable_clusters_stay_drained_only_if_both_were() {
+    let twin = "[cluster.fra-in]\nplace = 'Frankfurt'\nnode = { one = ['192.0.2.11'], two = ['192.0.2.12'] }\n[cluster.sin]";
+    for (targets, count) in [(&["fra", "fra-in"][..], 4), (&["fra"], 0)] {
+        let mut servers = start(&files("auto", |text| text.replace("[cluster.sin]", twin)), 1);
+        targets.iter().for_each(|target| apply(&mut servers, Override("drain", target)));
+
+        servers[0]
+            .reload(&files("auto", |text| text.replace("[cluster.sin]", twin).replace(".fra", ".de")))
+            .unwrap();
+        apply(&mut servers, Wait(2));
+        assert_eq!(overridden_addresses(&servers[0]).len(), count, "{targets:?}");
+    }
+}
+
+#[test]
 fn late_drain_finds_a_node_with_an_added_address_in_a_renamed_cluster() {
     let mut issuer = start(&files("auto", str::to_owned), 1);
     apply(&mut issuer, Override("drain", "fra/one"));

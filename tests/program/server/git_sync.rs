@@ -823,3 +823,119 @@ fn a_commit_without_a_zones_directory_is_reported() {
     let summary = wait_for_alert(&server, "CommitRefused", true);
     assert!(summary.ends_with("error: `zones` does not exist in the commit"), "{summary}");
 }
+
+#[test]
+fn commits_from_a_source_that_became_shallow_are_served() {
+    let (fixture, repository) = git_fixture();
+    let one = commit_marker(&fixture, &repository, "one");
+    repository.run_git(&["clone", "--quiet", "--bare", ".", "../copy"]);
+    write_git_config(&fixture, "copy", "");
+    let server = fixture.start_warm_server();
+
+    commit_marker(&fixture, &repository, "two");
+    let three = commit_marker(&fixture, &repository, "three");
+    repository.run_git(&["-C", "../copy", "fetch", "--quiet", "--depth=1", "origin", "+main:main"]);
+    wait_for_commit(&server, &three, "three");
+
+    assert!(run_rollback(&server, &["--reason", "test"]).0);
+    wait_for_commit(&server, &one, "one");
+}
+
+#[test]
+fn mirror_gets_the_hash_format_of_the_repository() {
+    for (format, other) in [("sha256", "sha1"), ("sha1", "sha256")] {
+        let (fixture, repository) = git_fixture();
+        fs::remove_dir_all(fixture.path("upstream/.git")).unwrap();
+        repository.run_git(&["init", "--quiet", "--initial-branch=main", "--object-format", format]);
+        let repository = TestRepository::new(&repository.root);
+        let one = commit_marker(&fixture, &repository, "one");
+        repository.run_git(&[
+            "init",
+            "--quiet",
+            "--bare",
+            "--object-format",
+            other,
+            "../state/git/mirror.git",
+        ]);
+
+        write_git_config(&fixture, "upstream", "branch = 'missing'");
+        let error = combined_output(&run_steerdns(&["serve"], &fixture.config_path()));
+        assert!(error.contains("push this branch"), "{error}");
+        write_git_config(&fixture, "upstream", "");
+        wait_for_commit(&fixture.start_warm_server(), &one, "one");
+    }
+}
+
+/// Makes each edit to a drained `sin`, and reverts it. Returns the remarks and answers after each reload, and whether
+/// it logged a warning.
+fn reload_edits(
+    fixture: &ServerFixture,
+    repository: Option<&TestRepository>,
+) -> Vec<(Vec<String>, Vec<String>, bool)> {
+    let shared =
+        format!("node.in = {{ addresses = ['192.0.2.11'], probe = ['{}'] }}", fixture.backends[0].address);
+    let original = fixture
+        .clusters_toml(&["sin-1", "sin-2"], &format!("[cluster.sin-in]\nplace = 'Singapore'\n{shared}\n"));
+    let path = if repository.is_some() { "upstream/zones/clusters.toml" } else { "zones/clusters.toml" };
+    fixture.write_file(path, &original);
+    repository.inspect(|repository| _ = repository.commit_all("start"));
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&["drain", "sin", "sin-in", "--reason", "test", "--yes"]);
+
+    let mut outcomes = Vec::new();
+    for (from, to) in [
+        ("cluster.sin", "cluster.sg"),
+        ("sin-2 =", "[cluster.canary]\nplace = 'Singapore'\nnode.sin-2 ="),
+        ("sin-1 =", "sin-9 ="),
+    ] {
+        for text in [&original.replace(from, to), &original] {
+            let log_start = server.log_entries().len();
+            fixture.write_file(path, text);
+            repository.inspect(|repository| _ = repository.commit_all("edit"));
+            let reply = server.cli_stdout(&["reload"]);
+
+            let remarks = reply.split([';', '\n']).filter(|remark| remark.contains("overrid"));
+            let remarks: Vec<String> = remarks.map(|remark| remark.trim().to_owned()).collect();
+            let is_warning = remarks.first().is_some_and(|first| {
+                server.wait_for_log(log_start, &format!("reloaded; {first}"));
+                server.log_entries()[log_start..]
+                    .iter()
+                    .any(|line| line["level"] == "WARN" && line.to_string().contains(first))
+            });
+            outcomes.push((remarks, resolve_play(&server, SINGAPORE), is_warning));
+        }
+    }
+    outcomes
+}
+
+#[test]
+fn commit_gives_the_same_answers_and_remarks_as_the_edit_on_disk() {
+    let on_disk = reload_edits(&ServerFixture::new(), None);
+    let (fixture, repository) = git_fixture();
+    assert_eq!(reload_edits(&fixture, Some(&repository)), on_disk);
+
+    assert_eq!((on_disk[0].0.len(), on_disk[2].0.len()), (2, 1), "{on_disk:?}");
+    for (remarks, answer, is_warning) in on_disk {
+        assert_eq!(is_warning, answer != ["203.0.113.11"], "{remarks:?} {answer:?}");
+    }
+}
+
+#[test]
+fn reply_names_a_cluster_that_was_renamed_together_with_its_inventory_file() {
+    let (fixture, repository) = git_fixture();
+    let mut server = None;
+    for name in ["sin-auto", "sg-auto"] {
+        fixture.write_file(name, r#"[{"targets": ["127.0.0.9"]}]"#);
+        let inventory = format!("{{ file = {:?}, networks = ['127.0.0.0/8'], max = 5 }}", fixture.path(name));
+        let cluster = format!("[cluster.{name}]\nplace = 'Singapore'\ninventory = {inventory}\n");
+        fixture.write_file("upstream/zones/clusters.toml", &fixture.clusters_toml(&["sin-1"], &cluster));
+        repository.commit_all(name);
+        if server.is_none() {
+            let server = server.insert(fixture.start_warm_server());
+            wait_until("the list is read", || server.cli_stdout(&["nodes"]).contains("127.0.0.9"));
+            server.cli_stdout(&["drain", "sin*", "--reason", "test", "--yes"]);
+        }
+    }
+    let reply = server.unwrap().cli_stdout(&["reload"]);
+    assert!(reply.contains("the override on `sin*` does not apply to sg-auto"), "{reply}");
+}

@@ -54,6 +54,9 @@ pub struct LiveOverride {
     /// See [`Coverage::addresses`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub covered_addresses: BTreeSet<IpAddr>,
+    /// See [`Coverage::names`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub current_targets: Option<Vec<String>>,
     /// `drain`, `down` or `up`.
     pub kind: String,
     /// The operator's name.
@@ -120,6 +123,11 @@ impl Publisher {
             target: entry.target.to_string(),
             addresses: entry.addresses.clone(),
             covered_addresses: entry.coverage.addresses.clone(),
+            current_targets: entry
+                .coverage
+                .names
+                .as_ref()
+                .map(|names| names.iter().map(ToString::to_string).collect()),
             kind: entry.kind.keyword().into(),
             who: Arc::clone(&entry.operator),
             why: Arc::clone(&entry.reason),
@@ -191,7 +199,14 @@ impl Publisher {
             .isolated
             .map(|is_isolated| if is_isolated { IsolationLevel::Confirmed } else { IsolationLevel::None });
         for entry in state.overrides.iter().filter_map(|entry| entry.to_runtime(now)) {
-            publisher.handle_event(PublisherEvent::Override(OverrideChange::Set(entry)), now);
+            // What earlier reloads made of an override cannot be derived from its addresses.
+            if entry.matches_its_machines(&publisher.plan.inventory) {
+                publisher
+                    .overrides
+                    .apply_change(OverrideChange::Set(entry), &mut publisher.changes.overrides);
+            } else {
+                publisher.handle_event(PublisherEvent::Override(OverrideChange::Set(entry)), now);
+            }
         }
         publisher
             .restore_failbacks(state.failbacks.iter().filter_map(LiveFailback::to_stored).collect(), now);
@@ -204,15 +219,30 @@ impl Publisher {
         }
         (publisher, unmatched)
     }
+
+    /// Reloads a publisher that [`Publisher::from_live_state`] has made from `state`. `plan` and the result are
+    /// as they are there.
+    pub fn simulate_reload(
+        &mut self,
+        plan: Arc<Plan>,
+        state: &LiveState,
+        now: Instant,
+    ) -> BTreeSet<Arc<str>> {
+        let all_up = Publisher::new_simulated(Arc::clone(&plan), |_| false, now).health;
+        self.activate_plan(plan, all_up, now);
+        self.health.import_health(&state.targets, &self.plan.settings.vantages, now)
+    }
 }
 
 impl LiveOverride {
     /// The override takes effect at `now`. Returns `None` if its selector or kind is invalid.
     fn to_runtime(&self, now: Instant) -> Option<RuntimeOverride> {
+        let names = self.current_targets.as_ref();
+        let names = names.and_then(|names| names.iter().map(|name| NodeSelector::parse(name).ok()).collect());
         Some(RuntimeOverride {
             target: NodeSelector::parse(&self.target).ok()?,
             addresses: self.addresses.clone(),
-            coverage: Coverage::from_addresses(self.covered_addresses.clone()),
+            coverage: Coverage { addresses: self.covered_addresses.clone(), names },
             kind: OverrideKind::parse(&self.kind)?,
             reason: Arc::clone(&self.why),
             operator: Arc::clone(&self.who),

@@ -13,6 +13,7 @@ use crate::authority::rerank::{has_same_lists, remap_reranking};
 use crate::authority::snapshot::ClusterPools;
 use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 use crate::health::state_table::HealthTable;
+use crate::topology::succession::copy_renamed_memberships;
 
 impl Publisher {
     /// Activates `plan` with the next snapshot. If it replaces a health check, or a cluster that is up with
@@ -20,7 +21,7 @@ impl Publisher {
     pub(super) fn load_plan(&mut self, plan: Arc<Plan>, now: Instant) {
         let mut dynamic = DynamicZones::clone(&self.dynamic);
         dynamic.apply_plan(&plan);
-        self.copy_memberships_of_renamed_clusters(&plan);
+        copy_renamed_memberships(&mut self.memberships.clusters, &self.plan.inventory, &plan.inventory);
         let plan = dynamic.plan_with_dynamic_nodes(&plan).with_served_memberships(&self.memberships.clusters);
         let health = self.health.rebuild_for_targets(plan.targets.clone(), now);
         let probe_shares = self.fleet.preview_probe_shares(&plan);

@@ -5,7 +5,7 @@
 //! | Health status, hold-down, slow start | the address and its probe, in the health table |
 //! | Overrides | the node or cluster, in the override store |
 //! | Manual failback, client limits | the pool, here |
-//! | Inventory nodes | the cluster, here |
+//! | Inventory nodes | the cluster, in `topology::succession` |
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -71,21 +71,6 @@ impl Publisher {
             format!("ended the {state} of cluster {} under check {}", pool.cluster, pool.check)
         });
         BTreeSet::from_iter(remarks).into_iter().collect()
-    }
-
-    /// The old entries stay until `plan` is active.
-    pub(super) fn copy_memberships_of_renamed_clusters(&mut self, plan: &Plan) {
-        let clusters = ClusterSuccession::new(&self.plan.inventory, &plan.inventory);
-        for id in plan.inventory.ids().filter(|id| plan.inventory.cluster(*id).discovery.is_some()) {
-            let Some(old_id) = clusters.predecessor(id) else { continue };
-            let old_key = &self.plan.inventory.cluster(old_id).key;
-            if let Some(membership) = self.memberships.clusters.get(&**old_key).cloned() {
-                self.memberships
-                    .clusters
-                    .entry(plan.inventory.cluster(id).key.to_string())
-                    .or_insert(membership);
-            }
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! The override keeps its target, which identifies it in the fleet and in `steerdns clear`. A reload compares the two
 //! configurations. After a restart, or for a peer's command, only the override's addresses are known.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use super::{NodeSelector, OverrideChange, OverrideStore, RuntimeOverride};
 use crate::base::text::join_truncated;
 use crate::topology::cluster::{Cluster, Inventory, Node, NodeOrigin};
-use crate::topology::succession::{NodeName, Renames, is_same_machine};
+use crate::topology::succession::{NodeName, Renames, all_addresses, fixed_addresses, is_same_machine};
 
 const MAX_LISTED_NAMES: usize = 5;
 
@@ -41,17 +42,9 @@ struct InventoryEdit<'i> {
 
 impl<'i> InventoryEdit<'i> {
     fn new(old: &'i Inventory, new: &'i Inventory) -> InventoryEdit<'i> {
-        InventoryEdit {
-            old,
-            new,
-            clusters: Renames::of_clusters(old, new),
-            nodes: Renames::of_nodes(old, new),
-            old_addresses: old
-                .nodes()
-                .flat_map(|(_, node)| &node.addresses)
-                .map(|address| address.ip)
-                .collect(),
-        }
+        let clusters = Renames::of_clusters(old, new);
+        let nodes = Renames::of_nodes(old, new, &clusters);
+        InventoryEdit { old, new, clusters, nodes, old_addresses: all_addresses(old) }
     }
 
     /// Returns what `selector` becomes, or `None` if its name has passed to other machines. A pattern never changes.
@@ -94,7 +87,14 @@ impl RuntimeOverride {
         inventory.nodes().filter(|(cluster, node)| self.matches_node(cluster, node)).count()
     }
 
-    fn follow_edit(&self, edit: &InventoryEdit<'_>) -> RuntimeOverride {
+    /// Returns whether the current names select any node, and all of the covered addresses.
+    pub(crate) fn matches_its_machines(&self, inventory: &Inventory) -> bool {
+        self.count_matching_nodes(inventory) > 0
+            && self.coverage.addresses.is_subset(&self.find_own_addresses(inventory))
+    }
+
+    /// `active` has all overrides that were in effect before the edit.
+    fn follow_edit(&self, edit: &InventoryEdit<'_>, active: &[Arc<RuntimeOverride>]) -> RuntimeOverride {
         if self.current_targets().next().is_none() {
             return self.follow_addresses(edit.new);
         }
@@ -104,6 +104,7 @@ impl RuntimeOverride {
         for cluster in edit.old.clusters.iter().filter(|cluster| self.matches_cluster(cluster)) {
             names.extend(self.follow_parts(cluster, edit));
         }
+        names.extend(self.find_relisted_machines(&names, edit, active));
         let mut followed = self.with_names(names, edit.new);
 
         // A pattern selects a machine that gets a matching name, but must let it go again with the revert.
@@ -136,19 +137,83 @@ impl RuntimeOverride {
         }
     }
 
+    /// Returns the nodes beyond `names` under which the override's machines are listed after an edit that need not be
+    /// a rename. A machine of several clusters counts if overrides of this kind covered it in all of them.
+    fn find_relisted_machines(
+        &self,
+        names: &[NodeSelector],
+        edit: &InventoryEdit<'_>,
+        active: &[Arc<RuntimeOverride>],
+    ) -> Vec<NodeSelector> {
+        if self.keeps_names(edit.new) {
+            return Vec::new();
+        }
+
+        let (own, others): (Vec<_>, Vec<_>) =
+            edit.old.nodes().partition(|(cluster, node)| self.matches_node(cluster, node));
+        let own: HashSet<IpAddr> =
+            own.into_iter().flat_map(|(cluster, node)| fixed_addresses(cluster, node)).collect();
+        let mut covered: HashSet<IpAddr> =
+            own.iter().copied().filter(|ip| self.coverage.addresses.contains(ip)).collect();
+        let mut in_rotation = HashSet::new();
+        let mut other_roles = Vec::new();
+        for (cluster, node) in others {
+            for ip in node.addresses.iter().map(|address| address.ip).filter(|ip| own.contains(ip)) {
+                let is_covered =
+                    active.iter().any(|other| other.kind == self.kind && other.matches_node(cluster, node));
+                if is_covered {
+                    covered.insert(ip)
+                } else {
+                    in_rotation.insert(ip)
+                };
+                other_roles.extend(edit.follow_name(&NodeSelector::for_node(&cluster.key, &node.key)));
+            }
+        }
+        covered.retain(|ip| !in_rotation.contains(ip));
+
+        // An address that leaves a node which was only renamed does so on purpose.
+        if !names.is_empty()
+            && names.iter().all(|name| name.is_exact_name() && self.keeps_machines(name, edit.new))
+        {
+            let kept = edit
+                .new
+                .nodes()
+                .filter(|(cluster, node)| names.iter().any(|name| name.matches_node(cluster, node)));
+            let kept: HashSet<IpAddr> =
+                kept.flat_map(|(cluster, node)| fixed_addresses(cluster, node)).collect();
+            covered.retain(|ip| kept.contains(ip));
+        }
+
+        let mut relisted = Vec::new();
+        for (cluster, node) in edit.new.nodes() {
+            let mut known =
+                fixed_addresses(cluster, node).filter(|ip| edit.old_addresses.contains(ip)).peekable();
+            let was_covered = known.peek().is_some() && known.all(|ip| covered.contains(&ip));
+            if was_covered && !names.iter().chain(&other_roles).any(|name| name.matches_node(cluster, node)) {
+                relisted.push(NodeSelector::for_node(&cluster.key, &node.key));
+            }
+        }
+        relisted
+    }
+
+    /// Returns whether the override's region, or each of its exact names, still exists with any of its machines.
+    fn keeps_names(&self, inventory: &Inventory) -> bool {
+        let mut names = self.current_targets().peekable();
+        self.has_region(inventory)
+            || names.peek().is_some()
+                && names.all(|name| name.is_exact_name() && self.keeps_machines(name, inventory))
+    }
+
     fn follow_addresses(&self, inventory: &Inventory) -> RuntimeOverride {
         let mut names: Vec<NodeSelector> = self.current_targets().cloned().collect();
-        let is_current = |name: &NodeSelector| self.keeps_machines(name, inventory);
-        let is_unchanged =
-            !names.is_empty() && names.iter().all(|name| name.is_exact_name() && is_current(name));
-        if is_unchanged || self.has_region(inventory) {
+        if self.keeps_names(inventory) {
             return self.with_names(names, inventory);
         }
 
         let found: Vec<NodeSelector> =
             inventory.clusters.iter().flat_map(|cluster| self.find_machines(cluster, inventory)).collect();
         if !found.is_empty() {
-            names.retain(|name| !name.is_exact_name() || is_current(name));
+            names.retain(|name| !name.is_exact_name() || self.keeps_machines(name, inventory));
             names.extend(found);
         }
         self.with_names(names, inventory)
@@ -230,17 +295,29 @@ impl RuntimeOverride {
         addresses
     }
 
-    /// Returns remarks for the reply to a reload, which turns this override into `followed`.
-    pub fn describe_edit(&self, followed: &RuntimeOverride, new: &Inventory) -> Vec<String> {
-        let target = &self.target;
-        let mut remarks = Vec::new();
+    /// Returns a remark for the reply to a reload, which turns this override into `followed`.
+    pub fn describe_new_names(&self, followed: &RuntimeOverride, new: &Inventory) -> Option<String> {
         let names: Vec<&NodeSelector> =
             followed.current_targets().filter(|name| has_cluster(name, new)).collect();
-        if followed.coverage.names != self.coverage.names && !names.is_empty() {
-            let names = join_truncated(names, MAX_LISTED_NAMES);
-            remarks.push(format!("the override on `{target}` now applies to {names}"));
+        if followed.coverage.names == self.coverage.names || names.is_empty() {
+            return None;
         }
+        Some(format!(
+            "the override on `{}` now applies to {}",
+            self.target,
+            join_truncated(names, MAX_LISTED_NAMES)
+        ))
+    }
 
+    /// Like [`RuntimeOverride::describe_new_names`], for the machines that lose the override, or may.
+    pub fn describe_losses(
+        &self,
+        followed: &RuntimeOverride,
+        old: &Inventory,
+        new: &Inventory,
+    ) -> Vec<String> {
+        let target = &self.target;
+        let mut remarks = Vec::new();
         let uncovered =
             new.nodes().filter(|(cluster, node)| self.covers(node) && !followed.matches_node(cluster, node));
         let uncovered: Vec<String> =
@@ -248,6 +325,21 @@ impl RuntimeOverride {
         if !uncovered.is_empty() {
             let names = join_truncated(uncovered, MAX_LISTED_NAMES);
             remarks.push(format!("the override on `{target}` did not follow its addresses to {names}"));
+        }
+
+        if replaced_inventories(old, new).any(|cluster| self.matches_cluster(cluster)) {
+            let uncovered = replaced_inventories(new, old).filter(|cluster| {
+                !followed
+                    .current_targets()
+                    .any(|name| name.matches_names(&cluster.key, cluster.region.as_deref(), None))
+            });
+            let uncovered: Vec<&str> = uncovered.map(|cluster| &*cluster.key).collect();
+            if !uncovered.is_empty() {
+                let names = join_truncated(uncovered, MAX_LISTED_NAMES);
+                remarks.push(format!(
+                    "the override on `{target}` does not apply to {names}, whose new inventory may list the same machines"
+                ));
+            }
         }
         remarks
     }
@@ -278,7 +370,8 @@ impl OverrideStore {
             return false;
         }
         let edit = InventoryEdit::new(old, new);
-        self.update_coverage(|runtime| runtime.follow_edit(&edit))
+        let active: Vec<_> = self.active_overrides().cloned().collect();
+        self.update_coverage(|runtime| runtime.follow_edit(&edit, &active))
     }
 
     /// Like [`OverrideStore::follow_edit`], but without the old configuration.
@@ -318,6 +411,16 @@ fn includes(outer: &NodeSelector, name: &NodeSelector, inventory: &Inventory) ->
     let NodeSelector::Nodes { cluster, node } = name else { return false };
     let region = inventory.find_id(cluster).and_then(|id| inventory.cluster(id).region.as_deref());
     outer.matches_names(cluster, region, Some(node))
+}
+
+/// Yields the clusters of `own` that have an inventory, and no counterpart in `other`.
+fn replaced_inventories<'i>(own: &'i Inventory, other: &'i Inventory) -> impl Iterator<Item = &'i Cluster> {
+    let renames = LazyCell::new(move || Renames::of_clusters(own, other));
+    own.clusters.iter().filter(move |cluster| {
+        cluster.discovery.is_some()
+            && other.find_id(&cluster.key).is_none()
+            && renames.new_name(&cluster.key).is_none()
+    })
 }
 
 fn has_cluster(name: &NodeSelector, inventory: &Inventory) -> bool {
