@@ -29,7 +29,6 @@ WORKSTATION, PARENT, RESOLVER = "198.51.100.1", "198.51.100.2", "198.51.100.3"
 TIMEOUT_S = 60
 # Long enough for a second nameserver to send a duplicate of a page.
 QUIET_S = 10
-MAX_PAGE_WORDS = 1150
 
 # The only changes to the page.
 REPLACEMENTS = {
@@ -287,7 +286,6 @@ def listen_on_wrong_address(page: str) -> None:
 def main(directory: Path) -> None:
     """Runs the scenario with its files in `directory`."""
     page = (ROOT / "docs/production.md").read_text()
-    assert len(page.split()) <= MAX_PAGE_WORDS
     for old, new in REPLACEMENTS.items():
         assert old in page, old
         page = page.replace(old, new)

@@ -3,6 +3,7 @@
 
 mod matrix;
 mod nginx;
+mod node_exporter;
 
 use std::fs;
 use std::net::SocketAddr;

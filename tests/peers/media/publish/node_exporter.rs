@@ -1,0 +1,54 @@
+//! Tests the documented load check for any Linux edge against the real node_exporter.
+
+use super::doc_code_blocks;
+use crate::support::fixture::{
+    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play,
+};
+use crate::support::ports::free_port;
+use crate::support::programs::{ChildProcess, are_installed};
+use crate::support::server_process::wait_until;
+
+const NODE_EXPORTER: &str = "/usr/bin/prometheus-node-exporter";
+
+#[test]
+fn exporter_reports_the_load_but_does_not_decide_the_health() {
+    if !are_installed(&[NODE_EXPORTER]) {
+        return;
+    }
+    let mut fixture = ServerFixture::new();
+    let address = free_port();
+    let listen = format!("--web.listen-address={address}");
+    let exporter = ChildProcess::start(NODE_EXPORTER, &[&listen, "--collector.netdev.device-exclude=^$"]);
+
+    // The probes themselves are the traffic.
+    let recipe = doc_code_blocks("Any Linux edge", "toml").remove(0);
+    let checks = recipe
+        .replace("9100", &address.port().to_string())
+        .replace(
+            "\"http\"\npath = \"/health\"",
+            &format!("'tcp'\nport = {}", fixture.backends[0].address.port()),
+        )
+        .replace("eth0", "lo")
+        .replace("1.125e9", "1e4");
+    let cluster = "[policy.everywhere]\n[cluster.sin]\nplace = 'Singapore'\nnode.sin-1 = { addresses = ['192.0.2.11'], probe = ['127.0.0.1'] }";
+    fixture.write_file("zones/clusters.toml", &format!("{checks}{cluster}"));
+    fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("edge", "web-with-load"));
+    fixture.write_file("steerdns.toml", &format!("edition = 2\n{SERVER_TOML}"));
+    let server = fixture.start_warm_server();
+    let traffic = || {
+        let targets = fetch_status(&server)["clusters"][0]["targets"].take();
+        targets.as_array().unwrap().iter().find(|target| target["check"] == "traffic").unwrap().clone()
+    };
+    let is_down = || fetch_status(&server)["services"][0]["all_down"].as_bool().unwrap();
+    wait_until("the load is read", || traffic()["load"].as_f64().is_some_and(|load| load > 0.0));
+
+    fixture.backends[0].close();
+    wait_until("the dead web server is detected", is_down);
+    fixture.backends[0].open();
+    wait_until("the web server has recovered", || !is_down());
+
+    drop(exporter);
+    wait_until("the exporter is down", || traffic()["verdict"] == "down");
+    assert!(!is_down());
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11"]);
+}
