@@ -11,8 +11,9 @@ pub(super) static ROOT: TableSchema = TableSchema::new(&[optional_key(
     "List of expectations (routing tests). Define each one in its own `[[expect]]` table.",
 )]);
 
-const CLIENT: ValueType =
-    AnyOf(&[Text("address or network", "198.51.100.0/24"), ValueType::Table(&CLIENT_MATCH)]);
+const CLIENT_FORMS: &[ValueType] =
+    &[Text("address or network", "198.51.100.0/24"), ValueType::Table(&CLIENT_MATCH)];
+const CLIENT: ValueType = AnyOf(CLIENT_FORMS);
 
 static EXPECT: TableSchema = TableSchema::new(&[
     required_key("name", Text("name", "play"), "Name to query, relative to the zone."),
