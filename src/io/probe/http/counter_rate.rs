@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Viewers of a live stream fetch each segment at about the same time, so a shorter rate would show only that burst.
 const RATE_WINDOW: Duration = Duration::from_secs(6);
+/// Some servers update their counters only every few seconds. One that is unchanged for longer than this is idle.
+const MAX_UPDATE_INTERVAL: Duration = Duration::from_secs(20);
 /// After a longer stall of this server, a sample's time is too uncertain for a rate over that window.
 const MAX_STALL: Duration = Duration::from_millis(600);
 
@@ -30,7 +32,8 @@ struct CounterSample {
 
 impl CounterRate {
     /// Returns the increase per second over about [`RATE_WINDOW`]. A series that is new or was reset counts from its
-    /// next sample on. Returns `None` if that is true of all series, or if the last sample is too recent.
+    /// next sample on. Returns `None` if that is true of all series, if the last sample is too recent, or between two
+    /// updates of the counter.
     ///
     /// The values may be up to `stall_time` older than `now`. That can lower the rate, but never raises it.
     pub(super) fn update(&mut self, values: SeriesValues, now: Instant, stall_time: Duration) -> Option<f64> {
@@ -43,6 +46,13 @@ impl CounterRate {
         let changes = values.iter().filter_map(|(series, value)| Some(value - self.last_values.get(series)?));
         let increase = changes.filter(|change| *change >= 0.0).reduce(|sum, change| sum + change);
         self.last_values = values;
+        let was_updated_recently = self
+            .samples
+            .back()
+            .is_some_and(|last| last.increase > 0.0 && now < last.time + MAX_UPDATE_INTERVAL);
+        if increase == Some(0.0) && was_updated_recently {
+            return None;
+        }
         if increase.is_none() {
             self.samples.clear();
         }
@@ -125,10 +135,17 @@ mod tests {
     }
 
     #[test]
-    fn viewers_who_fetch_segments_together_cause_a_steady_rate() {
-        for segment_secs in [2, 3, 6] {
-            let rates = rates(30, |now| vec![(0, now - now % segment_secs)]);
-            assert_eq!(rates[6..], [Some(1.0); 24], "{segment_secs}");
+    fn counter_that_rises_in_steps_has_a_steady_rate() {
+        for step_secs in [2, 3, 4, 6, 10, 15] {
+            let rates = rates(90, |now| vec![(0, now - now % step_secs)]);
+            let reported: Vec<f64> = rates[30..].iter().flatten().copied().collect();
+            assert_eq!(reported, vec![1.0; 60 / step_secs as usize], "{step_secs}");
         }
+    }
+
+    #[test]
+    fn counter_that_stops_has_a_rate_of_zero() {
+        assert_eq!(rates(40, |now| vec![(0, now.min(10))])[30..], [Some(0.0); 10]);
+        assert_eq!(rates(3, |_| vec![(0, 7)])[1..], [Some(0.0); 2]);
     }
 }
