@@ -352,7 +352,7 @@ fn renaming_both_clusters_of_a_machine_changes_no_answer() {
         let edited = load("auto", &[ShareAddress, RenameCluster, RenameTwin, extra]);
         for targets in [&["fra"][..], &["twin"], &["fra/one"], &["fra", "twin"], &["fra/one", "twin/five"]] {
             let mut server = start(&original);
-            targets.iter().for_each(|target| _ = server.apply_override("drain", target, None).unwrap());
+            targets.iter().for_each(|target| server.apply_override("drain", target, None).unwrap());
             let before = SERVICES.map(|service| answers(&server, service));
             for plan in [&edited, &original] {
                 reload_healthy(&mut server, plan);
