@@ -504,7 +504,7 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     })
 }
 
-/// What the operator is told about a new configuration, whether it comes from disk or from Git.
+/// What a reload reports about a new configuration, whether it comes from disk or from Git.
 struct ReloadChanges {
     remarks: Vec<String>,
     removed_zones: Vec<String>,
