@@ -63,8 +63,9 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "timeout",
         Duration("50ms", "1m"),
         "2.5s",
-        "Time that a node has to respond once it has accepted the connection. The time to connect adapts to \
-         each address, up to this limit. Increase this if busy or distant nodes are marked down. If the health check sets `publish`, the default \
+        "Time that a probe may take, including the time to connect, which adapts to each address. It starts again \
+         when a [playback probe](media-servers.md#playback-checks) requests its stream. Increase this if busy or \
+         distant nodes are marked down. If the health check sets `publish`, the default \
          is `3.5s`. Edition 2 shortens the default of other checks to `2.2s` if the TTL requires it.",
     )
     .for_kinds(PROBE_KINDS),

@@ -62,7 +62,8 @@ impl AdaptiveTimeout {
     }
 }
 
-/// The longest of a target's recent successful probes. For a cache, that is the duration of a miss.
+/// The longest of a target's recent successful probes. That is the duration of a cache miss, or of the wait for a
+/// keyframe.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeakDuration {
     /// The maximums of the current and the previous [`PEAK_WINDOW`].

@@ -17,6 +17,13 @@
 //! A success supersedes the probes that started before it, since their results would be older. Such re-probes
 //! are canceled. A regular probe keeps running, since the
 //! [`PartialFailureTracker`](super::partial_failure::PartialFailureTracker) needs its result.
+//!
+//! # Playback checks
+//!
+//! A [playback probe](super::check::CheckProperties::plays_stream) outlives its deadline by the round trips that
+//! precede its request. The [detection bound](super::detection_bound) has no time for that, so such an *overdue*
+//! probe fails at once if that marks the target down. A healthy stream never has enough overdue probes, because
+//! each keyframe completes a probe, and each success renews the deadlines of the others.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +36,7 @@ use super::reprobe_budget::ReprobeBudget;
 use super::stalls::LONG_STALL;
 use super::state_machine::{VerdictTracker, VerdictTransition};
 use super::target::TargetKey;
-use super::verdict::{ProbeResult, TimedProbeResult, Verdict};
+use super::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
 
 /// A target's first probe starts within this time, regardless of its interval.
 pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
@@ -38,6 +45,9 @@ pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
 /// the phase of a target's schedule, but not its interval. A 50 ms grid is cheaper, but causes more overloads in the
 /// overload simulation.
 pub(super) const START_GRID: Duration = Duration::from_millis(10);
+
+/// A playback probe is overdue this long after its deadline, so that one that times out reports its own cause.
+const OVERDUE_MARGIN: Duration = Duration::from_millis(20);
 
 /// An action to take for one target's probes.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,8 +76,8 @@ pub(crate) struct ProbeTimer {
     schedule_origin: Instant,
     tracker: VerdictTracker,
     adaptive_timeout: AdaptiveTimeout,
-    /// Zero unless the check is for HLS, where each new segment is a cache miss that must not count as late.
-    cache_miss: PeakDuration,
+    /// Zero unless probes regularly wait for a new HLS segment or for a keyframe, which must not count as late.
+    longest_wait: PeakDuration,
     /// Probes in flight, in start order.
     in_flight: Vec<InFlightProbe>,
     /// Regular probes that are still running although a newer probe has succeeded.
@@ -121,7 +131,7 @@ impl ProbeTimer {
             schedule_origin,
             tracker: tracker.without_suspicion(),
             adaptive_timeout,
-            cache_miss: PeakDuration::default(),
+            longest_wait: PeakDuration::default(),
             in_flight: Vec::new(),
             superseded: Vec::new(),
             next_seq: 0,
@@ -170,7 +180,10 @@ impl ProbeTimer {
     /// after a probe completes.
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
         let late = self.in_flight.iter().filter_map(|running| running.late_at).min();
-        [late, self.next_start_time(), self.budget_retry_at].into_iter().flatten().min()
+        [late, self.overdue_decision_time(), self.next_start_time(), self.budget_retry_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns whether the target is suspect, or has a probe in flight that may make it so.
@@ -186,6 +199,9 @@ impl ProbeTimer {
         {
             let started = late.started;
             self.handle_result(ProbeResult::Late, started, now, budget, actions);
+        }
+        while self.overdue_decision_time().is_some_and(|time| time <= now) {
+            self.fail_oldest_probe(now, budget, actions);
         }
         if self.budget_retry_at.is_some_and(|time| time <= now) {
             self.reserve_reprobes(now, budget);
@@ -225,6 +241,7 @@ impl ProbeTimer {
         self.record_if_regular(&completed, &result, now);
         if result.is_success() {
             self.supersede_oldest(index, actions);
+            self.renew_playback_deadlines(now);
         }
         self.handle_result(result, completed.started, now, budget, actions);
         self.tick(now, budget, actions);
@@ -241,8 +258,10 @@ impl ProbeTimer {
         let typical_duration = self.adaptive_timeout.typical_duration();
         let probe = RegularProbe { started, ended: now, timeout, typical_duration, result };
         self.tracker.record_regular_probe(probe, &self.check);
-        if result.is_success() && matches!(self.check.kind, CheckKind::Hls(_)) {
-            self.cache_miss.record(now.saturating_duration_since(started).saturating_sub(completed.stalled));
+        let waits_regularly = matches!(self.check.kind, CheckKind::Hls(_)) || self.check.kind.plays_stream();
+        if result.is_success() && waits_regularly {
+            self.longest_wait
+                .record(now.saturating_duration_since(started).saturating_sub(completed.stalled));
         }
         match *result {
             ProbeResult::Succeeded(latency) => self.adaptive_timeout.record_latency(latency),
@@ -273,6 +292,66 @@ impl ProbeTimer {
         actions.extend(canceled.map(|older| TimerAction::Cancel { probe: older.probe }));
     }
 
+    /// The stream has just delivered media, so the probes in flight are waiting for its next keyframe.
+    fn renew_playback_deadlines(&mut self, now: Instant) {
+        if !self.check.kind.plays_stream() {
+            return;
+        }
+        for running in &mut self.in_flight {
+            running.deadline = now + self.check.timeout;
+            running.late_at = running.late_at.and(Some(running.deadline));
+        }
+    }
+
+    /// Returns when enough playback probes are overdue to mark the target down.
+    fn overdue_decision_time(&self) -> Option<Instant> {
+        if !self.check.kind.plays_stream() || !self.tracker.is_passing() {
+            return None;
+        }
+
+        let failures_left = self.tracker.failures_until_down(&self.check) as usize;
+        let decisive = self.in_flight.get(failures_left - 1)?;
+        // After a long stall the target may have dropped the sessions. Only the probes can tell.
+        (self.in_flight[0].stalled < LONG_STALL).then_some(decisive.deadline + OVERDUE_MARGIN)
+    }
+
+    fn fail_oldest_probe(
+        &mut self,
+        now: Instant,
+        budget: &mut ReprobeBudget,
+        actions: &mut Vec<TimerAction>,
+    ) {
+        let overdue = self.in_flight.remove(0);
+        actions.push(TimerAction::Cancel { probe: overdue.probe });
+
+        // A probe that has already failed has a more specific cause.
+        let has_failed = self.tracker.failures_until_down(&self.check) < self.check.fall;
+        let cause = match &self.tracker.raw_verdict().cause {
+            Some(cause) if has_failed => cause.clone(),
+            _ => FailureCause::new(
+                "media",
+                format!("no response within {} ms", self.check.timeout.as_millis()),
+            ),
+        };
+        self.handle_result(ProbeResult::Failed(cause), overdue.started, now, budget, actions);
+    }
+
+    /// Returns how long a probe that starts now may run before it is late, or `None` if it never is.
+    fn late_threshold(&self) -> Option<Duration> {
+        if self.tracker.raw_verdict().verdict != Verdict::Up {
+            return None;
+        }
+
+        let timeout = self.check.timeout;
+        let adaptive = self.adaptive_timeout.late_threshold(timeout);
+        let threshold = adaptive.map(|threshold| threshold.max(self.longest_wait.late_threshold()));
+        if self.check.kind.plays_stream() {
+            // Re-probes must start at the deadline, although the probe may not have failed by then.
+            return Some(threshold.unwrap_or(timeout).min(timeout));
+        }
+        threshold
+    }
+
     /// Starts the regular probe if it is due, and otherwise a re-probe.
     fn start_probe(&mut self, now: Instant, actions: &mut Vec<TimerAction>) {
         let is_regular = self.next_regular <= now;
@@ -282,15 +361,13 @@ impl ProbeTimer {
             self.reserved_reprobes -= 1;
             self.budget_retry_at = (self.reserved_reprobes == 0).then_some(now + self.reprobe_interval());
         }
-        let is_up = self.tracker.raw_verdict().verdict == Verdict::Up;
-        let late_after = self.adaptive_timeout.late_threshold(self.check.timeout).filter(|_| is_up);
         let timeout = self.probe_timeout();
         let running = InFlightProbe {
             probe: self.next_seq,
             started: now,
             is_regular,
             timeout,
-            late_at: late_after.map(|late_after| now + late_after.max(self.cache_miss.late_threshold())),
+            late_at: self.late_threshold().map(|threshold| now + threshold),
             deadline: now + self.check.extended_timeout(timeout),
             stalled: Duration::ZERO,
         };

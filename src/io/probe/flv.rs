@@ -14,6 +14,7 @@ use steerdns_core::health::probe_details::ProbeDetail;
 const LAYER: &str = "media";
 
 /// Probes an HTTP-FLV stream by playing it until the configured number of audio or video tags has arrived.
+/// The timeout starts again at the request, so that connecting does not shorten the wait for a keyframe.
 pub(super) async fn probe_flv(
     probe: &ProbeContext<'_>,
     check: &FlvCheck,
@@ -21,9 +22,11 @@ pub(super) async fn probe_flv(
 ) -> Result<(), ProbeError> {
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
     let mut connection = origin.connect(&probe.deadline, details).await?;
+
+    let deadline = probe.deadline.restart();
     let request =
         ProbeRequest { headers: &check.resource.headers, ..ProbeRequest::get(&check.resource.path) };
-    let response = connection.send_request(request, &probe.deadline).await?;
+    let response = connection.send_request(request, &deadline).await?;
     let status = response.status();
     if !status.is_success() {
         return Err(ProbeError::http_status(status, format!("for `{}`", check.resource.path)));
@@ -41,8 +44,8 @@ pub(super) async fn probe_flv(
             };
             ProbeError::at_layer(LAYER, format!("received {received} {when}"))
         };
-        let frame = match probe.deadline.wait(body.frame()).await {
-            None => return Err(missing_media_error(&probe.deadline.to_string())),
+        let frame = match deadline.wait(body.frame()).await {
+            None => return Err(missing_media_error(&deadline.to_string())),
             Some(None) => return Err(missing_media_error("before the stream ended")),
             Some(Some(frame)) => frame.map_err(|error| convert_hyper_error(LAYER, &error))?,
         };

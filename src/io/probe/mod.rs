@@ -106,7 +106,8 @@ impl ProbeContext<'_> {
 /// load.
 ///
 /// The deadline is `timeout` from now. `HealthCheck::extended_timeout` extends it once the probe has
-/// connected, and an `exec` command gets the full time from the moment the concurrency limit lets it start.
+/// connected. A playback probe gets the full time again when it requests its stream, and an `exec` command
+/// when the concurrency limit lets it start.
 /// Time in which this process is stalled (unable to run), measured by the clock in `target_state`, also
 /// extends it.
 ///

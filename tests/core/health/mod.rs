@@ -4,6 +4,7 @@ mod cache_misses;
 mod certificates;
 mod fail_open;
 mod family_down;
+mod keyframes;
 mod partial_failure_sim;
 mod partly_failing;
 mod probe_grid;

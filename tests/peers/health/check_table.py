@@ -1,6 +1,7 @@
-"""Tests the `hls` check that `steerdns init` writes against healthy and broken nodes. Usage: check_table.py STEERDNS MEDIAMTX
+"""Tests media checks against healthy and broken nodes. Usage: check_table.py STEERDNS MEDIAMTX
 
-Each row is a cluster of one HTTPS node. A change to a check adds a row to both `HEALTHY` and `BROKEN`.
+Each row is a cluster of one node, under the `hls` check that `steerdns init` writes or one of `PLAYBACK_CHECKS`.
+A change to a check adds a row to both `HEALTHY` and `BROKEN`.
 """
 
 import http.client
@@ -24,6 +25,7 @@ from sandbox.topology import CLIENT, NODES, ZONE, Host
 HOSTNAME, PATH = f"play.{ZONE}", "/monitor/index.m3u8"
 ADMIN, SLOW_ORIGIN = "127.0.0.1:8053", "127.0.0.1:8080"
 RTT_MS = 300
+# Also the keyframe interval.
 SEGMENT_SECS = 2
 # The documented times: `detect_within`, and what a stalled playlist or a kept session adds to it.
 DETECT_SECS, STALL_SECS, SESSION_SECS = 9, 3 * SEGMENT_SECS, 30
@@ -32,6 +34,17 @@ START_TIMEOUT_SECS = 90
 WATCH_SECS = 42
 # Overlapping probes may each start a session.
 MAX_SESSIONS = 6
+PLAYBACK_CHECKS = f"""
+[check.rtmp]
+kind = "rtmp"
+play = "monitor"
+[check.flv]
+kind = "flv"
+host = "{HOSTNAME}"
+path = "/monitor.flv"
+tls = true
+"""
+FLV_HEADER = b"FLV\x01\x05\0\0\0\x09\0\0\0\0"
 
 
 @dataclass(frozen=True)
@@ -46,6 +59,8 @@ class Node:
     playlist_tags: str = ""
     # Maps the clock to the newest media time.
     position: Callable[[float], float] = float
+    # `play` is the `hls` check. With `rtmp`, the `nginx` directives are for nginx-rtmp's application.
+    check: str = "play"
 
 
 @dataclass(frozen=True)
@@ -53,6 +68,7 @@ class BrokenNode(Node):
     """A node that works until the file `broken` appears in its directory, and its server receives `fault_signal`."""
 
     fault_signal: signal.Signals | None = None
+    # Stops the playlist, or the publisher of an RTMP stream.
     stalls: bool = False
     down_within_secs: int = DETECT_SECS
 
@@ -83,6 +99,10 @@ TRICKLE = "limit_rate 1; rewrite ^ /segment break"
 HANG = when_broken(TRICKLE)
 # Four of every ten connections, but never two in a row.
 SOMETIMES_HANG = 'set $fault ""; ' + when_broken("set $fault $connection") + on_segments(f"if ($fault ~ [1469]$) {{ {TRICKLE}; }}")
+# As in the reference deployment.
+WAIT_VIDEO = "wait_video on;"
+# The keyframe arrives after two seconds.
+SLOW_FLV = "limit_rate 1000;"
 
 # These nodes never go down or get limited.
 HEALTHY = (
@@ -103,6 +123,9 @@ HEALTHY = (
     Node("restarts", position=lambda now: now % 30),
     Node("mediamtx", None),
     Node("distant-mediamtx", None, host=NODES[1]),
+    Node("rtmp-keyframes", WAIT_VIDEO, check="rtmp"),
+    Node("distant-rtmp-keyframes", WAIT_VIDEO, host=NODES[3], check="rtmp"),
+    Node("distant-flv-keyframes", SLOW_FLV, host=NODES[3], check="flv"),
 )
 
 # These nodes go down in the documented time, and stay down.
@@ -120,6 +143,10 @@ BROKEN = (
     BrokenNode("some-hung-segments", SOMETIMES_HANG, segment_secs=6, down_within_secs=WATCH_SECS - 2),
     BrokenNode("url-session-rejected", start_session("?id=$request_id", REJECT), down_within_secs=DETECT_SECS + SESSION_SECS),
     BrokenNode("cookie-session-rejected", start_session("", SET_COOKIE + REJECT), down_within_secs=DETECT_SECS + SESSION_SECS),
+    BrokenNode("rtmp-no-media", WAIT_VIDEO, check="rtmp", stalls=True),
+    BrokenNode("distant-rtmp-no-media", WAIT_VIDEO, host=NODES[3], check="rtmp", stalls=True),
+    BrokenNode("distant-rtmp-frozen", WAIT_VIDEO, host=NODES[3], check="rtmp", fault_signal=signal.SIGSTOP),
+    BrokenNode("distant-flv-no-media", SLOW_FLV + when_broken("set $limit_rate 300"), host=NODES[3], check="flv"),
 )
 
 ROWS: tuple[Node, ...] = (*HEALTHY, *BROKEN)
@@ -127,6 +154,15 @@ ROWS: tuple[Node, ...] = (*HEALTHY, *BROKEN)
 
 def probe_address(node: Node) -> str:
     return f"127.0.1.{ROWS.index(node) + 1}" if node.host == CLIENT else node.host.address
+
+
+def probe_endpoint(node: Node) -> str:
+    """The nodes of the playback checks share a distant host."""
+    return f"{probe_address(node)}:{443 if node.check == 'play' else 2000 + ROWS.index(node)}"
+
+
+def encode_flv_tag(kind: int, body: bytes) -> bytes:
+    return bytes([kind]) + len(body).to_bytes(3, "big") + bytes(7) + body + (11 + len(body)).to_bytes(4, "big")
 
 
 def write_playlists(nodes: tuple[Node, ...]) -> None:
@@ -149,12 +185,28 @@ def start_nginx(network: Network, node: Node, listen: str) -> Daemon:
     (home / "monitor").mkdir(parents=True)
     (home / "monitor/index.m3u8").write_text("#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\nmedia.m3u8\n")
     (home / "segment").write_bytes(b"G" * 500_000)
+    (home / "monitor.flv").write_bytes(FLV_HEADER + encode_flv_tag(18, bytes(2200)) + encode_flv_tag(9, b"\x17\x01\0\0\0"))
     temporary = "".join(f"{kind}_temp_path temp; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (home / "nginx.conf").write_text(f"""daemon off; master_process off; user root; pid pid; events {{}}
         http {{ access_log off; {temporary} proxy_cache_path cache keys_zone=hls:1m;
             ssl_certificate ../cert.pem; ssl_certificate_key ../key.pem; ssl_protocols TLSv1.3;
             server {{ listen {listen}; root {home}; {node.nginx} location ~ (ts|mp4)$ {{ try_files /segment =404; }} }} }}""")
     return Daemon(network.on(node.host, "nginx", "-p", home, "-c", "nginx.conf", "-e", "stderr"), home / "server.log")
+
+
+def start_nginx_rtmp(network: Network, node: Node) -> Daemon:
+    """Returns the publisher if the node stalls, and otherwise the server."""
+    home = Path(node.name).resolve()
+    (home / "monitor").mkdir(parents=True)
+    (home / "nginx.conf").write_text(f"""load_module /usr/lib/nginx/modules/ngx_rtmp_module.so;
+        daemon off; master_process off; user root; pid pid; events {{}}
+        rtmp {{ access_log off; server {{ listen {probe_endpoint(node)}; application live {{ live on; {node.nginx} }} }} }}""")
+    server = Daemon(network.on(node.host, "nginx", "-p", home, "-c", "nginx.conf", "-e", "stderr"), home / "server.log")
+    assert wait_until((home / "pid").exists, START_TIMEOUT_SECS), (home / "server.log").read_text()
+
+    publish = f"ffmpeg -nostdin -v error -re -stream_loop -1 -i ../clip.flv -c copy -f flv rtmp://{probe_endpoint(node)}/live/monitor"
+    publisher = Daemon(network.on(node.host, *publish.split()), home / "server.log")
+    return publisher if isinstance(node, BrokenNode) and node.stalls else server
 
 
 def start_mediamtx(network: Network, node: Node, mediamtx: str) -> Daemon:
@@ -174,6 +226,14 @@ def start_mediamtx(network: Network, node: Node, mediamtx: str) -> Daemon:
     return Daemon(network.on(node.host, mediamtx, "mediamtx.yml"), home / "server.log")
 
 
+def start_node(network: Network, node: Node, mediamtx: str) -> Daemon:
+    if node.nginx is None:
+        return start_mediamtx(network, node, mediamtx)
+    if node.check == "rtmp":
+        return start_nginx_rtmp(network, node)
+    return start_nginx(network, node, f"{probe_endpoint(node)} ssl")
+
+
 def start_nodes(mediamtx: str) -> dict[Node, Daemon]:
     network = Network(Path("network").resolve(), RTT_MS)
     subject = f"-subj /CN={HOSTNAME} -addext subjectAltName=DNS:{HOSTNAME} -addext basicConstraints=CA:FALSE"
@@ -182,21 +242,23 @@ def start_nodes(mediamtx: str) -> dict[Node, Daemon]:
     run(f"ffmpeg -f lavfi -i testsrc=size=160x90:rate=5 -t 180 {encoder} clip.flv".split())
     # A segment takes 4 to 5 seconds, which exceeds the check's timeout.
     start_nginx(network, Node("origin", "limit_rate 100k;"), SLOW_ORIGIN)
-    return {
-        node: start_mediamtx(network, node, mediamtx) if node.nginx is None else start_nginx(network, node, f"{probe_address(node)}:443 ssl")
-        for node in ROWS
-    }
+    return {node: start_node(network, node, mediamtx) for node in ROWS}
 
 
 def start_steerdns(steerdns: str) -> None:
-    """Changes only the check's root certificate."""
+    """Changes only the root certificate of the `hls` check."""
     clusters = []
     for number, node in enumerate(ROWS, 1):
-        clusters += [f"--cluster={node.name}=198.51.100.{number}@{probe_address(node)}:443", f"--location={node.name}=1,{number}"]
+        clusters += [f"--cluster={node.name}=198.51.100.{number}@{probe_endpoint(node)}", f"--location={node.name}=1,{number}"]
     run([steerdns, "init", f"--zone={ZONE}", "--listen=127.0.0.1:5300", f"--admin={ADMIN}", f"--service=play=hls:443{PATH}", *clusters])
-    config = Path("zones/clusters.toml")
+
+    config, services = Path("zones/clusters.toml"), Path(f"zones/{ZONE}.toml")
+    text = config.read_text() + PLAYBACK_CHECKS
+    for node in ROWS:
+        text = text.replace(f"[cluster.{node.name}]\n", f'[cluster.{node.name}]\ncheck = "{node.check}"\n')
+    config.write_text(text.replace("tls = true", 'tls = true\nroots = "roots.pem"'))
+    services.write_text(services.read_text().replace('check = "play"\n', ""))
     Path("zones/roots.pem").write_text(Path("cert.pem").read_text())
-    config.write_text(config.read_text().replace("tls = true", 'tls = true\nroots = "roots.pem"'))
     Daemon([steerdns, "serve"], Path("steerdns.log"))
 
 
@@ -230,7 +292,7 @@ def test_table(steerdns: str, mediamtx: str) -> None:
     threading.Thread(target=write_playlists, args=(BROKEN,), daemon=True).start()
     start_steerdns(steerdns)
     # Slowness limits a cluster only after a recovery, so the healthy nodes start without a stream.
-    waiting = {node.name for node in HEALTHY if node.nginx is not None}
+    waiting = {node.name for node in HEALTHY if node.nginx is not None and node.check == "play"}
     assert wait_until(lambda: waiting <= fetch_down_clusters(), START_TIMEOUT_SECS), Path("steerdns.log").read_text()
     threading.Thread(target=write_playlists, args=(HEALTHY,), daemon=True).start()
     wait_until(lambda: sum(map(is_up, fetch_clusters().values())) == len(ROWS), START_TIMEOUT_SECS)
@@ -243,6 +305,8 @@ def test_table(steerdns: str, mediamtx: str) -> None:
         Path(broken.name, "broken").touch()
         if broken.fault_signal:
             servers[broken].process.send_signal(broken.fault_signal)
+        if broken.stalls and broken.check == "rtmp":
+            servers[broken].process.send_signal(signal.SIGSTOP)
 
     started, last_up_secs = time.monotonic(), dict.fromkeys(BROKEN, 0.0)
     while (elapsed := time.monotonic() - started) < WATCH_SECS:

@@ -1,12 +1,13 @@
 //! Tests RTMP probes with `play` against mock servers that send media or only pretend to.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use steerdns_core::health::check::{CheckKind, RtmpCheck};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
+use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
 
 /// Returns an RTMP check that plays `stream` from the app `live`.
 fn play_check(stream: &str) -> RtmpCheck {
@@ -123,4 +124,20 @@ async fn a_stream_without_media_fails() {
         let timeout = if expected.contains("no response") { SHORT_TIMEOUT * 5 } else { LONG_TIMEOUT };
         assert_eq!(probe_once(CheckKind::Rtmp(play_check("a")), address, timeout).await, expected, "{index}");
     }
+}
+
+#[tokio::test]
+async fn slow_handshake_does_not_shorten_the_wait_for_media() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await.unwrap();
+        tokio::time::sleep(SHORT_TIMEOUT).await;
+        serve_connection(stream, Vec::new(), true).await;
+    });
+
+    let started = Instant::now();
+    let result = probe_once(CheckKind::Rtmp(play_check("a")), address, EXPIRING_TIMEOUT).await;
+    assert_eq!(result, "media: no response within 2000 ms");
+    assert!(started.elapsed() >= SHORT_TIMEOUT + EXPIRING_TIMEOUT);
 }

@@ -16,6 +16,9 @@ pub struct CheckProperties {
     /// media or for a server's hooks.
     pub measures_path: bool,
     pub publishes_stream: bool,
+    /// Whether a probe plays a stream, which may start only at its next keyframe. The timeout of such a probe starts
+    /// again when it requests the stream.
+    pub plays_stream: bool,
     /// Whether the check takes TLS settings, even if its current ones do not enable TLS.
     pub supports_tls: bool,
     pub load: LoadSupport,
@@ -72,6 +75,7 @@ impl CheckKind {
             is_quick: true,
             measures_path: true,
             publishes_stream: false,
+            plays_stream: false,
             supports_tls: false,
             load: LoadSupport::None,
             clients: ServedClients::MaybeBrowsers,
@@ -101,9 +105,13 @@ impl CheckKind {
                 CheckProperties { load, supports_tls: self.tls().is_some(), ..web }
             }
             CheckKind::Hls(_) => CheckProperties { cpu_cost: ProbeCost::High, is_quick: false, ..web },
-            CheckKind::Flv(_) => {
-                CheckProperties { cpu_cost: ProbeCost::High, is_quick: false, measures_path: false, ..web }
-            }
+            CheckKind::Flv(_) => CheckProperties {
+                cpu_cost: ProbeCost::High,
+                is_quick: false,
+                measures_path: false,
+                plays_stream: true,
+                ..web
+            },
             CheckKind::Whip(_) => web,
             CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => {
                 let is_handshake_only = rtmp.play.is_none() && rtmp.publish.is_none();
@@ -112,6 +120,7 @@ impl CheckKind {
                     is_quick: is_handshake_only,
                     measures_path: is_handshake_only,
                     publishes_stream: rtmp.publish.is_some(),
+                    plays_stream: rtmp.play.is_some(),
                     supports_tls: self.tls().is_some(),
                     clients: ServedClients::NoBrowsers,
                     ..session
@@ -154,6 +163,10 @@ impl CheckKind {
 
     pub fn publishes_stream(&self) -> bool {
         self.properties().publishes_stream
+    }
+
+    pub(crate) fn plays_stream(&self) -> bool {
+        self.properties().plays_stream
     }
 
     pub(crate) fn is_session_based(&self) -> bool {

@@ -1,7 +1,6 @@
 use super::*;
 use crate::health::check::{CheckKind, HoldDown};
 use crate::health::reprobe_budget::MAX_REPROBE_BURST;
-use crate::health::verdict::FailureCause;
 
 fn make_check(interval_ms: u64, timeout_ms: u64, fall: u32) -> Arc<HealthCheck> {
     let interval = Duration::from_millis(interval_ms);

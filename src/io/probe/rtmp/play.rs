@@ -17,13 +17,14 @@ const LAYER: &str = "media";
 const AGGREGATE_HEADER_LEN: usize = 11;
 
 /// Plays the RTMP stream `stream_name` for a health probe, and succeeds as soon as audio or video arrives.
+/// The timeout starts again at `play`, so that the earlier round trips do not shorten the wait for a keyframe.
 pub(crate) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin>(
     mut session: RtmpSession<S>,
     stream_name: &str,
     deadline: &ProbeDeadline,
 ) -> Result<(), ProbeError> {
     let stream_id = session.create_stream(&[], 2.0, deadline).await?;
-    deadline.run_step(LAYER, request_and_await_media(&mut session, stream_name, stream_id)).await
+    deadline.restart().run_step(LAYER, request_and_await_media(&mut session, stream_name, stream_id)).await
 }
 
 /// Sends `play` on the message stream `stream_id`, and waits for the first audio or video message.
