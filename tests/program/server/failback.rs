@@ -73,3 +73,23 @@ fn nodes_are_in_rotation_unless_every_service_awaits_failback() {
         });
     }
 }
+
+#[test]
+fn idle_standby_is_in_rotation_unless_it_awaits_failback() {
+    let mut fixture = ServerFixture::new();
+    let services = SERVICES_TOML.replace("policy = \"everywhere\"", "rule = [{ only = ['fra', 'sin'] }]");
+    fixture.write_file("zones/live.example.com.toml", &format!("{services}failback = 'manual'\n"));
+    let server = fixture.start_warm_server();
+    let status = || server.cli_stdout(&["status", "--format", "text"]);
+
+    fixture.backends[..2].iter_mut().for_each(|backend| backend.close());
+    wait_for_verdict(&server, "sin-1", "down");
+    wait_for_verdict(&server, "sin-2", "down");
+    fixture.backends[..2].iter_mut().for_each(|backend| backend.open());
+    wait_for_verdict(&server, "sin-1", "up");
+    wait_for_verdict(&server, "sin-2", "up");
+    wait_until("the standby is out of rotation", || status().contains("0/2 in rotation"));
+
+    server.cli_stdout(&["clear", "sin"]);
+    wait_until("the standby is in rotation", || status().contains("2/2 in rotation"));
+}

@@ -249,7 +249,10 @@ impl ClusterStatus {
 
     pub fn count_nodes(&self) -> NodeStateCounts {
         let nodes = self.node_statuses();
-        let is_bypassed = self.failover.is_some();
+        // A standby that had no clients when it failed has no failover.
+        let is_idle = self.share.is_some_and(|share| share.fraction == 0.0);
+        let is_bypassed = self.failover.is_some() || self.held_back_s.is_some() && is_idle;
+
         let mut others: Vec<(DisplayState, usize)> = Vec::new();
         for node in nodes.iter().filter(|node| is_bypassed || node.state != DisplayState::Up) {
             match others.iter_mut().find(|(state, _)| *state == node.state) {
