@@ -171,3 +171,50 @@ fn lost_route_is_reported_soon_unless_something_else_covers_the_nodes() {
         assert!(summaries.iter().all(|summary| summary.contains("fra/fra-1") && summary.contains(NO_ROUTE)));
     }
 }
+
+fn is_check_blind(sim: &SimServer) -> bool {
+    active_conditions(sim).iter().any(|condition| condition.identity.kind == AlertKind::CheckBlind)
+}
+
+#[test]
+fn lost_route_is_not_reported_while_the_nodes_are_drained_or_forced_down() {
+    for (action, is_reported) in [("drain", false), ("hold-down", false), ("hold-up", true)] {
+        let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
+        sim.bring_all_up();
+        sim.apply_override(action, "fra", None).unwrap();
+
+        // The status becomes unknown after 10 minutes.
+        let mut was_reported = false;
+        for _ in 0..15 {
+            sim.record_result_for_all(&sim.select_targets("sin", None), &ProbeResult::SucceededUntimed);
+            sim.record_result_for_all(
+                &sim.select_targets("fra", None),
+                &ProbeResult::Unsent(NO_ROUTE.into()),
+            );
+            sim.advance(Duration::from_secs(60));
+            was_reported |= is_check_blind(&sim);
+        }
+        assert_eq!(was_reported, is_reported, "{action}");
+
+        sim.apply_override("clear", "fra", None).unwrap();
+        assert!(is_check_blind(&sim), "{action}");
+    }
+}
+
+#[test]
+fn lost_route_counts_from_the_end_of_an_isolation() {
+    let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
+    sim.bring_all_up();
+    for _ in 0..60 {
+        cut_network(&mut sim, |_| true);
+    }
+
+    // Frankfurt's next probes are not due yet.
+    sim.record_result_for_all(&sim.select_targets("sin", None), &ProbeResult::SucceededUntimed);
+    sim.advance(Duration::from_secs(10));
+    assert!(sim.snapshot.isolated_since.is_none() && !is_check_blind(&sim));
+
+    sim.record_result_for_all(&sim.select_targets("fra", None), &ProbeResult::Unsent(NO_ROUTE.into()));
+    sim.advance(Duration::from_secs(20));
+    assert!(is_check_blind(&sim));
+}

@@ -13,7 +13,7 @@ use crate::health::verdict::Verdict;
 
 impl Publisher {
     /// Skips targets that were removed or are now probed differently.
-    pub(super) fn apply_health_report(&mut self, mut report: HealthReport) {
+    pub(super) fn apply_health_report(&mut self, mut report: HealthReport, now: Instant) {
         self.changes.results_changed |= !report.verdict_changes.is_empty();
         let is_decided_locally = |spec: &ProbeSpec| {
             self.health.find_target(spec).is_none_or(|id| !self.health.has_fleet_record(id))
@@ -53,6 +53,9 @@ impl Publisher {
         if self.isolated_since.is_some() != report.isolated_since.is_some() {
             self.dirty.extend(self.plan.inventory.ids());
             self.needs_publish = true;
+        }
+        if self.isolated_since.is_some() && report.isolated_since.is_none() {
+            self.isolation_ended_at = Some(now);
         }
         self.needs_publish |= self.isolation != report.isolation;
         self.isolated_since = report.isolated_since;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::verdict::{FailureCause, Verdict};
+use crate::topology::cluster::OverrideKind;
 
 /// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -14,13 +15,14 @@ const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 const UNSENT_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// Returns an alert condition for each health check with addresses that have had no probe result for too long.
+/// Nodes that are drained or forced down do not count.
 pub(super) fn unprobeable_check_conditions(
     snapshot: &Snapshot,
     now: Instant,
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
     let mut checks: BTreeMap<&Arc<str>, UnknownTargets<'_>> = BTreeMap::new();
-    for state in snapshot.pools.iter().flat_map(|pools| &pools.targets) {
+    for state in snapshot.pools.iter().flat_map(|pools| targets_not_withdrawn(pools)) {
         let key = &state.target.spec.key;
         let counts = checks.entry(&key.check).or_insert(UnknownTargets {
             unknown: 0,
@@ -60,7 +62,15 @@ pub(super) fn unprobeable_check_conditions(
     checks.into_iter().filter_map(condition).collect()
 }
 
-/// Returns for how long probes have not left this server, and why. An isolated server has another alert.
+fn targets_not_withdrawn(pools: &ClusterPools) -> impl Iterator<Item = &TargetState> {
+    pools.targets.iter().filter(move |state| {
+        let active = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
+        !active.is_some_and(|active| matches!(active.kind, OverrideKind::Drain | OverrideKind::Down))
+    })
+}
+
+/// Returns for how long probes have not left this server, and why. An isolated server has another alert, so the
+/// time of its isolation does not count.
 fn find_lost_route<'s>(
     snapshot: &Snapshot,
     state: &'s TargetState,
@@ -71,7 +81,8 @@ fn find_lost_route<'s>(
     }
 
     let unsent = state.local.blind_since.as_ref()?;
-    let age = now.saturating_duration_since(unsent.time);
+    let since = snapshot.isolation_ended_at.map_or(unsent.time, |ended_at| ended_at.max(unsent.time));
+    let age = now.saturating_duration_since(since);
     (age >= state.target.spec.check.interval + UNSENT_GRACE_PERIOD).then_some((age, Some(&unsent.cause)))
 }
 
