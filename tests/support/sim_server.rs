@@ -154,6 +154,12 @@ impl SimServer {
         )
     }
 
+    /// Restores the overrides that `earlier` has saved, as a start does.
+    pub fn restore_overrides_from(&mut self, earlier: &SimServer) {
+        self.publisher.restore_overrides(earlier.publisher.overrides().to_stored(earlier.now), self.now);
+        self.publish();
+    }
+
     /// Starts a server with a plan, and the inventory nodes and verdicts that a previous run stored.
     fn with_stored_state(plan: Arc<Plan>, memberships: Memberships, stored: &[StoredVerdict]) -> SimServer {
         let now = Instant::now();

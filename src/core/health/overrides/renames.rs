@@ -206,7 +206,7 @@ impl RuntimeOverride {
 
     fn follow_addresses(&self, inventory: &Inventory) -> RuntimeOverride {
         let mut names: Vec<NodeSelector> = self.current_targets().cloned().collect();
-        if self.keeps_names(inventory) {
+        if self.matches_its_machines(inventory) || self.keeps_names(inventory) {
             return self.with_names(names, inventory);
         }
 
