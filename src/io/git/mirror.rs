@@ -128,9 +128,13 @@ impl GitMirror {
             "--no-write-fetch-head",
             "--no-recurse-submodules",
             "--update-shallow",
-            "--",
         ];
-        let fetched = self.git_command().args(args).args([&**repository, &refspec]).run(limits);
+        let mut git = self.git_command().args(args);
+        // Signed commits need their ancestry, and no ordinary fetch fills the gap once the source has it again.
+        if self.settings.require_signature && self.is_shallow() {
+            git = git.args(["--unshallow"]);
+        }
+        let fetched = git.args(["--", &**repository, &refspec]).run(limits);
         let mut tip = fetched.and_then(|_| self.branch_tip(limits));
 
         if let Err(GitError::Exited { stderr: Some(stderr), .. }) = &tip
@@ -146,6 +150,11 @@ impl GitMirror {
             stderr.push_str(" (push this branch, or set `branch` in `[git]`)");
         }
         tip
+    }
+
+    /// Returns whether the mirror lacks part of the history, because the repository was a shallow clone.
+    pub fn is_shallow(&self) -> bool {
+        self.bare_repo_dir().join("shallow").exists()
     }
 
     /// Replaces the mirror with one that has the repository's hash format.

@@ -59,7 +59,7 @@ pub(crate) struct GitSync {
     pub(crate) mirror: GitMirror,
     /// The waiting operator's confirmation for a destructive commit.
     confirmation: OperatorConfirmation,
-    /// The notices from the reload of the active commit, each after a line break.
+    /// The notices from the reload of the active commit, each after a line break, until a reply has shown them.
     reload_notices: String,
     /// Why the commit in `status.rejected` was rejected.
     rejection_kind: AdminErrorKind,
@@ -185,6 +185,9 @@ impl GitSync {
                         if request.resume { self.resume_branch(&request) } else { self.roll_back(&request) };
                     self.confirmation = OperatorConfirmation::Unconfirmed;
                     self.publish_status();
+                    if result.is_ok() {
+                        self.reload_notices.clear();
+                    }
                     let _ = reply.send(result);
                     continue;
                 }
@@ -202,7 +205,12 @@ impl GitSync {
                         self.poll_repository(true);
                         self.confirmation = OperatorConfirmation::Unconfirmed;
                     }
-                    let _ = reply.send(self.describe_status());
+
+                    let status = self.describe_status();
+                    let has_notices = status.is_ok();
+                    if reply.send(status).is_ok() && has_notices {
+                        self.reload_notices.clear();
+                    }
                 }
                 Err(std_mpsc::RecvTimeoutError::Timeout) => self.poll_repository(false),
                 Ok(GitSyncCommand::Shutdown) | Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
@@ -460,9 +468,10 @@ pub(crate) fn check_ancestry(
     }
     let old = short_commit_id(active);
     let new = short_commit_id(newest);
+    let gap = if mirror.is_shallow() { ", or the repository is too shallow to show it" } else { "" };
     let message = format!(
-        "not a descendant of the active commit {old} (run `steerdns rollback {new}` to apply the new commit \
-         anyway)"
+        "not a descendant of the active commit {old}{gap} (run `steerdns rollback {new}` to apply the new \
+         commit anyway)"
     );
     Err(CommitError { kind: AdminErrorKind::Conflict, message, other_errors: 0, is_config_error: false })
 }

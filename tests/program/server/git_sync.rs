@@ -842,6 +842,35 @@ fn commits_from_a_source_that_became_shallow_are_served() {
 }
 
 #[test]
+fn signed_commits_are_served_once_a_shallow_source_has_its_history_again() {
+    let (fixture, repository) = git_fixture();
+    let Some(key) = generate_ssh_key(&fixture, "ours") else {
+        report_missing("ssh-keygen");
+        return;
+    };
+    let public = fs::read_to_string(fixture.path("ours.pub")).unwrap();
+    fixture.write_file("signers", &format!("ana@example.com {public}"));
+    enable_commit_signing(&repository, &key);
+    commit_marker(&fixture, &repository, "one");
+    repository.run_git(&["clone", "--quiet", "--bare", ".", "../copy"]);
+    write_git_config(&fixture, "copy", "signed = true\nallowed_signers = \"signers\"\n");
+    let server = fixture.start_warm_server();
+
+    commit_marker(&fixture, &repository, "two");
+    let three = commit_marker(&fixture, &repository, "three");
+    repository.run_git(&["-C", "../copy", "fetch", "--quiet", "--depth=1", "origin", "+main:main"]);
+    let summary = wait_for_alert(&server, "CommitRefused", true);
+    assert!(summary.contains("too shallow"), "{summary}");
+    assert_eq!(query_marker(&server), "one");
+
+    repository.run_git(&["-C", "../copy", "fetch", "--quiet", "--unshallow", "origin", "+main:main"]);
+    wait_for_commit(&server, &three, "three");
+    let four = commit_marker(&fixture, &repository, "four");
+    repository.run_git(&["-C", "../copy", "fetch", "--quiet", "origin", "+main:main"]);
+    wait_for_commit(&server, &four, "four");
+}
+
+#[test]
 fn mirror_gets_the_hash_format_of_the_repository() {
     for (format, other) in [("sha256", "sha1"), ("sha1", "sha256")] {
         let (fixture, repository) = git_fixture();
@@ -938,4 +967,25 @@ fn reply_names_a_cluster_that_was_renamed_together_with_its_inventory_file() {
     }
     let reply = server.unwrap().cli_stdout(&["reload"]);
     assert!(reply.contains("the override on `sin*` does not apply to sg-auto"), "{reply}");
+}
+
+#[test]
+fn remarks_of_a_commit_appear_in_one_reply() {
+    let (fixture, repository) = git_fixture();
+    let original = fixture.clusters_toml(&["sin-1", "sin-2"], "");
+    fixture.write_file("upstream/zones/clusters.toml", &original);
+    repository.commit_all("start");
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&["drain", "sin", "--reason", "test", "--yes"]);
+    let has_remark = |args: &[&str]| server.cli_stdout(args).contains("the override on `sin`");
+
+    fixture.write_file("upstream/zones/clusters.toml", &original.replace("cluster.sin", "cluster.sg"));
+    let renamed = repository.commit_all("rename");
+    wait_until("the timer has fetched the commit", || query_commit(&server) == renamed);
+    assert!(has_remark(&["reload"]));
+    assert!(!has_remark(&["reload"]));
+
+    server.cli_stdout(&["rollback", "--reason", "test"]);
+    assert!(has_remark(&["rollback", "--resume"]));
+    assert!(!has_remark(&["reload"]));
 }
