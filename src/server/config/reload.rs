@@ -12,57 +12,41 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::Instant;
 
 use tokio::sync::watch;
 
 use super::file_watcher::WatchedFiles;
+use super::load_inputs::LoadInputs;
 use super::post_load::{LastGoodSource, spawn_post_load_work};
+use super::reload_changes::ReloadChanges;
 use crate::alert_inputs::AlertInputs;
-use crate::backup::last_good;
 use crate::config::load::ConfigLoadFn;
 use crate::context::ServerContext;
 use crate::dnssec::key_manager::KeyManager;
-use crate::error::SHUTTING_DOWN;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_background;
-use crate::removal_guard::OperatorConfirmation;
-use crate::removal_guard::{RemovalCheck, RemovalGuard, check_probe_limits};
+use crate::removal_guard::{OperatorConfirmation, RemovalCheck, RemovalGuard};
 use crate::requests::git_sync::GitSyncCommand;
-use crate::requests::{
-    ExpectationMode, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender, ReloadReport,
-};
+use crate::requests::{PublisherRequest, ReloadError, ReloadJob, ReloadReplySender, ReloadReport};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
-use crate::transfers::zone_export::{SerialStore, build_zone_versions};
-use crate::write_permit::WritePermit;
+use crate::transfers::zone_export::SerialStore;
 use steerdns_config::diagnostic::{Diagnostic, Severity, render};
 use steerdns_config::server::ServerConfig;
-use steerdns_core::authority::impact::drained_nodes::RotationState;
-use steerdns_core::authority::impact::removals::format_names_with_verb;
-use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
-use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::wire::digest::stable_digest;
-use steerdns_core::health::overrides::RuntimeOverride;
 use steerdns_core::health::state_table::changed_checks::ChangedCheckResults;
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
-use steerdns_core::topology::succession::ClusterSuccession;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::emptied_files::FileEmptiness;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::geo_data::ActiveGeoSources;
 use steerdns_io::load::{LoadedConfig, TrackedLoad};
-use steerdns_io::state::StoredRemovalBaseline;
-
-/// Maximum number of added zones, and of removed zones, listed in a reload reply. The rest are only counted.
-const MAX_LISTED_ZONES: usize = 10;
 
 /// Runs reloads, one at a time.
 pub(crate) struct ConfigReloader {
@@ -355,143 +339,6 @@ impl ConfigReloader {
     }
 }
 
-/// What the background thread of a reload needs.
-struct LoadInputs {
-    loader: ConfigLoadFn,
-    cookie_secret: LocalCookieSecret,
-    key_manager: KeyManager,
-    serial_store: Arc<SerialStore>,
-    current: Arc<Snapshot>,
-    /// The Git working copy to load, if any.
-    tree: Option<PathBuf>,
-    non_empty_files: Arc<FileEmptiness>,
-    baseline: Arc<StoredRemovalBaseline>,
-    config: Arc<ServerConfig>,
-    write_permit: Arc<WritePermit>,
-}
-
-impl LoadInputs {
-    /// Sets `stale_serials` to the warnings about zones that changed without a serial increase.
-    fn load(&self, reload: &ReloadJob, stale_serials: &mut Vec<Diagnostic>) -> (TrackedLoad, RemovalCheck) {
-        let LoadInputs {
-            loader,
-            cookie_secret,
-            key_manager,
-            serial_store,
-            current,
-            tree,
-            non_empty_files,
-            baseline,
-            config,
-            write_permit,
-        } = self;
-        // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
-        // already chosen the configuration.
-        let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
-            && reload.expectation_mode == ExpectationMode::Enforce;
-
-        let mut removal_check = RemovalCheck::default();
-        let mut load_result = match reload.confirmation {
-            OperatorConfirmation::LastGood => load_last_good(config),
-            OperatorConfirmation::Unconfirmed | OperatorConfirmation::Accepted => loader(tree.as_deref()),
-        };
-
-        if reload.expectation_mode == ExpectationMode::Enforce {
-            load_result.result = load_result.result.and_then(LoadedConfig::require_expectations_met);
-        }
-        if reload.confirmation == OperatorConfirmation::Unconfirmed {
-            load_result.result = load_result
-                .result
-                .and_then(|loaded| loaded.reject_emptied_files(|path| non_empty_files.has_content(path)));
-        }
-        load_result.result =
-            load_result.result.and_then(|loaded| check_probe_limits(loaded, &current.dynamic));
-
-        if let Ok(loaded) = &load_result.result {
-            removal_check = RemovalCheck::evaluate(
-                baseline,
-                &loaded.plan,
-                || Arc::clone(&current.dynamic),
-                || RotationState::from_snapshot(current),
-            );
-            if needs_confirmation
-                && let Err(errors) = removal_check.require_confirmation(baseline, config, unix_now())
-            {
-                load_result.result = Err(errors);
-            }
-        }
-
-        if let Ok(loaded) = &mut load_result.result
-            && let Err(errors) = write_permit
-                .run(|| key_manager.attach_signers(&mut loaded.plan, Some(current)))
-                .unwrap_or_else(|| Err(vec![SHUTTING_DOWN.to_owned()]))
-        {
-            load_result.result = Err(errors.into_iter().map(Diagnostic::global_error).collect());
-        }
-
-        if let Ok(loaded) = &mut load_result.result {
-            cookie_secret.apply_to(loaded);
-            let serial_warnings = build_zone_versions(loaded, Some(current), serial_store);
-            let warning =
-                |message| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };
-            *stale_serials = serial_warnings.into_iter().map(warning).collect();
-            loaded.diagnostics.extend_from_slice(stale_serials);
-        }
-        (load_result, removal_check)
-    }
-}
-
-/// Returns remarks about the overrides that `plan` renames, and about those that lose machines.
-fn describe_overrides(publisher: &Publisher, plan: &Plan) -> (Vec<String>, Vec<String>) {
-    let old = &publisher.plan().inventory;
-    let new = &plan.inventory;
-    let before = publisher.overrides();
-    let mut after = before.clone();
-    after.follow_edit(old, new);
-
-    // The configuration never contains the addresses that clusters added dynamically, or that an
-    // inventory listed.
-    let succession = ClusterSuccession::new(old, new);
-    let is_dynamic = |entry: &RuntimeOverride| {
-        let with_inventory = new.ids().filter(|id| new.cluster(*id).discovery.is_some());
-        let with_inventory = with_inventory.filter_map(|id| Some(old.cluster(succession.predecessor(id)?)));
-        let with_writer = old.clusters.iter().filter(|cluster| cluster.writer.is_some());
-        with_inventory.chain(with_writer).any(|cluster| entry.matches_cluster(cluster))
-    };
-
-    let active = || before.active_overrides().zip(after.active_overrides());
-    let unmatched = active().filter(|(entry, followed)| {
-        entry.count_matching_nodes(old) > 0 && followed.count_matching_nodes(new) == 0 && !is_dynamic(entry)
-    });
-    let unmatched: Vec<Arc<str>> = unmatched.map(|(entry, _)| entry.target.to_string().into()).collect();
-
-    let mut renames = Vec::new();
-    let mut losses = Vec::new();
-    if !unmatched.is_empty() {
-        losses.push(format!(
-            "{} no longer overridden because the new configuration has no matching nodes",
-            format_names_with_verb(&unmatched)
-        ));
-    }
-    for (entry, followed) in active().chain(before.scheduled_overrides().zip(after.scheduled_overrides())) {
-        renames.extend(entry.describe_new_names(followed, new));
-        losses.extend(entry.describe_losses(followed, old, new));
-    }
-    (renames, losses)
-}
-
-/// Loads the last good configuration from its copy in the state directory.
-fn load_last_good(config: &ServerConfig) -> TrackedLoad {
-    let found = last_good::find_last_good(Path::new(&*config.zones.span.source.path));
-    let found = found.and_then(|found| {
-        found.ok_or_else(|| "no last known good configuration found in the state directory".into())
-    });
-    let loaded = found
-        .map_err(|message: String| vec![Diagnostic::global_error(message)])
-        .and_then(|found| found.load());
-    TrackedLoad { result: loaded, stamps: FileStamps::default() }
-}
-
 /// Returns the details for the `ReloadHeld` alert after `steerdns reload --last-good`: what the configuration
 /// on disk removes, if `inputs` has that, and otherwise just that the last good configuration was restored.
 fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
@@ -502,51 +349,6 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
         description: message,
         is_from_repository: false,
     })
-}
-
-/// What a reload reports about a new configuration, whether it comes from disk or from Git.
-struct ReloadChanges {
-    remarks: Vec<String>,
-    removed_zones: Vec<String>,
-    /// Whether names are no longer served, or an override, manual failback or client limit ends.
-    has_removals: bool,
-}
-
-impl ReloadChanges {
-    fn new(publisher: &Publisher, plan: &Plan, removed_services: &[Arc<str>]) -> ReloadChanges {
-        let old_plan = publisher.plan();
-        let mut remarks = Vec::new();
-        let removed_zones = zones_only_in(old_plan, plan);
-        for (zones, label) in [(&removed_zones, "removed"), (&zones_only_in(plan, old_plan), "added")] {
-            let listed = join_truncated(zones, MAX_LISTED_ZONES);
-            match zones.len() {
-                0 => {}
-                1 => remarks.push(format!("{label} zone {listed}")),
-                _ => remarks.push(format!("{label} zones {listed}")),
-            }
-        }
-
-        let (renames, lost_overrides) = describe_overrides(publisher, plan);
-        let mut losses = Vec::new();
-        if !removed_services.is_empty() {
-            losses.push(format!("{} no longer served", format_names_with_verb(removed_services)));
-        }
-        losses.extend(publisher.dynamic_zones().describe_lost_records(old_plan, plan));
-        losses.extend(lost_overrides);
-        losses.extend(publisher.describe_lost_pool_state(plan));
-        let has_removals = !removed_zones.is_empty() || !losses.is_empty();
-        remarks.extend(losses);
-        remarks.extend(renames);
-
-        for zone in plan.signing.zones.iter().flatten().map(|signer| &signer.origin) {
-            if !old_plan.signing.zones.iter().flatten().any(|old| old.origin == *zone) {
-                remarks.push(format!(
-                    "{zone} is now signed (run `steerdns key ds {zone}` to get the DS record for its parent zone)"
-                ));
-            }
-        }
-        ReloadChanges { remarks, removed_zones, has_removals }
-    }
 }
 
 /// Logs what a successful reload changes, and returns that text as the reply. Settings that differ from
@@ -590,11 +392,6 @@ fn report_changed_checks(results: &ChangedCheckResults) -> String {
     }
     tracing::warn!(target: "steerdns::server::reloading", "after the reload, {results}");
     format!("warning: {results}")
-}
-
-fn zones_only_in(plan: &Plan, other: &Plan) -> Vec<String> {
-    let zones = plan.served_zones.iter().filter(|zone| !other.apexes.contains_key(&zone.origin));
-    zones.map(|zone| zone.origin.to_string()).collect()
 }
 
 fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
