@@ -58,7 +58,8 @@ fn budget_leaves_room_for_all_descriptors_of_the_listening_sockets() {
     let addresses = SERVER_TOML.replacen("\"]", "\", \"127.0.0.2:0\", \"127.0.0.3:0\"]", 1);
     fixture.write_file("steerdns.toml", &format!("{addresses}[udp]\nthreads = 64\n"));
     let wrapper = ["sh", "-c", "ulimit -n 2048 && exec \"$@\"", "sh"];
-    let server = ServerProcess::start_with_wrapper(&wrapper, &fixture.config_path(), &[]);
+    // Otherwise, the server briefly copies every socket for systemd, with the descriptors that a handover needs.
+    let server = ServerProcess::start_with_wrapper(&wrapper, &fixture.config_path(), &[("FDSTORE", "0")]);
     server.wait_for_log(0, "the open file limit is 2048");
     let entries = server.log_entries();
     let budget = entries.iter().find(|entry| entry["tcp_connections"].is_u64()).unwrap();
