@@ -193,7 +193,12 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
         assert!(code > 0 && output == format!("steerdns: {no_match}\n"), "{args:?}: {output}");
     }
     assert_eq!(demo.send_line("kill snn"), no_match);
-    assert!(demo.send_line("kill sin/sin-1").starts_with("sin/sin-1 was removed from rotation after "));
+    let reply = demo.send_line("kill sin/sin-1");
+    assert!(
+        reply.starts_with("sin/sin-1 was removed from rotation after "),
+        "{reply}\n{}",
+        host.run_ok(&["nodes", "sin"])
+    );
 
     // In a terminal, `nodes` lists the unhealthy nodes and only counts the others.
     let list_nodes = || host.run_in_terminal(&["nodes"]);

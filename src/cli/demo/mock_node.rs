@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -77,6 +77,7 @@ async fn run_listener(
         let current = *state.borrow_and_update();
         let Some(listener) = &listening else {
             if current == MockNodeState::Killed {
+                let _reservation = reserve_port(address);
                 if state.changed().await.is_err() {
                     return;
                 }
@@ -114,6 +115,15 @@ async fn run_listener(
             }
         }
     }
+}
+
+/// Returns a socket that refuses connections. It keeps the OS from giving the port to another server, which would
+/// answer the probes of a killed node.
+fn reserve_port(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
 }
 
 /// Serves RTMP if the first byte is 3 (the RTMP version), and HTTP otherwise.
@@ -181,4 +191,30 @@ async fn serve_rtmp(mut stream: TcpStream) -> io::Result<()> {
     // The prober closes the connection.
     let _ = stream.read(&mut connect).await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn killed_node_refuses_connections_but_keeps_its_port() {
+        let node = MockNode::start(std::iter::once(IpAddr::V4(Ipv4Addr::LOCALHOST))).await.unwrap();
+        let address = node.addresses[0];
+        node.set_state(MockNodeState::Killed);
+        while TcpStream::connect(address).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+        assert!(TcpSocket::new_v4().unwrap().bind(address).is_err());
+
+        node.set_state(MockNodeState::Alive);
+        let revived = async {
+            while TcpStream::connect(address).await.is_err() {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(CONNECTION_TIMEOUT, revived).await.unwrap();
+    }
 }
