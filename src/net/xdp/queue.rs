@@ -34,16 +34,8 @@ const COALESCE_DELAY: Duration = Duration::from_micros(250);
 const MAX_LOADED_GAP: Duration = COALESCE_DELAY.saturating_mul(2);
 /// How soon to retry responses that found the interface's transmit queue full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(2);
-
-const _: () = assert!(
-    ETHERNET_HEADER_LEN
-        + MAX_VLAN_TAGS * VLAN_TAG_LEN
-        + IPV6_HEADER_LEN
-        + UDP_HEADER_LEN
-        + DEFAULT_BUFFER_LEN
-        <= FRAME_CAPACITY
-        && MAX_REDIRECTED_LEN <= DEFAULT_BUFFER_LEN
-);
+const MAX_HEADERS_LEN: usize =
+    ETHERNET_HEADER_LEN + MAX_VLAN_TAGS * VLAN_TAG_LEN + IPV6_HEADER_LEN + UDP_HEADER_LEN;
 
 /// The interface state that all queue threads share.
 #[derive(Debug)]
@@ -214,6 +206,9 @@ impl XdpQueue {
     /// Discards and counts `frame` if it is invalid or not addressed to any of `listeners`.
     #[inline]
     fn add_to_batch(&mut self, frame: XdpFrame, listeners: &[XdpListener]) {
+        const { assert!(MAX_HEADERS_LEN + DEFAULT_BUFFER_LEN <= FRAME_CAPACITY) };
+        const { assert!(MAX_REDIRECTED_LEN <= DEFAULT_BUFFER_LEN) };
+
         let bytes = self.socket.frame_buffer_mut(&frame);
         let parsed = bytes.get(..frame.len).and_then(UdpFrame::parse);
         let listener = parsed.and_then(|parsed| {
