@@ -60,9 +60,7 @@ fn parse_quoted_label(text: &str) -> Option<(String, &str)> {
 /// `max`.
 fn parse_utilization(fields: &str) -> Option<f64> {
     let mut fields = fields.split(';');
-    let value = fields.next()?;
-    let unit_start = value.find(|c: char| !matches!(c, '0'..='9' | '.' | '-' | '+')).unwrap_or(value.len());
-    let (value, unit) = value.split_at(unit_start);
+    let (value, unit) = split_unit(fields.next()?);
     let value = parse_finite_number(value)?;
     let full_scale = match unit {
         "%" => 100.0,
@@ -72,9 +70,21 @@ fn parse_utilization(fields: &str) -> Option<f64> {
     (ratio.is_finite() && ratio >= 0.0).then_some(ratio)
 }
 
-/// Parses a floating-point number. Returns `None` if it is invalid, infinite or NaN.
+/// Splits `1.5e+08B` into the number and its unit. An `E` that no number follows is part of the unit, as in `EB`.
+fn split_unit(text: &str) -> (&str, &str) {
+    let is_numeric = |c: char| matches!(c, '0'..='9' | '.' | ',' | '-' | '+');
+    let mut unit = text.trim_start_matches(is_numeric);
+    if let Some(exponent) = unit.strip_prefix(['e', 'E'])
+        && exponent.starts_with(is_numeric)
+    {
+        unit = exponent.trim_start_matches(is_numeric);
+    }
+    text.split_at(text.len() - unit.len())
+}
+
+/// Parses a floating-point number, which may have a decimal comma. Returns `None` if it is invalid, infinite or NaN.
 fn parse_finite_number(text: &str) -> Option<f64> {
-    text.parse().ok().filter(|number: &f64| number.is_finite())
+    text.replace(',', ".").parse().ok().filter(|number: &f64| number.is_finite())
 }
 
 #[cfg(test)]
@@ -92,6 +102,14 @@ mod tests {
             find_utilization("'out of it''s port'=30B;;;0;120 load=1%", "out of it's port"),
             Some(0.25)
         );
+    }
+
+    #[test]
+    fn whole_number_is_read_whatever_its_unit() {
+        for value in ["1.5e+02B", "1.5E2", "1500e-1c", "150EB", "150e", "150MB", "150,0", "7.5e1%", "75,0%"] {
+            assert_eq!(find_utilization(&format!("load={value};;;0;2e2"), "load"), Some(0.75), "{value}");
+        }
+        assert_eq!(find_utilization("load=1e+B;;;0;200", "load"), None);
     }
 
     #[test]
