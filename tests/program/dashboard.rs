@@ -420,10 +420,16 @@ fn explanation_starts_with_the_best_cluster_if_it_is_down() {
 fn estimated_load_is_labeled_and_has_no_bar() {
     let cluster = |key: &str, assigned: f64, capacity: f64, known: bool| {
         let load = json!({ "assigned": assigned, "capacity": capacity, "known": known });
-        json!({ "cluster": key, "load": load, "targets": [target_json("a", if key == "jkt" { "down" } else { "up" })] })
+        let reported = (key == "fra").then_some(assigned);
+        json!({ "cluster": key, "reported_load": reported, "load": load, "targets": [target_json("a", if key == "jkt" { "down" } else { "up" })] })
     };
-    let clusters =
-        [cluster("sin", 1.45, 1.0, false), cluster("fra", 0.98, 1.0, true), cluster("jkt", 0.3, 1.0, false)];
+    let mut clusters = [
+        cluster("sin", 1.45, 1.0, false),
+        cluster("fra", 0.98, 1.0, true),
+        cluster("jkt", 0.3, 1.0, false),
+        cluster("bkk", 0.34, 1.0, true),
+    ];
+    clusters[1]["load"]["shed_share"] = 0.4.into();
     let page = render_with_status(json!({ "clusters": clusters }), Err("no map".into()));
     let row_html = |key: &str| text_between(&page, &format!("id=\"cluster-{key}\""), "</tbody>");
     assert!(
@@ -437,6 +443,8 @@ fn estimated_load_is_labeled_and_has_no_bar() {
         row_html("fra")
     );
     assert!(row_html("jkt").contains(">–<"), "{}", row_html("jkt"));
+    assert!(row_html("bkk").contains("no load reports") && !row_html("bkk").contains("34%"));
+    assert!(row_html("fra").contains("sheds 40% of its clients") && !row_html("sin").contains("sheds"));
 }
 
 #[test]

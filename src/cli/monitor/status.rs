@@ -96,14 +96,12 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     }
 
     let clusters = status.clusters.iter().map(|cluster| {
-        let NodeStateCounts { in_rotation, total: all, other_states: rest } = cluster.count_nodes();
+        let NodeStateCounts { in_rotation, total: all, .. } = cluster.count_nodes();
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();
         let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
-        let details = match cluster.reported_load().map(status_text::format_load) {
-            Some(load) if rest.is_empty() => load,
-            Some(load) => format!("{load}; {rest}"),
-            None => rest,
-        };
+        let load = cluster.reported_load.map(status_text::format_load);
+        let details =
+            load.into_iter().chain(status_text::cluster_notes(cluster)).collect::<Vec<_>>().join("; ");
         vec![cluster.cluster.to_string(), region, format!("{in_rotation}/{all} in rotation"), share, details]
     });
     let overrides = status.overrides.iter().map(|entry| vec![status_text::format_override(entry)]);

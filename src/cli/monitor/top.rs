@@ -157,8 +157,8 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
         .map(str::to_owned)
         .to_vec();
     let clusters = status.clusters.iter().map(|cluster| {
-        let (key, NodeStateCounts { in_rotation, total: nodes, other_states: rest }) =
-            (&*cluster.cluster, cluster.count_nodes());
+        let key = &*cluster.cluster;
+        let NodeStateCounts { in_rotation, total: nodes, .. } = cluster.count_nodes();
         let share = if total > 0.0 { 100.0 * steered(key) / total } else { 0.0 };
         vec![
             key.to_owned(),
@@ -168,12 +168,12 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             format!("{in_rotation}/{nodes}"),
             if matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) {
                 "   –".into()
-            } else if let Some(load) = cluster.reported_load() {
+            } else if let Some(load) = cluster.reported_load {
                 format!("{:4.0}%", 100.0 * load)
             } else {
-                format_utilization(cluster.load.as_ref())
+                format_estimate(cluster.load.as_ref())
             },
-            rest,
+            status_text::cluster_notes(cluster).join("; "),
         ]
     });
 
@@ -194,15 +194,12 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
     out
 }
 
-/// A `~` marks an assumed load, when no node reports one.
-fn format_utilization(load: Option<&ClusterLoadStatus>) -> String {
+/// Formats the assumed load of a cluster without reports. What expired reports said is not shown.
+fn format_estimate(load: Option<&ClusterLoadStatus>) -> String {
     match load {
         None => String::new(),
-        Some(load) if load.capacity <= 0.0 => "   –".into(),
-        Some(load) => {
-            let sign = if load.known { "" } else { "~" };
-            format!("{:>4}%", format!("{sign}{:.0}", 100.0 * load.assigned / load.capacity))
-        }
+        Some(load) if load.capacity <= 0.0 || load.known => "   –".into(),
+        Some(load) => format!("{:>4}%", format!("~{:.0}", 100.0 * load.assigned / load.capacity)),
     }
 }
 
@@ -244,11 +241,11 @@ mod tests {
         assert!(frame_lines.iter().any(|line| line.contains("connect: refused")), "{frame_lines:?}");
         let utilization = |assigned, capacity, known| {
             let load = from_json(json!({ "assigned": assigned, "capacity": capacity, "known": known }));
-            format_utilization(Some(&load)).trim().to_owned()
+            format_estimate(Some(&load)).trim().to_owned()
         };
         assert_eq!(
             [utilization(3, 4, true), utilization(5, 4, false), utilization(0, 0, false)],
-            ["75%", "~125%", "–"]
+            ["–", "~125%", "–"]
         );
         assert!(
             frame_lines.last().unwrap().ends_with("first"),

@@ -14,7 +14,8 @@ use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::text::message::humanize_rfc3339;
 use steerdns_core::observability::status::{
-    InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus, format_client_count,
+    ClusterStatus, InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus,
+    format_client_count,
 };
 use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 
@@ -163,7 +164,7 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
         target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
     let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
     let dissent = dissent.map(|cause| format!("down only from this nameserver ({cause})"));
-    let load = target.current_load().map(format_load);
+    let load = target.load.map(format_load);
     let clients = target.clients.map(format_client_count);
     let details: Vec<String> = [problems, dissent, load, clients].into_iter().flatten().collect();
     vec![
@@ -178,6 +179,21 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
 
 pub(crate) fn format_load(utilization: f64) -> String {
     format!("load {:.0}%", 100.0 * utilization)
+}
+
+/// Returns the phrases that follow a cluster's load, starting with those about load balancing.
+pub(crate) fn cluster_notes(cluster: &ClusterStatus) -> Vec<String> {
+    let mut notes = Vec::new();
+    if cluster.lacks_load_reports() {
+        notes.push("no load reports".to_owned());
+    }
+    notes.extend(cluster.shedding_notice());
+
+    let other_states = cluster.count_nodes().other_states;
+    if !other_states.is_empty() {
+        notes.push(other_states);
+    }
+    notes
 }
 
 pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {

@@ -4,19 +4,23 @@
 //! Runs once a second with the current snapshot and the latest measurements, outside the publisher thread.
 
 mod capacity;
+mod missing_loads;
 mod overloads;
 mod remap;
 pub mod reports;
+pub mod shedding;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::capacity::{CapacityTracker, ClusterAvailability};
+use self::missing_loads::MissingLoadTracker;
 use self::overloads::OverloadTracker;
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
 use self::reports::{ClusterReports, NodeReports};
+use self::shedding::compute_shed_shares;
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{PoolSnapshot, Snapshot};
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};
@@ -41,6 +45,7 @@ pub struct Reranker {
     last_step: Option<Instant>,
     capacity_tracker: CapacityTracker,
     overload_tracker: OverloadTracker,
+    missing_load_tracker: MissingLoadTracker,
     /// The full capacity of each cluster in the last step.
     nominal_capacities: Vec<Option<f64>>,
     /// The slots that the last step found open, by cluster and pool kind.
@@ -169,8 +174,8 @@ impl Reranker {
 
         let elapsed =
             self.last_step.replace(now).map(|last| now.saturating_duration_since(last)).unwrap_or_default();
-        let reports = NodeReports::new(&plan, &measurements.loads, now);
-        let summary = self.balance_load(snapshot, &availability, &lists, &reports, elapsed);
+        let reports = NodeReports::new(snapshot, &measurements.loads, now);
+        let balance = self.balance_load(snapshot, &availability, &lists, &reports, elapsed);
         let groups = self.build_reranked_groups(&plan, lists);
 
         if reranking.penalties.iter().all(is_all_zero) {
@@ -179,9 +184,19 @@ impl Reranker {
         if reranking.vantage_penalties.iter().flatten().all(is_all_zero) && reranking.penalties.is_empty() {
             reranking.vantage_penalties = Vec::new();
         }
-        let BalanceSummary { clusters, shortage: short, .. } = summary.unwrap_or_default();
+
+        let (summary, shed_shares) = balance.unwrap_or_default();
         let overloads = self.overload_tracker.update(snapshot, &reports, elapsed);
-        RankAdjustments { groups, cluster_balances: clusters, shortage: short, overloads, ..reranking }
+        RankAdjustments {
+            groups,
+            cluster_balances: summary.clusters,
+            shortage: summary.shortage,
+            shed_shares,
+            overloads: overloads.clusters,
+            full_nodes: overloads.nodes,
+            missing_loads: self.missing_load_tracker.update(snapshot, &reports, elapsed),
+            ..reranking
+        }
     }
 
     /// Preserves the penalties and the balancer state of the clusters and lists that an operator would
@@ -219,11 +234,13 @@ impl Reranker {
             }
         }
 
+        self.missing_load_tracker.forget_past_reports();
         self.weights = weights;
         self.plan = Arc::clone(plan);
     }
 
-    /// Advances the load balancer. Returns `None` if load balancing is disabled.
+    /// Advances the load balancer. Returns its summary and [`RankAdjustments::shed_shares`], or `None` if load
+    /// balancing is disabled.
     fn balance_load(
         &mut self,
         snapshot: &Snapshot,
@@ -231,7 +248,7 @@ impl Reranker {
         penalized: &[Vec<PenalizedList>],
         reports: &NodeReports<'_>,
         elapsed: Duration,
-    ) -> Option<BalanceSummary> {
+    ) -> Option<(BalanceSummary, BTreeMap<Arc<str>, f64>)> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
 
@@ -273,7 +290,10 @@ impl Reranker {
             balancer.migrate(remap.settings, &input, &lists, &remap.clusters);
         }
 
-        Some(balancer.step(&input, elapsed))
+        let summary = balancer.step(&input, elapsed);
+        let shed_shares =
+            compute_shed_shares(&plan.inventory.clusters, &summary.clusters, &input, balancer.table());
+        Some((summary, shed_shares))
     }
 
     /// Combines the `penalized` lists with the balancer's choice of the cluster that clients try first.

@@ -33,9 +33,6 @@ pub enum ProbeDetail {
 /// What a target last reported about itself.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SelfReport {
-    /// The fraction of the target's capacity in use: 0 is idle, 1 is full, above 1 is overloaded. `None` if
-    /// never reported.
-    pub load: Option<f64>,
     /// How many clients are connected. `None` unless the latest probe read the number.
     pub clients: Option<u32>,
     /// Whether the target has asked not to receive new clients.

@@ -24,7 +24,7 @@
 
 mod measure;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,14 +39,25 @@ use super::verdict::Verdict;
 
 /// The maximum age of a reported load.
 pub(crate) const MAX_LOAD_AGE: Duration = Duration::from_secs(600);
+/// How far apart the copies of one load report may arrive, if a node sends it to several nameservers in turn.
+const MAX_COPY_DELAY: Duration = Duration::from_secs(3);
 
 /// Collects path measurements from probes and load reports from nodes.
 #[derive(Debug)]
 pub struct QualityMonitor {
     epoch: Instant,
     targets: HashMap<TargetKey, TargetMeasurements>,
-    /// Loads that nodes pushed, by cluster and node.
-    pushed_loads: HashMap<(Arc<str>, Arc<str>), (f64, Instant)>,
+    received_loads: HashMap<LoadSourceKey, ReceivedLoad>,
+}
+
+/// The cluster, node and check of a [`ReportedLoad`].
+type LoadSourceKey = (Arc<str>, Arc<str>, Option<Arc<str>>);
+
+/// A load that a node pushed, or that a peer relayed.
+#[derive(Debug)]
+struct ReceivedLoad {
+    load: ReportedLoad,
+    peer: Option<Arc<str>>,
 }
 
 /// The path statistics and load of one target.
@@ -58,14 +69,25 @@ struct TargetMeasurements {
     load: Option<(f64, Instant)>,
 }
 
-/// The load that a node reported.
+/// The load that a node reported. Each check that reads it is one *source*, and all pushed reports are another.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReportedLoad {
     pub cluster: Arc<str>,
     pub node: Arc<str>,
+    /// `None` if the load was pushed. Earlier releases also relay probed loads without their check.
+    pub check: Option<Arc<str>>,
     /// The fraction of the node's capacity in use.
     pub used: f64,
     pub reported_at: Instant,
+}
+
+impl ReportedLoad {
+    /// Returns whether two reports of one source, which arrived on different routes, are the same measurement.
+    pub(crate) fn is_copy_of(&self, other: &ReportedLoad) -> bool {
+        let earlier = self.reported_at.min(other.reported_at);
+        let later = self.reported_at.max(other.reported_at);
+        self.used == other.used && later - earlier < MAX_COPY_DELAY
+    }
 }
 
 /// A target's baseline, as stored in the state file.
@@ -86,7 +108,7 @@ pub struct StoredBaseline {
 
 impl QualityMonitor {
     pub fn new(now: Instant) -> QualityMonitor {
-        QualityMonitor { epoch: now, targets: HashMap::new(), pushed_loads: HashMap::new() }
+        QualityMonitor { epoch: now, targets: HashMap::new(), received_loads: HashMap::new() }
     }
 
     /// Ignores checks whose duration does not reflect the network path, such as those that run a command.
@@ -110,11 +132,26 @@ impl QualityMonitor {
     /// `used` is the fraction of the node's capacity in use. The caller must check that the node exists:
     /// loads of unknown nodes would accumulate until the next [`QualityMonitor::retain_targets`].
     pub fn record_pushed_load(&mut self, cluster: Arc<str>, node: Arc<str>, used: f64, now: Instant) {
-        let latest = self.pushed_loads.entry((cluster, node)).or_insert((used, now));
-        // Reports that peers relay can arrive out of order.
-        if now >= latest.1 {
-            *latest = (used, now);
+        let load = ReportedLoad { cluster, node, check: None, used, reported_at: now };
+        self.record_received_load(ReceivedLoad { load, peer: None });
+    }
+
+    pub fn record_relayed_load(&mut self, peer: Arc<str>, load: ReportedLoad) {
+        self.record_received_load(ReceivedLoad { load, peer: Some(peer) });
+    }
+
+    fn record_received_load(&mut self, received: ReceivedLoad) {
+        let load = &received.load;
+        let key = (Arc::clone(&load.cluster), Arc::clone(&load.node), load.check.clone());
+        if let Some(latest) = self.received_loads.get(&key) {
+            // Reports that peers relay can arrive out of order.
+            let is_outdated = load.reported_at < latest.load.reported_at;
+            let is_copy = received.peer != latest.peer && load.is_copy_of(&latest.load);
+            if is_outdated || is_copy {
+                return;
+            }
         }
+        self.received_loads.insert(key, received);
     }
 
     /// Keeps the measurements of the addresses that `specs` probe, even if a reload renamed them.
@@ -127,10 +164,15 @@ impl QualityMonitor {
             Some((spec.key.clone(), TargetMeasurements { spec: spec.clone(), ..measurements? }))
         });
         self.targets = retained.collect();
-        let mut pushed = std::mem::take(&mut self.pushed_loads);
-        let nodes =
-            specs.filter_map(|spec| pushed.remove_entry(&(spec.key.cluster.clone(), spec.key.node.clone())));
-        self.pushed_loads = nodes.collect();
+
+        let mut sources = HashSet::new();
+        for spec in specs {
+            let key = &spec.key;
+            sources.insert((Arc::clone(&key.cluster), Arc::clone(&key.node), None));
+            sources.insert((Arc::clone(&key.cluster), Arc::clone(&key.node), Some(Arc::clone(&key.check))));
+        }
+        self.received_loads.retain(|key, _| sources.contains(key));
+        self.received_loads.shrink_to_fit();
     }
 
     /// Returns the statistics of the targets that are up, for the slower [`compute_path_quality`]. Omits
@@ -159,33 +201,30 @@ impl QualityMonitor {
         self.targets.values_mut().for_each(|measurements| measurements.path.clear_recent());
     }
 
-    /// Excludes pushed loads, and those older than `MAX_LOAD_AGE`.
+    /// Returns the latest load of each target that this server probes. Omits loads older than `MAX_LOAD_AGE`.
     pub fn probed_loads(&self, now: Instant) -> Vec<ReportedLoad> {
         let loads = self.targets.iter().filter_map(|(key, measurements)| {
             let (used, reported_at) = measurements.load?;
-            Some(ReportedLoad { cluster: key.cluster.clone(), node: key.node.clone(), used, reported_at })
+            Some(ReportedLoad {
+                cluster: Arc::clone(&key.cluster),
+                node: Arc::clone(&key.node),
+                check: Some(Arc::clone(&key.check)),
+                used,
+                reported_at,
+            })
         });
         loads.filter(|load| now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE).collect()
     }
 
-    /// Returns each node's latest load, probed or pushed. Omits loads older than `MAX_LOAD_AGE`.
+    /// Like [`Self::probed_loads`], but includes the pushed and relayed loads.
     pub fn current_loads(&self, now: Instant) -> Vec<ReportedLoad> {
-        let pulled = self
-            .targets
-            .iter()
-            .filter_map(|(key, measurements)| Some((&key.cluster, &key.node, measurements.load?)));
-        let pushed = self.pushed_loads.iter().map(|((cluster, node), load)| (cluster, node, *load));
-        let is_fresh = |reported_at: Instant| now.saturating_duration_since(reported_at) <= MAX_LOAD_AGE;
-        pulled
-            .chain(pushed)
-            .filter(|(_, _, (_, reported_at))| is_fresh(*reported_at))
-            .map(|(cluster, node, (used, reported_at))| ReportedLoad {
-                cluster: cluster.clone(),
-                node: node.clone(),
-                used,
-                reported_at,
-            })
-            .collect()
+        let mut loads = self.probed_loads(now);
+        for ReceivedLoad { load, .. } in self.received_loads.values() {
+            if now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE {
+                loads.push(load.clone());
+            }
+        }
+        loads
     }
 
     pub fn stored_baselines(&self, now: Instant) -> Vec<StoredBaseline> {

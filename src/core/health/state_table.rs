@@ -602,7 +602,8 @@ impl HealthTable {
                 )?);
                 return Some(id);
             }
-            ProbeDetail::Load { used } => entry.self_report.load = Some((used * 100.0).round() / 100.0),
+            // Loads expire and have other sources, so `QualityMonitor` collects them.
+            ProbeDetail::Load { .. } => return None,
             ProbeDetail::Clients(clients) => entry.self_report.clients = *clients,
             ProbeDetail::Drain(drain) => entry.self_report.drain = *drain,
             // Clock offsets are used to check this machine's clock. They say nothing about the target.

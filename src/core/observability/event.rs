@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::authority::publisher::changes::MembershipEvent;
+use crate::authority::rerank::shedding::SheddingEvent;
 use crate::health::isolation_detector::TargetFraction;
 use crate::health::overrides::OverrideStage;
 use crate::health::target::ProbeSpec;
@@ -69,6 +70,8 @@ pub enum EventPayload {
     },
     /// A cluster recovered and is awaiting manual failback, or its clients failed back.
     Failback { cluster: String, held_back: bool },
+    /// A cluster started or stopped sending new clients elsewhere because of its load.
+    Shedding(SheddingEvent),
     /// A new configuration became active.
     Reload {
         commit: Option<String>,
@@ -234,6 +237,7 @@ impl EventPayload {
             EventPayload::Service { .. } => "service",
             EventPayload::Override { .. } => "override",
             EventPayload::Failback { .. } => "failback",
+            EventPayload::Shedding(_) => "shedding",
             EventPayload::Reload { .. } => "reload",
             EventPayload::Rejected { .. } => "refused",
             EventPayload::Commit { .. } => "commit",
@@ -299,6 +303,7 @@ impl EventPayload {
             EventPayload::Failback { cluster, .. } => {
                 format!("clients are failing back to cluster {cluster}")
             }
+            EventPayload::Shedding(event) => describe_shedding(event),
             EventPayload::Rejected { commit, occasion } => match occasion {
                 RejectionOccasion::Startup => {
                     "the configuration was rejected at startup; running the last known good configuration"
@@ -351,6 +356,15 @@ impl EventPayload {
                 "some events were skipped because they are no longer in the event buffer".into()
             }
         }
+    }
+}
+
+fn describe_shedding(SheddingEvent { cluster, is_shedding, load_percent }: &SheddingEvent) -> String {
+    let change =
+        if *is_shedding { "started shedding clients to other clusters" } else { "stopped shedding clients" };
+    match load_percent {
+        Some(percent) => format!("cluster {cluster} {change} at a load of {percent}%"),
+        None => format!("cluster {cluster} {change} (no load reports)"),
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Only whole lists change, never the prefix map, so ECS scopes stay the same.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -142,9 +142,15 @@ pub struct RankAdjustments {
     pub cluster_balances: Vec<ClusterBalance>,
     /// The demand that no cluster can carry, in capacity units.
     pub shortage: f64,
+    /// The fraction of its home clients that each cluster sends elsewhere because of its load, by key; above 0.
+    pub shed_shares: BTreeMap<Arc<str>, f64>,
     /// The reported utilization of each cluster that is far above its capacity or stays full, by key. Also set
     /// without `[balance]`.
     pub overloads: BTreeMap<Arc<str>, f64>,
+    /// The same for each node that stays full while its cluster has spare capacity, by cluster and node key.
+    pub full_nodes: BTreeMap<(Arc<str>, Arc<str>), f64>,
+    /// The keys of the clusters that should report their load, but have long had none.
+    pub missing_loads: BTreeSet<Arc<str>>,
 }
 
 impl RankAdjustments {

@@ -18,7 +18,6 @@ use crate::handle::drills::{start_drill, stop_drill};
 use crate::journal::audit::RejectionLogLimiter;
 use crate::process;
 use crate::requests::PublisherRequest;
-use crate::stats::status;
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
@@ -190,13 +189,7 @@ impl AdminBackend for ServerBackend {
                 .map_err(|error| AdminError::not_found(error.to_string()))
         };
         let selector = target.map(resolve_target).transpose()?;
-        let mismatches = self.context.stats.state.segment_mismatches(&snapshot, Instant::now());
-        let mut targets = status::target_statuses(&snapshot, &mismatches, selector.as_ref(), Instant::now());
-
-        let nodes = targets.chunk_by_mut(|a, b| a.cluster == b.cluster && a.node == b.node);
-        let nodes = nodes.map(|targets| (Arc::clone(&targets[0].cluster), targets));
-        self.context.stats.state.add_missing_loads(nodes, Instant::now());
-        Ok(targets)
+        Ok(self.context.stats.node_statuses(&snapshot, selector.as_ref(), Instant::now()))
     }
 
     fn plan(&self) -> Value {

@@ -307,6 +307,8 @@ async fn run_event_loop(
                 for entry in gossiped.drain(..) {
                     fleet.update(|member, time| member.receive_gossiped(&entry, &*fleet.credentials(), time));
                 }
+                // A restart before the next heartbeat must not lose a new peer.
+                fleet.persist_state();
                 fleet.gossip_received.send_replace(());
             }
         }
@@ -422,8 +424,8 @@ impl Fleet {
             FleetAction::ApplyCommands => self.commands_received.notify_one(),
             FleetAction::ImportKey(owner, value) => self.store_peer_key(owner, value),
             FleetAction::InstallCertificate(renewed) => self.install_certificate(&renewed),
-            FleetAction::RecordLoad { cluster, node, used, reported_at } => {
-                lock_quality(&self.shared.quality).record_pushed_load(cluster, node, used, reported_at);
+            FleetAction::RecordLoad(peer, load) => {
+                lock_quality(&self.shared.quality).record_relayed_load(peer, load);
             }
         }
     }

@@ -205,8 +205,10 @@ impl PublishingTask {
                 ProberMessage::Detail(spec, ProbeDetail::Segments(window)) => {
                     self.context.stats.state.record_segments(&spec, window, now);
                 }
-                ProberMessage::Detail(spec, detail) => {
+                ProberMessage::Detail(spec, detail @ ProbeDetail::Load { .. }) => {
                     lock_quality(&self.context.quality).record_detail(&spec, &detail, now);
+                }
+                ProberMessage::Detail(spec, detail) => {
                     self.publisher.handle_event(PublisherEvent::ProbeDetail(spec, detail), now);
                 }
                 ProberMessage::Heartbeat { sent_at: at, max_lag: behind } => {

@@ -8,6 +8,7 @@ use super::shared_state::BalanceStats;
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::plan::zones::ZoneCounterId;
+use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
@@ -73,6 +74,8 @@ impl ServerStats {
         if let Some(balance) = balance {
             write_balance_metrics(&mut text, &balance);
         }
+        let loads = self.state.load_reports();
+        write_reported_loads(&mut text, snapshot, &NodeReports::new(snapshot, &loads, now));
 
         let help = "Longest scheduling delay, in seconds, of any probe or health status update during the \
                     last 10 seconds.";
@@ -186,6 +189,17 @@ fn write_geoip_metrics(
     }
     if let Some(table) = builtin {
         built.add_sample(&[("database", "built-in")], table.info().build_epoch);
+    }
+}
+
+fn write_reported_loads(text: &mut Exposition, snapshot: &Snapshot, reports: &NodeReports<'_>) {
+    let help = "Load that a cluster's nodes report, where 1 is their full capacity. Absent while the cluster has \
+                no current load reports.";
+    let mut reported = text.family("steerdns_load_reported_ratio", MetricKind::Gauge, help);
+    for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+        if let Some(load) = reports.cluster_load(cluster, pools) {
+            reported.add_sample(&[("cluster", &cluster.key)], load);
+        }
     }
 }
 

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use steerdns_core::authority::export::secondaries::{LaggingSecondary, SecondaryMonitor};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::rerank::RerankMeasurements;
-use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::clock_skew::ClockSkewDetector;
@@ -25,7 +24,6 @@ use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::condition::git_sync::GitSyncState;
 use steerdns_core::observability::alert::condition::segment_mismatch::SegmentMismatches;
 use steerdns_core::observability::alert::condition::signing::SigningFault;
-use steerdns_core::observability::status::TargetStatus;
 use steerdns_core::observability::status::{DrainTracker, SteeringDrainTiming};
 use steerdns_core::steering::rerank::RankAdjustments;
 use steerdns_io::load::geo_data::ActiveGeoSources;
@@ -76,7 +74,7 @@ pub(super) struct BalanceStats {
     pub(super) plan: Arc<Plan>,
     pub(super) reranking: Arc<RankAdjustments>,
     pub(super) paths: Vec<PathQualityByFamily>,
-    loads: Vec<ReportedLoad>,
+    loads: Arc<[ReportedLoad]>,
 }
 
 impl SharedState {
@@ -180,25 +178,19 @@ impl SharedState {
         reranking: &Arc<RankAdjustments>,
         RerankMeasurements { paths, loads, .. }: RerankMeasurements,
     ) {
-        let balance = BalanceStats { plan: Arc::clone(plan), reranking: Arc::clone(reranking), paths, loads };
+        let balance = BalanceStats {
+            plan: Arc::clone(plan),
+            reranking: Arc::clone(reranking),
+            paths,
+            loads: loads.into(),
+        };
         *lock_ignore_poison(&self.balance) = Some(Arc::new(balance));
     }
 
-    /// Adds the loads that nodes pushed or peers probed. Each of `nodes` has a cluster key and one node's targets.
-    pub(crate) fn add_missing_loads<'a>(
-        &self,
-        nodes: impl Iterator<Item = (Arc<str>, &'a mut [TargetStatus])>,
-        now: Instant,
-    ) {
-        let Some(balance) = lock_ignore_poison(&self.balance).clone() else { return };
-        let reports = NodeReports::new(&balance.plan, &balance.loads, now);
-        for (cluster, targets) in nodes {
-            if targets.iter().all(|target| target.load.is_none()) {
-                for target in targets {
-                    target.load = reports.get(&cluster, &target.node).map(|report| report.utilization);
-                }
-            }
-        }
+    /// Returns the reports of the balancer's last step.
+    pub(super) fn load_reports(&self) -> Arc<[ReportedLoad]> {
+        let balance = lock_ignore_poison(&self.balance);
+        balance.as_ref().map(|balance| Arc::clone(&balance.loads)).unwrap_or_default()
     }
 
     /// The result is in cluster order, and empty if nothing has been measured under `plan` yet.

@@ -8,6 +8,7 @@ use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::impact::last_resort::LastResortMembers;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::certificate::CertificateExpiry;
@@ -110,12 +111,18 @@ impl ServerStats {
         let balance = lock_ignore_poison(&self.state.balance).clone();
         let balance = balance.as_ref().filter(|balance| Arc::ptr_eq(&balance.plan, &snapshot.plan));
         let mismatches = self.state.segment_mismatches(snapshot, now);
+        let loads = self.state.load_reports();
+        let reports = NodeReports::new(snapshot, &loads, now);
 
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
         let mut statuses = Vec::new();
         for (index, ((cluster, pools), nodes)) in clusters.enumerate() {
             let path = |(family, path): (IpFamily, _)| (family.rtype().into(), path);
+            let reported_load = reports.cluster_load(cluster, pools);
+            let is_balanced = nodes.is_used && cluster.target.is_none() && pools.has_node_in_rotation();
+            let shed_share =
+                balance.and_then(|balance| balance.reranking.shed_shares.get(&cluster.key).copied());
             statuses.push(status::ClusterStatus {
                 cluster: Arc::clone(&cluster.key),
                 region: cluster.region.clone(),
@@ -129,6 +136,7 @@ impl ServerStats {
                 paths: balance
                     .and_then(|balance| balance.paths.get(index))
                     .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),
+                reported_load,
                 load: balance.and_then(|balance| balance.reranking.cluster_balances.get(index)).map(
                     |share| status::ClusterLoadStatus {
                         demand: share.home_demand,
@@ -137,7 +145,9 @@ impl ServerStats {
                         price_ms: share.price_ms,
                         shed_slots: share.shed_slots,
                         taken_slots: share.taken_slots,
+                        shed_share: shed_share.unwrap_or_default(),
                         known: share.is_load_known,
+                        reports_missing: is_balanced && reported_load.is_none(),
                         why: share.role.name().into(),
                     },
                 ),
@@ -154,17 +164,24 @@ impl ServerStats {
                 targets: pools
                     .targets
                     .iter()
-                    .map(|state| target_status(state, snapshot, &mismatches, now))
+                    .map(|state| target_status(state, snapshot, &mismatches, &reports, now))
                     .collect(),
             });
         }
-
-        let nodes = statuses.iter_mut().flat_map(|status| {
-            let nodes = status.targets.chunk_by_mut(|a, b| a.node == b.node);
-            nodes.map(|targets| (Arc::clone(&status.cluster), targets))
-        });
-        self.state.add_missing_loads(nodes, now);
         statuses
+    }
+
+    /// Builds the `/nodes` response.
+    pub(crate) fn node_statuses(
+        &self,
+        snapshot: &Snapshot,
+        selector: Option<&NodeSelector>,
+        now: Instant,
+    ) -> Vec<status::TargetStatus> {
+        let mismatches = self.state.segment_mismatches(snapshot, now);
+        let loads = self.state.load_reports();
+        let reports = NodeReports::new(snapshot, &loads, now);
+        target_statuses(snapshot, &mismatches, &reports, selector, now)
     }
 
     /// Lists scheduled overrides last, and leaves the drain progress unset.
@@ -185,6 +202,7 @@ impl ServerStats {
 pub fn target_statuses(
     snapshot: &Snapshot,
     mismatches: &SegmentMismatches,
+    reports: &NodeReports<'_>,
     selector: Option<&NodeSelector>,
     now: Instant,
 ) -> Vec<status::TargetStatus> {
@@ -198,7 +216,7 @@ pub fn target_statuses(
             cluster: Arc::clone(&cluster.key),
             region: Some(cluster.region.clone()),
             is_last_resort: last_resorts.contains(&state.target),
-            ..target_status(state, snapshot, mismatches, now)
+            ..target_status(state, snapshot, mismatches, reports, now)
         })
     });
     selected.collect()
@@ -234,11 +252,19 @@ fn target_status(
     state: &TargetState,
     snapshot: &Snapshot,
     mismatches: &SegmentMismatches,
+    reports: &NodeReports<'_>,
     now: Instant,
 ) -> status::TargetStatus {
     let id = state.target.cluster;
     let node = &snapshot.plan.inventory.cluster(id).nodes[usize::from(state.target.node)];
     let effective = snapshot.pools[id].overrides.get(usize::from(state.target.node));
+
+    let key = &state.target.spec.key;
+    let load = reports.target_load(key);
+    let full_node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
+    let is_full = load.is_some() && snapshot.rank_adjustments.full_nodes.contains_key(&full_node);
+    let warning = state.health.self_report.warning.as_deref().or(mismatches.warning_for(key));
+    let warning = warning.or(is_full.then_some("full while other nodes have spare capacity"));
 
     status::TargetStatus {
         cluster: Arc::default(),
@@ -262,16 +288,10 @@ fn target_status(
         certificate_expires_in_s: (state.health.certificate.filter(CertificateExpiry::is_expiring_soon))
             .map(|certificate| certificate.expires_at().saturating_duration_since(now).as_secs()),
         follows_other_family: state.health.follows_other_family,
-        load: state.health.self_report.load,
+        load: load.map(|load| (100.0 * load).round() / 100.0),
         clients: state.health.self_report.clients,
         drain: state.health.self_report.drain,
-        warning: state
-            .health
-            .self_report
-            .warning
-            .as_deref()
-            .or(mismatches.warning_for(&state.target.spec.key))
-            .map(Into::into),
+        warning: warning.map(Into::into),
         is_starting: state.is_starting,
         is_last_resort: false,
     }

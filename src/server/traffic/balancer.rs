@@ -12,13 +12,16 @@ use crate::fleet::FleetHandle;
 use crate::state_writer::StateWriter;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::rerank::shedding::SheddingTracker;
 use steerdns_core::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
+use steerdns_core::observability::event::EventPayload;
 use steerdns_core::steering::balance::balancer::LearnedDemand;
 use steerdns_core::steering::balance::output::ClusterBalance;
+use steerdns_io::clock::unix_now;
 use steerdns_io::state::{demand, path_baselines};
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,6 +58,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         Vec::new()
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
+    let mut shedding = SheddingTracker::default();
 
     let mut latencies_saved_at = Instant::now();
     let mut loads_saved_at = Instant::now();
@@ -93,8 +97,8 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
                 measurements.regional_paths = fleet
                     .update(|member, time| member.exchange_path_stats(&snapshot, &measurements.paths, time));
                 let loads = lock_quality(&step_quality).probed_loads(now);
-                let watermarks = snapshot.plan.balance.unwrap_or_default().watermarks;
-                fleet.update(|member, time| member.publish_probed_loads(&loads, watermarks, time));
+                let config = snapshot.plan.balance.unwrap_or_default();
+                fleet.update(|member, time| member.publish_probed_loads(&loads, &config, time));
             }
             let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
             (reranker, snapshot, measurements, rerankings)
@@ -114,11 +118,18 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         };
         reranker = returned_reranker;
 
+        for event in shedding.update(&snapshot, &rerankings.shed_shares, &measurements.loads, Instant::now())
+        {
+            stats.events().publish(unix_now(), &EventPayload::Shedding(event));
+        }
+
         let last = &snapshot.rank_adjustments;
         let has_changed = rerankings.groups != last.groups
             || rerankings.penalties != last.penalties
             || rerankings.vantage_penalties != last.vantage_penalties
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
+            || have_overloads_changed(&rerankings.full_nodes, &last.full_nodes)
+            || rerankings.missing_loads != last.missing_loads
             || has_shortage_changed(rerankings.shortage, last.shortage)
             || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);
 
@@ -185,7 +196,7 @@ fn has_shortage_changed(current: f64, previous: f64) -> bool {
     (current > 0.0) != (previous > 0.0) || (current - previous).abs() > 0.05 * previous
 }
 
-fn have_overloads_changed(current: &BTreeMap<Arc<str>, f64>, published: &BTreeMap<Arc<str>, f64>) -> bool {
+fn have_overloads_changed<K: PartialEq>(current: &BTreeMap<K, f64>, published: &BTreeMap<K, f64>) -> bool {
     current.keys().ne(published.keys())
         || current.values().zip(published.values()).any(|(a, b)| (a - b).abs() > LOAD_TOLERANCE)
 }

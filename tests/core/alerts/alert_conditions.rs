@@ -365,6 +365,7 @@ fn overloaded_cluster_alerts_only_if_its_load_is_reported() {
                 let report = |used| ReportedLoad {
                     cluster: "sin".into(),
                     node: "sin-1".into(),
+                    check: None,
                     used,
                     reported_at: sim.now,
                 };
@@ -373,7 +374,9 @@ fn overloaded_cluster_alerts_only_if_its_load_is_reported() {
                 let adjustments = Arc::new(reranker.rerank_lists(&sim.snapshot, &measurements, sim.now));
                 sim.handle_event(PublisherEvent::Reranked(Arc::clone(&sim.snapshot.plan), adjustments));
             }
-            active_conditions(&sim).into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
+            let mut conditions = active_conditions(&sim);
+            conditions.retain(|condition| condition.identity.kind != AlertKind::CheckBlind);
+            conditions.into_iter().map(|condition| condition.summary).collect::<Vec<_>>()
         };
         assert_eq!(summaries_at(Some(0.9)), [""; 0]);
         assert_eq!(

@@ -337,6 +337,7 @@ fn predicted_load_matches_the_converged_load_balancer() {
                     let load = |node: &Node| ReportedLoad {
                         cluster: cluster.key.clone(),
                         node: node.key.clone(),
+                        check: None,
                         used,
                         reported_at: now,
                     };

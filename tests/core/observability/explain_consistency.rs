@@ -235,16 +235,15 @@ fn status_shows_node_reported_details_until_they_change() {
         let targets = status["clusters"].as_array().unwrap().iter();
         let mut targets = targets.flat_map(|cluster| cluster["targets"].as_array().unwrap().clone());
         let target = targets.find(|target| target["node"] == "fra-1").unwrap();
-        ["load", "drain", "warning"].map(|key| target[key].to_string())
+        ["drain", "warning"].map(|key| target[key].to_string())
     };
-    assert_eq!(node_details(&mut sim), ["null", "false", "null"]);
-    sim.record_detail(&first_node, ProbeDetail::Load { used: 0.4249 });
+    assert_eq!(node_details(&mut sim), ["false", "null"]);
     sim.record_detail(&first_node, ProbeDetail::Drain(true));
     sim.record_detail(&first_node, ProbeDetail::Warning(Some("disk is filling".into())));
-    assert_eq!(node_details(&mut sim), ["0.42", "true", "\"disk is filling\""]);
+    assert_eq!(node_details(&mut sim), ["true", "\"disk is filling\""]);
     sim.record_detail(&first_node, ProbeDetail::Drain(false));
     sim.record_detail(&first_node, ProbeDetail::Warning(None));
-    assert_eq!(node_details(&mut sim), ["0.42", "false", "null"]);
+    assert_eq!(node_details(&mut sim), ["false", "null"]);
 }
 
 #[test]
@@ -482,7 +481,8 @@ fn dns_explain_and_nodes_agree_on_the_served_nodes() {
             }
             sim.advance(Duration::from_secs(2));
             let network = IpAddr::from([20, 1 + rng.next_below(2) as u8, rng.next_below(256) as u8, 0]);
-            let nodes = target_statuses(&sim.snapshot, &Default::default(), None, sim.now);
+            let nodes =
+                target_statuses(&sim.snapshot, &Default::default(), &Default::default(), None, sim.now);
             notices.extend(nodes.iter().filter_map(TargetStatus::rotation_notice));
             for route in &sim.snapshot.plan.routes {
                 let query = TestQuery::new(SERVICE, route.rtype_name()).with_subnet(&format!("{network}/24"));

@@ -2,6 +2,7 @@
 //! load balancing.
 
 mod live_event;
+mod load_reports;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -151,7 +152,13 @@ fn path_measurements(rises: [f32; 4]) -> RerankMeasurements {
 
 /// Returns a current report of the utilization `used` from the first node of `cluster`.
 fn load_report(sim: &SimServer, cluster: &str, used: f64) -> ReportedLoad {
-    ReportedLoad { cluster: cluster.into(), node: format!("{cluster}-1").into(), used, reported_at: sim.now }
+    ReportedLoad {
+        cluster: cluster.into(),
+        node: format!("{cluster}-1").into(),
+        check: None,
+        used,
+        reported_at: sim.now,
+    }
 }
 
 /// Returns the load balancer's result for the cluster `key`.

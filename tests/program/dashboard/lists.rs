@@ -117,6 +117,7 @@ fn cluster_or_node_above_its_capacity_is_not_shown_as_up() {
     let loaded = |name: &str, assigned: f64, known: bool| {
         let mut cluster = cluster_json(name, "europe", &["up"]);
         cluster["load"] = json!({ "assigned": assigned, "capacity": 1.0, "known": known });
+        cluster["reported_load"] = json!(known.then_some(assigned));
         cluster["targets"][0]["load"] = assigned.into();
         cluster
     };

@@ -102,7 +102,7 @@ fn metrics_page_is_up_to_date() {
         }
     }
     // Network paths are evaluated only after a while, no node here has a certificate, no zone is dynamic,
-    // there is no eviction hook or inventory, and the fleet has no other server.
+    // there is no eviction hook, inventory or load report, and the fleet has no other server.
     let may_be_empty = [
         "steerdns_certificate_expiry_seconds",
         "steerdns_dynamic_records",
@@ -111,6 +111,7 @@ fn metrics_page_is_up_to_date() {
         "steerdns_inventory_fetched_timestamp_seconds",
         "steerdns_inventory_fetches_total",
         "steerdns_inventory_nodes",
+        "steerdns_load_reported_ratio",
         "steerdns_updates_total",
         "steerdns_way_loss_ratio",
         "steerdns_way_rise_seconds",

@@ -121,6 +121,21 @@ fn load_check(metric: LoadMetric, max: f64, rate: bool) -> CheckKind {
 }
 
 #[tokio::test]
+async fn higher_of_the_loads_in_header_and_body_counts() {
+    for (body, expected) in [(r#"{"load":0.2}"#, 0.8), (r#"{"load":0.9}"#, 0.9), ("{}", 0.8)] {
+        let addr = start_web_server(None, move |_| async move {
+            response_with_load_header("TEXT cpu_utilization=0.8", 200)
+                .map(|_| Full::new(bytes::Bytes::from(body)))
+        })
+        .await;
+        let check = load_check(LoadMetric::Json("/load".into()), 1.0, false);
+        let (_, mut details) = TestProber::new(check, addr).probe().await;
+        details.retain(|detail| matches!(detail, ProbeDetail::Load { .. }));
+        assert_eq!(details, [ProbeDetail::Load { used: expected }], "{body}");
+    }
+}
+
+#[tokio::test]
 async fn body_load_is_reported_and_a_missing_load_does_not_fail_the_probe() {
     let json = || load_check(LoadMetric::Json("/network/outBps".into()), 9e9, false);
     let addr =

@@ -161,12 +161,15 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
 }
 
 #[test]
-fn status_and_nodes_show_a_pushed_load() {
+fn status_nodes_and_metrics_show_a_pushed_load() {
     let fixture = fixture_with_tokens();
     let clusters =
         fixture.clusters_toml(&["sin-1", "sin-2"], "").replace("place =", "capacity = 10\nplace =");
     fixture.write_file("zones/clusters.toml", &clusters);
     let server = fixture.start_warm_server();
+    crate::support::server_process::wait_until("the missing loads are shown", || {
+        server.cli_stdout(&["status", "--format", "text"]).contains("no load reports")
+    });
     crate::support::server_process::wait_until("the loads are shown", || {
         for (path, body) in [("/load/sin/sin-1", r#"{"load": 0.4}"#), ("/load/sin/sin-2", r#"{"load": 0.6}"#)]
         {
@@ -174,6 +177,7 @@ fn status_and_nodes_show_a_pushed_load() {
         }
         server.cli_stdout(&["status", "--format", "text"]).contains("load 50%")
             && server.cli_stdout(&["nodes", "sin-2"]).contains("load 60%")
+            && server.admin_get("/metrics").contains("steerdns_load_reported_ratio{cluster=\"sin\"} 0.5")
     });
     assert!(!server.cli_stdout(&["nodes", "fra"]).contains("load"));
 }

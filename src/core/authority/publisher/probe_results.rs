@@ -95,8 +95,8 @@ impl Publisher {
         }
         let Some(id) = self.health.record_detail(spec, detail, now) else { return };
         let cluster = self.health.target(id).cluster;
-        if let ProbeDetail::Load { .. } | ProbeDetail::Clients(_) | ProbeDetail::Warning(_) = detail {
-            // Load reports and warnings do not change any pool, and thousands of nodes may send them every
+        if let ProbeDetail::Clients(_) | ProbeDetail::Warning(_) = detail {
+            // Client counts and warnings do not change any pool, and thousands of nodes may send them every
             // second.
             self.status_dirty.insert(cluster);
             return;

@@ -192,6 +192,7 @@ impl SimulatedBalancer {
             cluster.nodes.iter().map(move |node| ReportedLoad {
                 cluster: Arc::clone(&cluster.key),
                 node: Arc::clone(&node.key),
+                check: None,
                 used,
                 reported_at: self.now,
             })

@@ -195,7 +195,10 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         groups,
         cluster_balances: shares,
         shortage: short,
+        shed_shares: reranking.shed_shares.clone(),
         overloads: reranking.overloads.clone(),
+        full_nodes: reranking.full_nodes.clone(),
+        missing_loads: reranking.missing_loads.clone(),
         ..remapped
     }
 }

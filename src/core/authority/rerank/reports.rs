@@ -1,15 +1,28 @@
-//! Combines the loads that nodes report into the load of their cluster.
+//! Combines load reports into the load of each node and cluster, for the balancer, the alerts and all views.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use crate::authority::plan::Plan;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::health::quality::{MAX_LOAD_AGE, ReportedLoad};
+use crate::health::target::TargetKey;
+use crate::health::verdict::Verdict;
 use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
+use crate::steering::balance::settings::BalanceConfig;
 use crate::topology::cluster::Cluster;
 
-/// Each node's newest report that is in range and has not expired, by cluster and node key.
-pub struct NodeReports<'a>(HashMap<(&'a str, &'a str), UtilizationReport>);
+/// The current reports of all nodes, by cluster and node key. A node's load is the highest among the latest reports
+/// of its [sources](ReportedLoad).
+#[derive(Default)]
+pub struct NodeReports<'a>(HashMap<(&'a str, &'a str), NodeReport<'a>>);
+
+struct NodeReport<'a> {
+    /// The latest report of each source, even if it is out of range.
+    sources: Vec<&'a ReportedLoad>,
+    /// `None` if all reports are out of range.
+    highest: Option<UtilizationReport>,
+}
 
 /// The reports of a cluster's available nodes, at least one. Nodes without a report are assumed to be as busy.
 pub(super) struct ClusterReports(Vec<WeightedReport>);
@@ -22,25 +35,53 @@ struct WeightedReport {
 }
 
 impl<'a> NodeReports<'a> {
-    pub fn new(plan: &Plan, loads: &'a [ReportedLoad], now: Instant) -> NodeReports<'a> {
-        let expiry = plan.balance.map_or(MAX_LOAD_AGE, |balance| balance.report_expiry);
-        let mut newest = HashMap::new();
+    /// Omits reports that have expired, or whose check has since gone down.
+    pub fn new(snapshot: &Snapshot, loads: &'a [ReportedLoad], now: Instant) -> NodeReports<'a> {
+        if loads.is_empty() {
+            return NodeReports::default();
+        }
+        let expiry = report_expiry(&snapshot.plan);
+        let down_checks = find_down_checks(snapshot);
+
+        let mut nodes: HashMap<(&'a str, &'a str), NodeReport<'a>> = HashMap::new();
         for load in loads {
-            let age = now.saturating_duration_since(load.reported_at);
-            let report = UtilizationReport { utilization: load.used, age };
-            if !report.is_valid(expiry) {
+            let check = load.check.as_deref().unwrap_or_default();
+            let down_since = down_checks.get(&(&*load.cluster, &*load.node, check));
+            let is_withdrawn = down_since.is_some_and(|since| load.reported_at <= *since);
+            if is_withdrawn || now.saturating_duration_since(load.reported_at) > expiry {
                 continue;
             }
-            let last = newest.entry((&*load.cluster, &*load.node)).or_insert(report);
-            if age < last.age {
-                *last = report;
-            }
+            let node = nodes.entry((&*load.cluster, &*load.node));
+            node.or_insert(NodeReport { sources: Vec::new(), highest: None }).add_report(load);
         }
-        NodeReports(newest)
+
+        let high = snapshot.plan.balance.unwrap_or_default().watermarks.high();
+        for node in nodes.values_mut() {
+            node.highest = node.find_highest(high, now);
+        }
+        NodeReports(nodes)
     }
 
     pub fn get(&self, cluster: &str, node: &str) -> Option<UtilizationReport> {
-        self.0.get(&(cluster, node)).copied()
+        self.0.get(&(cluster, node))?.highest
+    }
+
+    /// Returns the load that the target's check has read, or the node's load if a pushed report is the highest.
+    pub fn target_load(&self, target: &TargetKey) -> Option<f64> {
+        let sources = &self.0.get(&(&*target.cluster, &*target.node))?.sources;
+        let highest = sources.iter().max_by(|a, b| a.used.total_cmp(&b.used))?;
+        if highest.check.is_none() {
+            return Some(highest.used);
+        }
+        sources.iter().find(|load| load.check.as_ref() == Some(&target.check)).map(|load| load.used)
+    }
+
+    /// Returns the weighted mean of the nodes in rotation, or of all nodes if none is in rotation.
+    pub fn cluster_load(&self, cluster: &Cluster, pools: &ClusterPools) -> Option<f64> {
+        let is_serving = pools.has_node_in_rotation();
+        let reports =
+            self.for_cluster(cluster, |node| f64::from(!is_serving || pools.is_node_in_rotation(node)))?;
+        Some(reports.total_load().utilization)
     }
 
     /// `availability` maps the index of a node to the fraction of its capacity that is in rotation.
@@ -59,6 +100,35 @@ impl<'a> NodeReports<'a> {
             }
         }
         (!reports.is_empty()).then_some(ClusterReports(reports))
+    }
+}
+
+impl<'a> NodeReport<'a> {
+    /// A check reads the load at each of the node's addresses, and peers relay what it read for them.
+    fn add_report(&mut self, load: &'a ReportedLoad) {
+        let Some(latest) = self.sources.iter_mut().find(|latest| latest.check == load.check) else {
+            self.sources.push(load);
+            return;
+        };
+        // A later copy must not look like a new report.
+        let is_preferred = match load.is_copy_of(latest) {
+            true => load.reported_at < latest.reported_at,
+            false => load.reported_at > latest.reported_at,
+        };
+        if is_preferred {
+            *latest = load;
+        }
+    }
+
+    /// The result has the age of the highest report, or of a newer one that is also at or above `high`. A frequent
+    /// source with a low load must not make an old report look new.
+    fn find_highest(&self, high: f64, now: Instant) -> Option<UtilizationReport> {
+        let valid = self.sources.iter().filter(|load| (0.0..=UTILIZATION_MAX).contains(&load.used));
+        let utilization = valid.clone().map(|load| load.used).reduce(f64::max)?;
+
+        let confirming = valid.filter(|load| load.used >= utilization.min(high));
+        let reported_at = confirming.map(|load| load.reported_at).max()?;
+        Some(UtilizationReport { utilization, age: now.saturating_duration_since(reported_at) })
     }
 }
 
@@ -93,4 +163,37 @@ impl ClusterReports {
     fn available_weight(&self) -> f64 {
         self.0.iter().map(|node| node.available_weight).sum()
     }
+}
+
+/// Without load balancing, there is no `expiry` setting, so a report lasts for two probes of the slowest check.
+fn report_expiry(plan: &Plan) -> Duration {
+    if let Some(balance) = plan.balance {
+        return balance.report_expiry;
+    }
+    let longest_interval = plan.targets.iter().map(|target| target.spec.check.interval).max();
+    (2 * longest_interval.unwrap_or_default()).clamp(BalanceConfig::default().report_expiry, MAX_LOAD_AGE)
+}
+
+/// Returns since when a check has been down at all addresses of a node, by cluster, node and check key.
+fn find_down_checks(snapshot: &Snapshot) -> HashMap<(&str, &str, &str), Instant> {
+    let mut down_checks = HashMap::new();
+    for pools in &snapshot.pools {
+        let (down, others): (Vec<_>, Vec<_>) =
+            pools.targets.iter().partition(|state| state.health.status.verdict == Verdict::Down);
+        if down.is_empty() {
+            continue;
+        }
+
+        for state in down {
+            let key = &state.target.spec.key;
+            let since = state.health.status.since;
+            let latest = down_checks.entry((&*key.cluster, &*key.node, &*key.check)).or_insert(since);
+            *latest = since.max(*latest);
+        }
+        for state in others {
+            let key = &state.target.spec.key;
+            down_checks.remove(&(&*key.cluster, &*key.node, &*key.check));
+        }
+    }
+    down_checks
 }

@@ -16,7 +16,7 @@ use crate::base::text::format_list;
 use crate::base::time::CurrentTime;
 use crate::dns::wire::digest::stable_digest;
 use crate::fleet::gossip_entry::GossipPriority;
-use crate::fleet::member_state::{MemberSummary, SUMMARY_KEY};
+use crate::fleet::member_state::{LOAD_SOURCES_KEY, MemberSummary, SUMMARY_KEY};
 use crate::fleet::members::FleetMember;
 use crate::health::verdict::Verdict;
 use crate::observability::alert::condition::{
@@ -163,6 +163,8 @@ impl LocalMember {
             records: format!("{:016x}", inputs.records_digest),
             local_overrides: overrides.filter(|runtime| runtime.stamp.is_none()).count(),
         };
+        // This comes first, so that a summary without it identifies an earlier release.
+        self.publish_if_changed(LOAD_SOURCES_KEY, "1", GossipPriority::Normal, time);
         self.publish_if_changed(SUMMARY_KEY, &to_json(&self.summary), GossipPriority::Normal, time);
     }
 

@@ -10,21 +10,19 @@ use crate::fleet::gossip_entry::GossipPriority;
 use crate::health::quality::ReportedLoad;
 use crate::health::quorum::PROBERS_PER_REGION;
 use crate::steering::balance::input::UTILIZATION_MAX;
-use crate::steering::balance::settings::LoadWatermarks;
+use crate::steering::balance::settings::BalanceConfig;
 
-/// The gossip key prefix for node loads.
+/// The gossip key prefix for node loads. `cluster/node` follows, and `/check` for a probed load.
 pub(super) const LOAD_PREFIX: &str = "load/";
-/// How often a probed load is published if it has not changed by more than [`LOAD_CHANGE_THRESHOLD`].
-const LOAD_PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
-/// A load that changes by more than this is published before [`LOAD_PUBLISH_INTERVAL`] has passed.
+/// How often a steady probed load is published within the time that a report takes to expire.
+const PUBLICATIONS_PER_EXPIRY: u32 = 3;
+/// A probed load that changes by more than this is published at once.
 const LOAD_CHANGE_THRESHOLD: f64 = 0.03;
 
 impl LocalMember {
     /// `used` is the fraction of the node's capacity in use.
     pub fn publish_load(&mut self, cluster: &str, node: &str, used: f64, time: CurrentTime) {
-        let load =
-            ReportedLoad { cluster: cluster.into(), node: node.into(), used, reported_at: time.instant };
-        self.publish_report(&load, time);
+        self.publish_report(format!("{LOAD_PREFIX}{cluster}/{node}"), used, time.instant, time);
     }
 
     /// Publishes the loads that health checks read, unless the region is so small that each member probes every
@@ -32,67 +30,72 @@ impl LocalMember {
     pub fn publish_probed_loads(
         &mut self,
         loads: &[ReportedLoad],
-        watermarks: LoadWatermarks,
+        config: &BalanceConfig,
         time: CurrentTime,
     ) {
         if self.quorum.region_probers.len() <= PROBERS_PER_REGION {
             return;
         }
+        let has_legacy_peer = self.peers.iter().any(|(_, peer)| {
+            let state = peer.state();
+            peer.is_alive(time.instant) && !state.summary.files.is_empty() && !state.reads_load_sources
+        });
+        let interval = config.report_expiry / PUBLICATIONS_PER_EXPIRY;
+
         for load in loads {
-            let key = (Arc::clone(&load.cluster), Arc::clone(&load.node));
+            let key = match &load.check {
+                Some(check) if !has_legacy_peer => {
+                    format!("{LOAD_PREFIX}{}/{}/{check}", load.cluster, load.node)
+                }
+                _ => format!("{LOAD_PREFIX}{}/{}", load.cluster, load.node),
+            };
             let is_due = self.published_loads.get(&key).is_none_or(|&(used, reported_at)| {
                 let is_urgent = (load.used - used).abs() > LOAD_CHANGE_THRESHOLD
-                    || load.used.max(used) >= watermarks.high();
-                load.reported_at > reported_at
-                    && (is_urgent || time.instant >= reported_at + LOAD_PUBLISH_INTERVAL)
+                    || load.used.max(used) >= config.watermarks.high();
+                load.reported_at > reported_at && (is_urgent || time.instant >= reported_at + interval)
             });
             if is_due {
-                self.publish_report(load, time);
+                self.publish_report(key, load.used, load.reported_at, time);
             }
         }
     }
 
-    fn publish_report(&mut self, load: &ReportedLoad, time: CurrentTime) {
-        let ReportedLoad { cluster, node, used, reported_at } = load;
-        self.published_loads.insert((Arc::clone(cluster), Arc::clone(node)), (*used, *reported_at));
-        let value = format!("{used} {}", time.unix_time_at(*reported_at).as_millis());
-        self.publish(&load_key(cluster, node), &value, GossipPriority::Normal, time);
+    fn publish_report(&mut self, key: String, used: f64, reported_at: Instant, time: CurrentTime) {
+        let value = format!("{used} {}", time.unix_time_at(reported_at).as_millis());
+        self.publish(&key, &value, GossipPriority::Normal, time);
+        self.published_loads.insert(key, (used, reported_at));
     }
 
     pub(super) fn prune_loads(&mut self, now: Instant) {
         let retention = self.settings.retention.load;
         let expired = self.published_loads.extract_if(|_, (_, reported_at)| now >= *reported_at + retention);
-        self.actions
-            .extend(expired.map(|((cluster, node), _)| FleetAction::Delete(load_key(&cluster, &node))));
+        self.actions.extend(expired.map(|(key, _)| FleetAction::Delete(key)));
         for peer in self.peers.iter_mut() {
             peer.retain_values(LOAD_PREFIX, |_, value| now < value.received_at + retention);
         }
     }
 
-    /// Parses what the peer `owner` published about `node`, which has the form `cluster/node`.
+    /// Parses what the peer `owner` published under the key that has `source` after [`LOAD_PREFIX`].
     pub(super) fn parse_load(
         &self,
         owner: &str,
-        node: &str,
+        source: &str,
         value: &str,
         time: CurrentTime,
     ) -> Option<FleetAction> {
-        let (cluster, node) = node.split_once('/')?;
+        let mut keys = source.split('/').map(Arc::<str>::from);
+        let cluster = keys.next()?;
+        let node = keys.next()?;
+        let check = keys.next();
+
         let (used, reported_ms) = value.split_once(' ')?;
         let used: f64 = used.parse().ok()?;
         let reported_ms: u64 = reported_ms.parse().ok()?;
         let owner_ms = time.unix_ms().saturating_add_signed(self.peers.get(owner)?.clock_offset_ms);
         let reported_at =
             time.instant.checked_sub(Duration::from_millis(owner_ms.saturating_sub(reported_ms)))?;
-        (0.0..=UTILIZATION_MAX).contains(&used).then(|| FleetAction::RecordLoad {
-            cluster: cluster.into(),
-            node: node.into(),
-            used,
-            reported_at,
-        })
-    }
-}
 
-fn load_key(cluster: &str, node: &str) -> String {
-    format!("{LOAD_PREFIX}{cluster}/{node}")
+        let load = ReportedLoad { cluster, node, check, used, reported_at };
+        (0.0..=UTILIZATION_MAX).contains(&used).then(|| FleetAction::RecordLoad(owner.into(), load))
+    }
 }

@@ -157,6 +157,11 @@ impl CheckKind {
         }
     }
 
+    /// Returns whether every successful probe should read a load. Scripts and agents need not report one.
+    pub fn has_load_source(&self) -> bool {
+        matches!(self, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some())
+    }
+
     pub fn counts_clients(&self) -> bool {
         self.properties().load == LoadSupport::LoadAndClients
     }

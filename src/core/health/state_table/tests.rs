@@ -108,15 +108,12 @@ fn only_changed_details_are_reported() {
     let mut table = make_table(now);
     let spec = table.target(TargetId(1)).spec.clone();
     let mut record = |detail: ProbeDetail| table.record_detail(&spec, &detail, now);
-    assert_eq!(record(ProbeDetail::Load { used: 0.501 }), Some(TargetId(1)));
-    assert_eq!(record(ProbeDetail::Load { used: 0.499 }), None, "the load rounds to the same percentage");
-    assert_eq!(record(ProbeDetail::Load { used: 0.52 }), Some(TargetId(1)));
+    assert_eq!(record(ProbeDetail::Load { used: 0.5 }), None);
     assert_eq!(record(ProbeDetail::Drain(false)), None);
     assert_eq!(record(ProbeDetail::Drain(true)), Some(TargetId(1)));
     assert_eq!(record(ProbeDetail::Warning(None)), None);
     assert_eq!(record(ProbeDetail::Warning(Some("disk".into()))), Some(TargetId(1)));
-    let self_report =
-        SelfReport { load: Some(0.52), clients: None, drain: true, warning: Some("disk".into()) };
+    let self_report = SelfReport { clients: None, drain: true, warning: Some("disk".into()) };
     assert_eq!(&table.entry(TargetId(1)).self_report, &self_report);
     assert_eq!(&table.entry(TargetId(0)).self_report, &SelfReport::default());
 }

@@ -513,6 +513,10 @@ impl AlertManager {
             let Some(affected) = &alert.condition.place else { continue };
             let kind = alert.condition.identity.kind;
             let is_node_alert = alert.condition.identity.label(AlertLabel::Node).is_some();
+            // Counts of this kind are of clusters. Its nodes are named instead.
+            if is_node_alert && kind == AlertKind::ClusterOverloaded {
+                continue;
+            }
             let cluster =
                 is_node_alert.then(|| (AlertScope::Cluster(Arc::clone(&affected.cluster)), affected.nodes));
             let region = alert.condition.region().map(|region| {

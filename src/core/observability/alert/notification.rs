@@ -239,13 +239,13 @@ impl CountPhrases {
             AlertKind::ClusterFlapping => ["clusters", "flapping", "stabilized"],
             AlertKind::ClusterOverloaded => ["clusters", "overloaded", "recovered"],
             AlertKind::ClusterDown => ["clusters", "down", "recovered"],
+            AlertKind::CheckBlind => ["clusters", "without load reports", "reporting again"],
             // These are not counted by cluster or region.
             AlertKind::AllDown
             | AlertKind::NamesDown
             | AlertKind::VantageInDoubt
             | AlertKind::CapacityShort
             | AlertKind::ProbesBehind
-            | AlertKind::CheckBlind
             | AlertKind::Ipv6Incomplete
             | AlertKind::OverrideExpiring
             | AlertKind::OverrideExpired

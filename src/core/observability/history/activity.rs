@@ -79,6 +79,7 @@ impl ActivitySubject {
             EventPayload::Failback { cluster, .. } | EventPayload::Eviction { cluster, .. } => {
                 ActivitySubject::Cluster(cluster)
             }
+            EventPayload::Shedding(event) => ActivitySubject::Cluster(event.cluster),
             EventPayload::Inventory(change) => ActivitySubject::Cluster(change.cluster.to_string()),
             EventPayload::Certificate { target, .. } => ActivitySubject::Cluster(target.cluster),
             _ => ActivitySubject::Server,

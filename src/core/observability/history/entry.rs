@@ -115,6 +115,7 @@ impl HistoryEvent {
             | EventPayload::Start { .. }
             | EventPayload::Service { .. }
             | EventPayload::Failback { .. }
+            | EventPayload::Shedding(_)
             | EventPayload::Rejected { .. }
             | EventPayload::Commit { .. }
             | EventPayload::Inventory(_)

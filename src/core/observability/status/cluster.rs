@@ -35,7 +35,9 @@ pub struct ClusterStatus {
     /// The measurements of the network paths to the cluster, by record type.
     #[serde(rename = "ways")]
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
-    /// The cluster's load, or `None` without load balancing.
+    /// The fraction of the cluster's capacity that is in use, or `None` without current reports.
+    pub reported_load: Option<f64>,
+    /// The load balancer's plan for the cluster, or `None` without load balancing.
     pub load: Option<ClusterLoadStatus>,
     /// The cluster's share of recent queries or of address space. `None` until the first sample after startup
     /// or after the cluster was added.
@@ -65,8 +67,12 @@ pub struct ClusterLoadStatus {
     pub shed_slots: u32,
     /// The slots of viewers whose first choice is another cluster, but who get this one.
     pub taken_slots: u32,
-    /// Whether the nodes report their load. Otherwise, it is estimated.
+    /// The fraction of the viewers whose first choice is this cluster who get another because of its load.
+    pub shed_share: f64,
+    /// Whether the demand was learned from load reports, which may have expired since. Otherwise, it is estimated.
     pub known: bool,
+    /// Whether the cluster has nodes in rotation, but none of them has a current load report.
+    pub reports_missing: bool,
     /// The cluster's role in balancing: `own`, `takes`, `sheds`, `short` or `down`.
     pub why: StatusKeyword,
 }
@@ -114,13 +120,13 @@ pub struct TargetStatus {
     /// family. Present only if `true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_other_family: bool,
-    /// The utilization that the node reports, as a share of its capacity.
+    /// The utilization that the check has read, or the pushed one if that is the node's highest.
     pub load: Option<f64>,
     /// How many clients are connected to the node, if the check reads that.
     pub clients: Option<u32>,
     /// Whether the node itself has requested no new clients.
     pub drain: bool,
-    /// A warning reported by the node, or one about its HLS segments.
+    /// A warning reported by the node, or one about its HLS segments or its load.
     pub warning: Option<String>,
     /// Whether the node comes from an inventory and is still booting. Present only if `true`.
     #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
@@ -145,11 +151,6 @@ impl TargetStatus {
         let is_forced_up = self.active_override.is_some() && !is_withdrawn;
         let counts_as_up = is_forced_up || matches!(self.counts_as, DisplayState::Up | DisplayState::Suspect);
         (is_down && counts_as_up && !is_withdrawn).then_some("still in rotation")
-    }
-
-    /// Returns `None` while the check is down, because its last report is then outdated.
-    pub fn current_load(&self) -> Option<f64> {
-        if self.health().verdict == DisplayState::Down { None } else { self.load }
     }
 
     /// Returns a phrase such as "expires in 3 days" if the certificate expires soon.
@@ -232,19 +233,14 @@ impl ClusterStatus {
         }
     }
 
-    /// Returns the mean load that the nodes report. Nodes out of rotation count only if no other reports one.
-    pub fn reported_load(&self) -> Option<f64> {
-        let nodes = self.node_statuses();
-        let mut serving = Vec::new();
-        let mut others = Vec::new();
-        for node in nodes.iter() {
-            let targets = self.targets.iter().filter(|target| target.node == node.node);
-            let loads = if SERVING_STATES.contains(&node.state) { &mut serving } else { &mut others };
-            loads.extend(targets.filter_map(TargetStatus::current_load).reduce(f64::max));
-        }
+    /// Returns a phrase such as "sheds 40% of its clients" if load balancing sends some of them elsewhere.
+    pub fn shedding_notice(&self) -> Option<String> {
+        let share = self.load.as_ref()?.shed_share;
+        (share > 0.0).then(|| format!("sheds {:.0}% of its clients", (100.0 * share).max(1.0)))
+    }
 
-        let loads = if serving.is_empty() { others } else { serving };
-        (!loads.is_empty()).then(|| loads.iter().sum::<f64>() / loads.len() as f64)
+    pub fn lacks_load_reports(&self) -> bool {
+        self.load.as_ref().is_some_and(|load| load.reports_missing)
     }
 
     pub fn count_nodes(&self) -> NodeStateCounts {

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::clusters::render_unused_reason;
 use super::format::{format_count, format_percent, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
-use super::traffic::{describe_share_basis, render_failover, render_load, render_share};
+use super::traffic::{describe_share_basis, render_failover, render_load, render_share, render_shedding};
 use super::{DashboardData, actions, events, graphs, nodes, overrides, problems};
 use steerdns_core::observability::status::ClusterStatus;
 
@@ -70,7 +70,10 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
                 @if cluster.failover.is_none() { p.small { (describe_share_basis(&data.status)) } }
                 @if let Some(reason) = render_unused_reason(data, cluster) { p { (reason) } }
             }
-            @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) { dt { "Load" } dd { (render_load(utilization)) } }
+            @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) {
+                dt { "Load" }
+                dd { (render_load(utilization)) @if let Some(shedding) = render_shedding(cluster) { p { (shedding) } } }
+            }
             @if let Some(failover) = &cluster.failover { dt { "Failover" } dd { (render_failover(failover, failover.to.len(), params)) } }
             @if !sources.is_empty() {
                 dt { "Took over from" }

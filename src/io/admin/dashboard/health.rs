@@ -105,32 +105,35 @@ pub(super) enum ClusterUtilization {
     Reported(f64),
     /// No node reports its load. The value is estimated from clients and capacities.
     Estimated(f64),
+    /// The nodes have stopped reporting their load.
+    Expired,
     /// No node is up.
     NoCapacity,
 }
 
 impl ClusterUtilization {
-    /// Returns `None` if load balancing is disabled.
+    /// Returns `None` if there is neither a report nor load balancing.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
+        let is_down = matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting);
+        if !is_down && let Some(fraction) = cluster.reported_load {
+            return Some(ClusterUtilization::Reported(fraction));
+        }
+
         let load = cluster.load.as_ref()?;
-        Some(match load.known {
-            _ if load.capacity <= 0.0
-                || matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) =>
-            {
-                ClusterUtilization::NoCapacity
-            }
-            true => {
-                ClusterUtilization::Reported(cluster.reported_load().unwrap_or(load.assigned / load.capacity))
-            }
-            false => ClusterUtilization::Estimated(load.assigned / load.capacity),
+        Some(if is_down || load.capacity <= 0.0 {
+            ClusterUtilization::NoCapacity
+        } else if load.known {
+            ClusterUtilization::Expired
+        } else {
+            ClusterUtilization::Estimated(load.assigned / load.capacity)
         })
     }
 
-    /// Returns 0 if there is no capacity.
+    /// Returns 0 if there is no load to show.
     pub(super) fn fraction(self) -> f64 {
         match self {
             ClusterUtilization::Reported(fraction) | ClusterUtilization::Estimated(fraction) => fraction,
-            ClusterUtilization::NoCapacity => 0.0,
+            ClusterUtilization::Expired | ClusterUtilization::NoCapacity => 0.0,
         }
     }
 
@@ -143,6 +146,7 @@ impl ClusterUtilization {
         match self {
             ClusterUtilization::Reported(fraction) => format!("{} used", format_percent(fraction)),
             ClusterUtilization::Estimated(fraction) => format!("~{:.0}% (estimated)", 100.0 * fraction),
+            ClusterUtilization::Expired => "no load reports".into(),
             ClusterUtilization::NoCapacity => "–".into(),
         }
     }

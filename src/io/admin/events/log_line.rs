@@ -1,6 +1,7 @@
 //! Writes the log line of an event. Its target and fields are a released interface.
 
 use steerdns_core::authority::publisher::changes::MembershipEvent;
+use steerdns_core::authority::rerank::shedding::SheddingEvent;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::notification::AlertEvent;
 use steerdns_core::observability::event::{
@@ -47,6 +48,9 @@ pub(super) fn log_event(payload: &EventPayload) {
         }
         EventPayload::Failback { cluster, .. } => {
             tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
+        }
+        EventPayload::Shedding(SheddingEvent { cluster, is_shedding: shedding, load_percent }) => {
+            tracing::info!(target: "steerdns::server::balancing", %cluster, shedding, load_percent, "{message}");
         }
         EventPayload::Reload { has_removals: true, .. } => {
             tracing::warn!(target: "steerdns::server::reloading", "{message}");

@@ -57,6 +57,7 @@ async fn probe_with_hyper(
     let request = ProbeRequest { method, headers: &headers, ..ProbeRequest::get(&path) };
     let response = connection.send_request(request, &probe.deadline).await?;
     evaluate_head(probe, check, response.status(), response.headers(), details)?;
+    let header_load = load::load_from_headers(response.headers());
 
     let mut body = BodyReader::new(response.into_body(), max_body_bytes(check));
     if let Some(expected) = &check.body {
@@ -66,7 +67,9 @@ async fn probe_with_hyper(
         validate_json(probe.deadline.run_step("body", body.read_to_end()).await?, &check.json)?;
     }
     if let Some(source) = &check.load {
-        let pending = load::PendingLoad::new(source, body, connection, &probe.deadline);
+        // The header's load is reported together with the body's, which would otherwise replace it.
+        details.retain(|detail| !matches!(detail, ProbeDetail::Load { .. }));
+        let pending = load::PendingLoad::new(source, header_load, body, connection, &probe.deadline);
         *lock_ignore_poison(&probe.pending_load) = Some(Box::new(pending));
     }
     Ok(())
@@ -79,7 +82,7 @@ fn evaluate_head(
     headers: &HeaderMap,
     details: &mut Vec<ProbeDetail>,
 ) -> Result<(), ProbeError> {
-    details.extend(load::load_from_headers(headers));
+    details.extend(load::load_from_headers(headers).map(|used| ProbeDetail::Load { used }));
     details.extend(measure_clock_skew(headers, probe.target_state));
     validate_status_and_headers(status, headers, check)
 }

@@ -184,6 +184,7 @@ impl NameserverFleet {
             node.is_running.then(|| ReportedLoad {
                 cluster: Arc::clone(&key.cluster),
                 node: Arc::clone(&key.node),
+                check: None,
                 used: node.load(),
                 reported_at: now,
             })

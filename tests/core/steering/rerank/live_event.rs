@@ -128,7 +128,7 @@ impl LiveEvent {
                 let reported_at = self.sim.now + Duration::from_millis(500);
                 self.reports.insert(
                     node.clone(),
-                    ReportedLoad { cluster: key.into(), node: node.into(), used, reported_at },
+                    ReportedLoad { cluster: key.into(), node: node.into(), check: None, used, reported_at },
                 );
             }
         }

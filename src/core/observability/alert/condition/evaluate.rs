@@ -11,7 +11,7 @@ use super::isolation::isolation_condition;
 use super::limited::prolonged_limit_conditions;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
-use super::overloaded::overload_conditions;
+use super::overloaded::{full_node_conditions, missing_load_conditions, overload_conditions};
 use super::overridden::all_overridden_conditions;
 use super::unprobeable::unprobeable_check_conditions;
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
@@ -168,6 +168,8 @@ pub fn evaluate_health(
     conditions.extend(pending_failback_conditions(snapshot, &all_clusters, to_unix_time));
     conditions.extend(prolonged_limit_conditions(snapshot, &all_clusters, now, to_unix_time));
     conditions.extend(overload_conditions(snapshot, &all_clusters, unix_time));
+    conditions.extend(full_node_conditions(snapshot, &all_clusters, unix_time));
+    conditions.extend(missing_load_conditions(snapshot, &all_clusters, unix_time));
     conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
     conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
 

@@ -140,7 +140,7 @@ alert_kinds! {
     NodePartlyFailing: Warning, Fleet;
     /// Probes or verdicts are delayed, so failures may be detected too late.
     ProbesBehind: Warning, Server;
-    /// This server cannot probe some targets of a check.
+    /// This server cannot probe some targets of a check, or gets no load reports from a cluster that should send them.
     CheckBlind: Warning, Server;
     /// Dynamic names have IPv6 in only some of their clusters, and `ipv6` is not set.
     Ipv6Incomplete: Info, Fleet;
@@ -204,7 +204,7 @@ alert_kinds! {
     ClockOff: Warning, Server;
     /// A cluster fails repeatedly, so its traffic flaps between clusters.
     ClusterFlapping: Warning, Fleet;
-    /// A cluster's load is far above its capacity.
+    /// A cluster's load is far above its capacity, or a cluster or one of its nodes stays full.
     ClusterOverloaded: Warning, Fleet;
     /// Overrides cover every node of a service, and at least one of them was set by command.
     AllOverridden: Warning, Fleet;

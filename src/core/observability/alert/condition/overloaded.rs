@@ -1,10 +1,10 @@
-//! Reports clusters that stay full or are far above their capacity, according to their nodes.
+//! Reports clusters and nodes whose reported load is too high, and clusters whose load is missing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::rerank::RankAdjustments;
 
@@ -41,4 +41,63 @@ pub(super) fn overload_conditions(
         })
     };
     all_clusters.iter().enumerate().filter_map(condition).collect()
+}
+
+/// `all_clusters` is indexed by cluster ID.
+pub(super) fn full_node_conditions(
+    snapshot: &Snapshot,
+    all_clusters: &[AffectedCluster],
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut conditions = Vec::new();
+    for ((cluster, node), utilization) in &snapshot.rank_adjustments.full_nodes {
+        let Some(id) = snapshot.plan.inventory.find_id(cluster) else { continue };
+        let labels = vec![(AlertLabel::Cluster, Arc::clone(cluster)), (AlertLabel::Node, Arc::clone(node))];
+        let identity = AlertKey { kind: AlertKind::ClusterOverloaded, labels };
+        let summary = format!(
+            "node {node} in cluster {cluster} stays full at a load of {:.0}% while other nodes have spare capacity, \
+             so lower its `weight` or drain it",
+            100.0 * utilization
+        );
+        conditions.push(AlertCondition {
+            place: Some(all_clusters[usize::from(id.0)].clone()),
+            ..AlertCondition::new(identity, sanitize_line(&summary), unix_time)
+        });
+    }
+    conditions
+}
+
+/// `all_clusters` is indexed by cluster ID.
+pub(super) fn missing_load_conditions(
+    snapshot: &Snapshot,
+    all_clusters: &[AffectedCluster],
+    unix_time: Duration,
+) -> Vec<AlertCondition> {
+    let mut conditions = Vec::new();
+    for cluster in &snapshot.rank_adjustments.missing_loads {
+        let Some(id) = snapshot.plan.inventory.find_id(cluster) else { continue };
+        let labels = vec![(AlertLabel::Cluster, Arc::clone(cluster))];
+        let identity = AlertKey { kind: AlertKind::CheckBlind, labels };
+        let cause = describe_unreadable_load(&snapshot.pools[id]).unwrap_or_default();
+        let summary =
+            format!("cluster {cluster} has no valid load reports, so an overload would go undetected{cause}");
+        conditions.push(AlertCondition {
+            place: Some(all_clusters[usize::from(id.0)].clone()),
+            ..AlertCondition::new(identity, sanitize_line(&summary), unix_time)
+        });
+    }
+    conditions
+}
+
+/// Returns the first error of a check that should read the load, in parentheses.
+fn describe_unreadable_load(pools: &ClusterPools) -> Option<String> {
+    let mut states = pools.targets.iter().filter(|state| state.target.spec.check.kind.has_load_source());
+    states.find_map(|state| {
+        let key = &state.target.spec.key;
+        let error = match state.health.cause() {
+            Some(cause) => cause.to_string(),
+            None => state.health.self_report.warning.as_deref()?.to_owned(),
+        };
+        Some(format!(" (health check \"{}\" on {}: {error})", key.check, key.node))
+    })
 }

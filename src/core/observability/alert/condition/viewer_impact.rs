@@ -327,6 +327,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
                 ViewerImpact::SlowFailover
             }
             AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,
+            AlertKind::CheckBlind if key.label(AlertLabel::Check).is_none() => ViewerImpact::OverloadedNodes,
             AlertKind::ProbesBehind | AlertKind::CheckBlind => ViewerImpact::SlowFailover,
             AlertKind::ZoneUntrusted => ViewerImpact::DnssecBogus,
             AlertKind::AddressMissing if key.label(AlertLabel::Address).is_some() => {
