@@ -51,7 +51,6 @@ use steerdns_core::dns::wire::cookie::{COOKIE_SECRET_LEN, CookieSecrets};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::wire::tsig::TsigKey;
 use steerdns_core::dns::zone::compile::AdditionalRecords;
-use steerdns_core::health::check::CheckKind;
 use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_core::steering::balance::settings::BalanceConfig;
@@ -354,6 +353,8 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
             let diagnostic =
                 Diagnostic::warning(span, "load balancing is disabled because no cluster has a `capacity`");
             diagnostics.push(diagnostic.with_hint("set `capacity` on every cluster"));
+        } else if !without_capacity.is_empty() && !has_errors(diagnostics) {
+            note_unused_load(file, diagnostics);
         }
         return None;
     }
@@ -378,14 +379,24 @@ fn resolve_balance_config(file: &ClustersConfig, diagnostics: &mut Vec<Diagnosti
     None
 }
 
+fn note_unused_load(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) {
+    let Some(RawCheck { key, .. }) = file.checks.iter().find(|raw| raw.check.kind.has_load_source()) else {
+        return;
+    };
+    let message = format!(
+        "health check `{}` reads the load, but load balancing is disabled because no cluster has a `capacity`",
+        key.value
+    );
+    let hint = "set `capacity` on every cluster, or set `enabled = false` in `[balance]`";
+    diagnostics.push(Diagnostic::note(key.span.clone(), message).with_hint(hint));
+}
+
 /// Warns about each HTTP health check that reads a node's load less often than `[balance] expiry`, so that
 /// the reading expires before the next probe.
 fn warn_infrequent_load_reports(file: &ClustersConfig, diagnostics: &mut Vec<Diagnostic>) {
     let expiry = file.balance.settings.report_expiry;
     for RawCheck { key, check, .. } in &file.checks {
-        let reports_load =
-            matches!(&check.kind, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some());
-        if reports_load && check.interval > expiry {
+        if check.kind.has_load_source() && check.interval > expiry {
             let message = format!(
                 "load reports from health check `{}` expire between probes because the check's `interval` \
                  is longer than the {expiry:?} `expiry` in `[balance]`",
