@@ -330,3 +330,19 @@ fn demo_learns_a_detour_from_its_log_and_reroutes_the_carriers_viewers() {
     assert!(explain("1.129.9.7").contains("measured RTTs (point "), "{}", explain("1.129.9.7"));
     demo.quit();
 }
+
+#[test]
+fn surge_moves_viewers_and_leaves_an_event() {
+    let Some(host) = DemoHost::new() else { return };
+    let mut demo = host.start_demo();
+    assert!(demo.send_line("surge snn").starts_with("unknown cluster `snn`"));
+    assert!(demo.send_line("calm").starts_with("there is no surge"));
+
+    let reply = demo.send_line("surge sin");
+    assert!(reply.starts_with("sin: the audience grew "), "{reply}");
+    let status = || host.run_ok(&["status", "--format", "text"]);
+    wait_for_output("Singapore sheds clients", status, |output| {
+        output.lines().any(|line| line.starts_with("  sin ") && line.contains("; sheds "))
+    });
+    assert!(host.run_ok(&["events", "--last", "1000"]).contains("cluster sin started shedding clients"));
+}

@@ -17,7 +17,13 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of the RTMP handshake packets C1 and S1 (Adobe RTMP 1.0 §5.2.3).
 const HANDSHAKE_BYTES: usize = 1536;
 
-/// A four-second video segment, which the player loops.
+/// A four-second video segment of a rotating gradient, which the player loops. This command made it:
+///
+/// ```text
+/// ffmpeg -f lavfi -i gradients=size=320x180:rate=15:duration=4:c0=navy:c1=turquoise:x0=0:y0=0:x1=319:y1=179:speed=0.1047 \
+///     -c:v libx264 -profile:v baseline -level 1.3 -pix_fmt yuv420p -crf 36 -g 60 \
+///     -movflags frag_keyframe+empty_moov+default_base_moof loop.mp4
+/// ```
 const VIDEO_SEGMENT: &[u8] = include_bytes!("loop.mp4");
 
 /// The state of a demo node.
@@ -36,6 +42,7 @@ pub(crate) struct MockNode {
     /// The loopback sockets that the nameserver probes, one for each address of the node.
     pub(crate) addresses: Vec<SocketAddr>,
     state: Arc<watch::Sender<MockNodeState>>,
+    /// 0 until the load is known.
     load_percent: Arc<AtomicU32>,
 }
 
@@ -54,9 +61,9 @@ impl MockNode {
         Ok(MockNode { addresses, state, load_percent })
     }
 
-    /// The node reports its load in the ORCA header of its health page, unless it is zero.
+    /// The node reports its load in the ORCA header of its health page, from the first call on.
     pub(crate) fn set_load(&self, load: f64) {
-        self.load_percent.store((100.0 * load).round() as u32, Ordering::Relaxed);
+        self.load_percent.store(((100.0 * load).round() as u32).max(1), Ordering::Relaxed);
     }
 
     pub(crate) fn set_state(&self, state: MockNodeState) {

@@ -5,6 +5,7 @@ pub(crate) mod learn;
 pub(crate) mod mock_cluster;
 pub(crate) mod mock_node;
 pub(crate) mod player;
+mod surge;
 mod viewers;
 
 use std::cell::Cell;
@@ -21,6 +22,7 @@ use tokio::sync::mpsc;
 use self::dirs::DemoDir;
 use self::mock_cluster::{MockNodeKey, MockNodeSet};
 use self::mock_node::MockNodeState;
+use self::viewers::Audience;
 use super::{print_stdout, report_failure};
 use crate::cli::support::running_demos::running_demo_configs;
 use steerdns_config::clusters::selectors::resolve_selector;
@@ -36,7 +38,7 @@ use steerdns_io::logs::LogHandle;
 use steerdns_server::config::initial_config::InitialConfig;
 use steerdns_server::{ConfigLoadFn, Server, StartError, start_server};
 
-/// How long `kill`, `freeze` and `revive` wait for the answers to change.
+/// How long the commands wait for the answers to change.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often `kill`, `freeze` and `revive` check the answers while waiting.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -72,6 +74,7 @@ impl DemoArgs {
             Ok((server, nodes)) => {
                 let player = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
                 print_welcome(&server, &demo_dir, is_first, player.as_ref());
+                let audience = Arc::<Audience>::default();
                 server.block_on(async {
                     if let (Some(player), Some(steering)) = (player, server.https_addresses().first()) {
                         tokio::spawn(player::serve_player(
@@ -85,9 +88,10 @@ impl DemoArgs {
                             *address,
                             Arc::clone(server.snapshot_cell()),
                             Arc::clone(&nodes),
+                            Arc::clone(&audience),
                         ));
                     }
-                    run_prompt(&server, &nodes, &demo_dir).await;
+                    run_prompt(&server, &nodes, &audience, &demo_dir).await;
                 });
                 server.stop();
                 ExitCode::SUCCESS
@@ -180,6 +184,8 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
          \x20 kill sin-1      Stop a node, so that it refuses connections (`kill gru` stops the São Paulo cluster)\n\
          \x20 freeze sin-1    Freeze a node, so that it accepts connections but never responds\n\
          \x20 revive sin-1    Restore a killed or frozen node; its clients return over 30 seconds\n\
+         \x20 surge sin       Multiply the audience of Singapore, and see where load balancing moves it\n\
+         \x20 calm            End the surge\n\
          \x20 learn           Use access logs to detect a slow route from Perth, then reroute the affected clients\n\
          \x20 nodes           List all nodes\n\
          \x20 quit            Stop the demo\n\n\
@@ -207,7 +213,7 @@ fn exe_outside_path() -> Option<PathBuf> {
 }
 
 /// Runs the commands typed on standard input until `quit` or a signal.
-async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
+async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, demo_dir: &DemoDir) {
     let mut lines = spawn_stdin_reader();
     let (Ok(mut term), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
@@ -232,6 +238,17 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
             (Some("kill"), Some(key)) => (key, MockNodeState::Killed),
             (Some("freeze"), Some(key)) => (key, MockNodeState::Frozen),
             (Some("revive"), Some(key)) => (key, MockNodeState::Alive),
+            (Some("surge"), Some(key)) => {
+                tokio::select! {
+                    () = surge::run_surge(server, audience, key) => continue,
+                    _ = term.recv() => return,
+                    _ = interrupt.recv() => return,
+                }
+            }
+            (Some("calm"), None) => {
+                surge::end_surge(audience);
+                continue;
+            }
             (Some("nodes"), None) => {
                 print_nodes(server);
                 continue;
@@ -249,8 +266,8 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, demo_dir: &DemoDir) {
             (None, _) => continue,
             _ => {
                 print_stdout(
-                    "Commands: `kill TARGET`, `freeze TARGET`, `revive TARGET`, `learn`, `nodes`, `quit`. \
-                     TARGET is a node or cluster, such as `sin-1`.\n",
+                    "Commands: `kill TARGET`, `freeze TARGET`, `revive TARGET`, `surge CLUSTER`, `calm`, `learn`, \
+                     `nodes`, `quit`. TARGET is a node or cluster, such as `sin-1`.\n",
                 );
                 continue;
             }

@@ -1,9 +1,8 @@
 //! The demo's viewers. They query the nameserver from networks around the world, and load the nodes that they get.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
@@ -11,10 +10,12 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::mock_cluster::MockNodeSet;
 use steerdns_core::authority::snapshot::SnapshotCell;
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::wire::client::OutgoingQuery;
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
+use steerdns_core::topology::cluster::Cluster;
 
 const SERVICE: &str = "play.live.example.com.";
 /// The first two bytes of a network, and how many of its /24s have viewers.
@@ -51,11 +52,53 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Spreads the subnets of each network over a round. It must not divide their total.
 const STRIDE: usize = 37;
 
+/// The viewers in each subnet. Empty until every subnet has had an answer.
+#[derive(Default)]
+pub(super) struct Audience(Mutex<Vec<SubnetViewers>>);
+
+pub(super) struct SubnetViewers {
+    /// The node that the viewers are connected to.
+    address: IpAddr,
+    /// The factor by which a surge has multiplied the viewers.
+    pub(super) surge: Option<f64>,
+}
+
+impl Audience {
+    pub(super) fn subnets(&self) -> MutexGuard<'_, Vec<SubnetViewers>> {
+        lock_ignore_poison(&self.0)
+    }
+
+    fn connect(&self, addresses: &[IpAddr]) {
+        let mut subnets = self.subnets();
+        for (index, &address) in addresses.iter().enumerate() {
+            match subnets.get_mut(index) {
+                Some(subnet) => subnet.address = address,
+                None => subnets.push(SubnetViewers { address, surge: None }),
+            }
+        }
+    }
+
+    pub(super) fn count_viewers(&self, cluster: &Cluster) -> f64 {
+        self.subnets().iter().filter(|subnet| subnet.is_at(cluster)).map(SubnetViewers::count).sum()
+    }
+}
+
+impl SubnetViewers {
+    pub(super) fn is_at(&self, cluster: &Cluster) -> bool {
+        cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| address.ip == self.address)
+    }
+
+    fn count(&self) -> f64 {
+        VIEWERS_PER_SUBNET * self.surge.unwrap_or(1.0)
+    }
+}
+
 /// Runs until the demo ends, or fails if it cannot open a socket.
 pub(super) async fn send_queries(
     server: SocketAddr,
     snapshots: Arc<SnapshotCell>,
     nodes: Arc<MockNodeSet>,
+    audience: Arc<Audience>,
 ) -> io::Result<()> {
     let socket = UdpSocket::bind(SocketAddr::new(server.ip(), 0)).await?;
     socket.connect(server).await?;
@@ -74,8 +117,11 @@ pub(super) async fn send_queries(
         let answer = timeout(QUERY_TIMEOUT, resolve(&socket, &mut queries[subnet], id)).await;
         answers[subnet] = answer.ok().flatten().or(answers[subnet]);
         // A load that rises from zero during the first round would look like a flash crowd.
-        if index % 50 == 0 && answers.iter().all(Option::is_some) {
-            report_loads(&answers, &snapshots, &nodes);
+        if index % 50 == 0
+            && let Some(addresses) = answers.iter().copied().collect::<Option<Vec<IpAddr>>>()
+        {
+            audience.connect(&addresses);
+            report_loads(&audience, &snapshots, &nodes);
         }
     }
     Ok(())
@@ -94,16 +140,10 @@ async fn resolve(socket: &UdpSocket, query: &mut OutgoingQuery, id: u16) -> Opti
     }
 }
 
-fn report_loads(answers: &[Option<IpAddr>], snapshots: &SnapshotCell, nodes: &MockNodeSet) {
-    let mut viewers: HashMap<IpAddr, f64> = HashMap::new();
-    for address in answers.iter().flatten() {
-        *viewers.entry(*address).or_default() += VIEWERS_PER_SUBNET;
-    }
+fn report_loads(audience: &Audience, snapshots: &SnapshotCell, nodes: &MockNodeSet) {
     for cluster in &snapshots.load().plan.inventory.clusters {
-        let addresses = cluster.nodes.iter().flat_map(|node| &node.addresses);
-        let total: f64 = addresses.filter_map(|address| viewers.get(&address.ip)).sum();
-        if let Some(capacity) = cluster.capacity.filter(|capacity| *capacity > 0) {
-            nodes.set_load(&cluster.key, total / capacity as f64);
+        if let Some(capacity) = cluster.total_capacity().filter(|capacity| *capacity > 0) {
+            nodes.set_load(&cluster.key, audience.count_viewers(cluster) / capacity as f64);
         }
     }
 }
