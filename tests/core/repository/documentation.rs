@@ -260,9 +260,11 @@ fn health_check_examples_are_accepted_on_top_of_the_files_from_init() {
                 let keys = service.lines().skip(1).filter(|line| !line.starts_with("check ="));
                 service_keys = keys.collect::<Vec<_>>().join("\n");
             }
-            // The members of a composite check are in the next example.
-            if block.text.contains("\nof = ") {
-                tables.extend(split_tables(&blocks[index + 1].text));
+            // The members of a composite check may be in the next example.
+            if block.text.contains("\nof = ")
+                && let Some(next) = blocks.get(index + 1)
+            {
+                tables.extend(split_tables(&next.text));
             }
             tables.retain(|(header, _)| header.starts_with("check."));
             let checks: String = tables.iter().map(|(_, table)| *table).collect();

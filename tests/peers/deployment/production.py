@@ -3,9 +3,9 @@ The page's commands must also report a closed fleet port, wrong glue and a wrong
 
 usage: unshare --map-root-user --net --pid --kill-child --mount-proc python3 production.py STEERDNS
 
-This process is on the workstation, which also routes between the nameservers and runs the Git host, the nodes (nginx), the parent
-zone (Knot), the resolver (Unbound), the canaries and the alert receivers. Each nameserver has its own network, /etc/steerdns and
-/var/lib.
+This process is on the workstation, which also routes between the nameservers and runs the Git host, the nodes (nginx and
+node_exporter), the parent zone (Knot), the resolver (Unbound), the canaries and the alert receivers. Each nameserver has its own
+network, /etc/steerdns and /var/lib.
 """
 import json
 import os
@@ -35,6 +35,7 @@ REPLACEMENTS = {
     "https://events.pagerduty.com": "http://127.0.0.1:8080",
     "https://hooks.slack.com": "http://127.0.0.1:8080",
     "[alert.to.pager]": '[alert]\nhold = "2s"\ngroup_wait = "1s"\n\n[alert.to.pager]',
+    'device="eth0"': 'device="ns1"',
     "--kill sin --yes": "--kill sin --yes --duration 12s",
 }
 
@@ -152,7 +153,8 @@ def follow(text: str, host: str | None = None) -> None:
     """Saves the files, runs the commands and publishes the records in a part of the page."""
     for language, block in re.findall(r"```(\w+)\n(.*?)```", text, re.DOTALL):
         if language == "toml":
-            run(f"cat >{block.split()[1]}", host, stdin=block)
+            path, _, instruction = block.splitlines()[0].removeprefix("# ").partition(": ")
+            run(f"cat >>{path}" if instruction == "add at the end" else f"cat >{path}", host, stdin=block)
         elif language == "text":
             start_parent_and_resolver(block)
         else:
@@ -294,6 +296,7 @@ def main(directory: Path) -> None:
     create_workstation(directory)
     canaries = start_canaries(first)
     nodes = {name: start_cluster(name) for name in CLUSTERS}
+    subprocess.Popen(["prometheus-node-exporter", "--log.level=error"])
     for host, address in NAMESERVERS.items():
         install_nameserver(host, address)
 
