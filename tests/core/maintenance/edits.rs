@@ -357,6 +357,16 @@ fn restart_with_unchanged_files_changes_no_answer() {
         for service in SERVICES {
             assert_eq!(answers(&restarted, service), answers(&server, service), "{case}");
         }
+
+        // One override can hide that another has lost a shared machine.
+        for (before, after) in server.snapshot.overrides.iter().zip(&restarted.snapshot.overrides) {
+            let inventory = &edited.inventory;
+            assert_eq!(
+                after.count_matching_nodes(inventory),
+                before.count_matching_nodes(inventory),
+                "{case}"
+            );
+        }
     });
 }
 
