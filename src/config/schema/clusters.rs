@@ -233,8 +233,8 @@ static BALANCE: TableSchema = TableSchema::new(&[
         Duration("1s", "1d"),
         "60s",
         "Minimum time before load balancing can move the same group of clients again. It does not keep \
-         clients on a full cluster, or delay their failback after an outage. Increase this if \
-         traffic oscillates between clusters. The value must be greater than or equal to `follow`.",
+         clients on a full cluster, or delay their return after an overload or an outage. Increase this \
+         if traffic oscillates between clusters. The value must be greater than or equal to `follow`.",
     ),
     optional_key(
         "follow",

@@ -210,6 +210,7 @@ fn have_loads_changed(current: &[ClusterBalance], published: &[ClusterBalance]) 
             .max((current.peak_load() - published.peak_load()).abs())
             + (current.capacity - published.capacity).abs();
         (current.is_load_known, current.role) == (published.is_load_known, published.role)
+            && current.has_shed_recently == published.has_shed_recently
             && difference <= LOAD_TOLERANCE * current.capacity
     };
     current.iter().chain(published).any(|cluster| cluster.is_load_known)
@@ -294,12 +295,14 @@ mod tests {
             shed_slots: 0,
             taken_slots: 0,
             is_load_known: true,
+            has_shed_recently: false,
             role: BalanceRole::HomeOnly,
         };
         let unknown = ClusterBalance { is_load_known: false, ..known };
         assert!(have_loads_changed(&[known], &[]) && have_loads_changed(&[unknown], &[known]));
         assert!(have_loads_changed(&[ClusterBalance { assigned: 55.0, ..known }], &[known]));
         assert!(have_loads_changed(&[ClusterBalance { capacity: 0.0, ..known }], &[known]));
+        assert!(have_loads_changed(&[ClusterBalance { has_shed_recently: true, ..known }], &[known]));
         assert!(!have_loads_changed(&[ClusterBalance { assigned: 51.0, ..known }], &[known]));
         assert!(!have_loads_changed(&[unknown], &[]));
     }

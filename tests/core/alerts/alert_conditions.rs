@@ -332,6 +332,7 @@ fn capacity_shortage_is_reported_until_demand_fits_again() {
             shed_slots: shed,
             taken_slots: taken,
             is_load_known: is_known,
+            has_shed_recently: false,
             role: why,
         };
         Arc::new(RankAdjustments {

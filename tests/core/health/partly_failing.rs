@@ -96,6 +96,7 @@ fn is_in_rotation_at(sim: &mut SimServer, loads: &[f64]) -> bool {
         shed_slots: 0,
         taken_slots: 0,
         is_load_known: true,
+        has_shed_recently: false,
         role: BalanceRole::HomeOnly,
     };
     let adjustments = RankAdjustments {

@@ -4,6 +4,7 @@
 
 mod fixtures;
 mod optimum;
+mod relief;
 mod simulation;
 
 use std::time::Duration;

@@ -246,6 +246,7 @@ impl PlanRemap {
                 shed_slots: 0,
                 taken_slots: 0,
                 is_load_known: false,
+                has_shed_recently: false,
                 role: BalanceRole::HomeOnly,
             })
         });

@@ -352,6 +352,7 @@ mod tests {
     use super::*;
     use crate::steering::balance::demand::DemandEstimator;
     use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
+    use crate::steering::balance::trend::LoadTrend;
     use crate::topology::cluster::ClusterId;
 
     #[test]
@@ -376,7 +377,14 @@ mod tests {
         let config = BalanceConfig { assumed_utilization: 0.9, ..BalanceConfig::default() };
         let mut state = StepState::default();
         let mut demand = DemandEstimator::new(&input, &config, 0);
-        demand.update_from_reports(&input, &[None, None], &config, 0, std::time::Duration::ZERO);
+        demand.update_from_reports(
+            &input,
+            &[None, None],
+            &[LoadTrend::default(); 3],
+            &config,
+            0,
+            std::time::Duration::ZERO,
+        );
         state.rebuild(&input, &[None, None], &demand, &config, 0);
         state.set_shed_budgets(&[0.125; 3]);
         assert_eq!(state.load, [0.0, 180.0, 0.0]);

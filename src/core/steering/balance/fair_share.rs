@@ -129,6 +129,7 @@ mod tests {
     use crate::steering::balance::demand::DemandEstimator;
     use crate::steering::balance::input::{ClusterCapacity, UtilizationReport, WeightedList};
     use crate::steering::balance::settings::BalanceConfig;
+    use crate::steering::balance::trend::LoadTrend;
     use crate::topology::cluster::ClusterId;
 
     #[test]
@@ -153,7 +154,14 @@ mod tests {
             let config = BalanceConfig { assumed_utilization: 90.0 / home, ..BalanceConfig::default() };
             let mut state = StepState::default();
             let mut demand = DemandEstimator::new(&input, &config, 0);
-            demand.update_from_reports(&input, &[None, None], &config, 0, Duration::ZERO);
+            demand.update_from_reports(
+                &input,
+                &[None, None],
+                &[LoadTrend::default(); 3],
+                &config,
+                0,
+                Duration::ZERO,
+            );
             state.rebuild(&input, &[None, None], &demand, &config, 0);
             fair_utilization(&input, &state, |slot_group| state.sheddable_fraction(&input, slot_group))
         };

@@ -79,6 +79,8 @@ pub struct ClusterBalance {
     pub taken_slots: u32,
     /// Whether the cluster's load is known from reports.
     pub is_load_known: bool,
+    /// Whether some of its home clients were away because of load within the last `hold`.
+    pub has_shed_recently: bool,
     pub role: BalanceRole,
 }
 

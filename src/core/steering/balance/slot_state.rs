@@ -23,6 +23,8 @@ pub(super) struct SlotPlacement {
     pub shed_slots: u64,
     /// The other slots that last moved while their home was closed.
     pub displaced_slots: u64,
+    /// When [relief](super::relief) last moved shed slots.
+    pub relieved_ms: Option<u64>,
 }
 
 impl SlotPlacement {
@@ -35,6 +37,7 @@ impl SlotPlacement {
             last_move_ms: 0,
             shed_slots: 0,
             displaced_slots: 0,
+            relieved_ms: None,
         }
     }
 
@@ -87,6 +90,12 @@ impl SlotPlacement {
             (moved_ms > 0 || self.ranks[slot] != 0) && now_ms.saturating_sub(moved_ms) < hold_ms
         };
         (0..SLOT_COUNT).filter(|&slot| is_held(slot)).fold(0, |slots, slot| slots | 1 << slot)
+    }
+
+    /// Returns whether any slots are shed, and relief moved some less than `time` ago.
+    pub(super) fn is_relieved_within(&self, now_ms: u64, time: Duration) -> bool {
+        self.shed_slots != 0
+            && self.relieved_ms.is_some_and(|relieved_ms| now_ms - relieved_ms < to_millis(time))
     }
 
     /// Calls `visit(rank, slots)` with where the clients currently are. The slot counts add up to 64, and may

@@ -40,8 +40,10 @@ pub struct BalanceSimulation {
     last_moved_secs: Vec<[Option<u64>; 64]>,
     /// Whether the slot's home was closed at that time.
     is_displaced: Vec<[bool; 64]>,
-    /// The number of voluntary moves made before the slot's hold had expired, except failbacks and moves away from a
-    /// full cluster.
+    /// When slots of each list last left a full cluster.
+    last_relieved_secs: Vec<Option<u64>>,
+    /// The number of voluntary moves made before the slot's hold had expired, except failbacks, moves away from a
+    /// full cluster, and the returns that follow those.
     pub hold_violations: usize,
     /// The number of moves caused by load alone, rather than by a failure.
     pub voluntary_moves: usize,
@@ -85,6 +87,7 @@ impl BalanceSimulation {
             false_loads: vec![None; clusters],
             last_moved_secs: vec![[None; 64]; lists],
             is_displaced: vec![[false; 64]; lists],
+            last_relieved_secs: vec![None; lists],
             hold_violations: 0,
             voluntary_moves: 0,
             last_summary: BalanceSummary::default(),
@@ -142,8 +145,14 @@ impl BalanceSimulation {
                 let source = self.topology.lists[list].clusters[usize::from(old_rank)];
                 let leaves_full_cluster =
                     self.reports[usize::from(source.0)].is_some_and(|(_, load)| load >= 0.95);
-                self.hold_violations +=
-                    usize::from(!(is_forced || hold_expired || is_failback || leaves_full_cluster));
+                if leaves_full_cluster {
+                    self.last_relieved_secs[list] = Some(self.now_secs);
+                }
+                let is_relieved = self.last_relieved_secs[list]
+                    .is_some_and(|last| self.now_secs - last < self.settings.hold_time.as_secs());
+                let is_exempt =
+                    is_forced || is_failback || leaves_full_cluster || is_relieved && new_rank == 0;
+                self.hold_violations += usize::from(!(hold_expired || is_exempt));
                 self.voluntary_moves += usize::from(!is_forced);
             }
         }

@@ -1,5 +1,11 @@
 //! What load balancing promises during a live event, whose viewers stay on a cluster until they reconnect.
 
+use steerdns_core::authority::answer::worker::QueryTime;
+use steerdns_core::authority::content_steering::{
+    Pathway, PathwayMode, PathwaySettings, SteeredPlayer, rank_pathways,
+};
+use steerdns_core::dns::wire::name::Name;
+
 use super::*;
 
 const KEYS: [&str; 4] = ["sin", "jkt", "bkk", "fra"];
@@ -48,6 +54,7 @@ impl LiveEvent {
     fn new(conditions: Conditions, extra_toml: &str) -> LiveEvent {
         let mut files = config_with_sin_nodes("capacity = 100\nramp = \"30s\"", SIN_NODES);
         files.append("zones/clusters.toml", extra_toml);
+        files.append("zones/x.test.toml", "[expose]\nnames = \"clusters\"\n");
         let mut event = LiveEvent {
             conditions,
             sim: start_all_up(&files),
@@ -105,6 +112,24 @@ impl LiveEvent {
         smallest_share
     }
 
+    /// Returns the share of Singapore's players in Jakarta that Content Steering sends home with their next manifest.
+    fn share_steered_home(&self) -> f64 {
+        let inventory = &self.sim.snapshot.plan.inventory;
+        let service = Name::parse("s.x.test.", None).unwrap();
+        let settings = PathwaySettings { mode: PathwayMode::Clusters, drain_time: Duration::from_secs(300) };
+        let now = QueryTime { instant: self.sim.now, unix_secs: 1_800_000_000 };
+        let current_pathway = Some((Pathway::parse(inventory, "jkt").unwrap(), now.unix_secs - 5));
+
+        let mut count = 0;
+        for network in 0..NETWORKS {
+            let address = IpAddr::V4(Ipv4Addr::from(16 << 24 | network << 16));
+            let player = SteeredPlayer { address, network: None, current_pathway };
+            let ranking = rank_pathways(&self.sim.snapshot, &service, player, settings, now).unwrap();
+            count += u32::from(ranking.available[0].0.id(inventory) == "sin");
+        }
+        f64::from(count) / f64::from(NETWORKS)
+    }
+
     fn reconnect(&mut self) {
         for ((viewers, answers), audience) in self.viewers.iter_mut().zip(self.answers).zip(self.audience) {
             let connected: f64 = viewers.iter().sum();
@@ -149,6 +174,8 @@ impl LiveEvent {
 fn full_cluster_soon_gets_almost_no_new_clients_and_all_return_after_the_event() {
     for mut event in all_events("") {
         let conditions = event.conditions;
+        // Five halvings follow the wait for the end of a short peak.
+        let relief_secs = 2 + 7 * conditions.report_secs;
         event.audience[0] = 2.0;
         let mut full_secs = 0;
         let mut harmful_secs = 0;
@@ -157,11 +184,7 @@ fn full_cluster_soon_gets_almost_no_new_clients_and_all_return_after_the_event()
             let gets_clients = event.answers[0][0] > 0.05;
             full_secs = if event.load(0) >= 1.0 { full_secs + 1 } else { 0 };
             harmful_secs += u32::from(full_secs > 0 && gets_clients);
-            assert!(
-                full_secs <= 7 * conditions.report_secs || !gets_clients,
-                "{conditions:?}: {:?}",
-                event.answers
-            );
+            assert!(full_secs <= relief_secs || !gets_clients, "{conditions:?}: {:?}", event.answers);
         }
         assert!(harmful_secs <= 10 + 7 * conditions.report_secs, "{conditions:?}: {harmful_secs} s");
         assert!((0..4).all(|cluster| event.load(cluster) < 1.0), "{conditions:?}: {:?}", event.viewers);
@@ -254,6 +277,46 @@ fn recovered_cluster_gets_a_slow_start_despite_the_hold() {
     }
     assert!(shares.windows(2).all(|pair| (0.0..0.4).contains(&(pair[1] - pair[0]))), "{shares:?}");
     assert!(shares[1] > 0.0 && shares[12] == 1.0, "{shares:?}");
+}
+
+#[test]
+fn steered_players_return_gradually_after_an_outage_unless_their_cluster_is_busy() {
+    for (jakarta_load, expected) in [(0.5, 0.0..0.05), (0.85, 0.99..1.01)] {
+        let mut event = LiveEvent::new(Conditions { connection_secs: 3.0, report_secs: 1, ceiling: 1.0 }, "");
+        let targets = event.sim.select_targets("sin", None);
+        targets.iter().for_each(|target| event.sim.bring_down(target));
+        event.run(90);
+
+        event.false_loads.insert("jkt-1".into(), jakarta_load);
+        targets.iter().for_each(|target| event.sim.bring_up(target));
+        for second in 1..=60 {
+            event.run(1);
+            let share = event.share_steered_home();
+            assert!(share < expected.end, "{share} at {second} s, with Jakarta at {jakarta_load}");
+        }
+        let share = event.share_steered_home();
+        assert!(expected.contains(&share), "{share} with Jakarta at {jakarta_load}");
+    }
+}
+
+#[test]
+fn steered_players_return_with_dns_after_a_peak_down_to_the_last_one() {
+    let mut event = LiveEvent::new(Conditions { connection_secs: 3.0, report_secs: 1, ceiling: 1.0 }, "");
+    event.falsify_singapore(1.0);
+    assert!(event.run(10) < 0.1);
+
+    event.false_loads.clear();
+    for _ in 0..180 {
+        event.run(1);
+        if event.answers[0][0] == 1.0 {
+            break;
+        }
+    }
+    event.run(20);
+    assert_eq!(event.share_steered_home(), 1.0);
+
+    event.run(60);
+    assert!(event.share_steered_home() < 0.05, "a later outage would end with a sudden return");
 }
 
 #[test]

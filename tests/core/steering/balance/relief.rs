@@ -1,0 +1,302 @@
+//! What load balancing promises about a full cluster, for viewers who follow a move quickly or slowly, and with a near
+//! cluster, a far one or a CDN as the overflow. Nodes report a byte counter's rate.
+
+use std::collections::VecDeque;
+
+use steerdns_core::steering::balance::output::BalanceSummary;
+
+use super::*;
+
+const COUNTER_WINDOW_SECS: usize = 6;
+/// The load of a saturated link, if `max` is 90% of its speed.
+const SATURATED: f64 = 1.046;
+/// The mean time for which a resolver still returns the previous answer.
+const CACHE_SECS: usize = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Overflow {
+    Near,
+    Far,
+    Cdn,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Conditions {
+    connection_secs: f64,
+    overflow: Overflow,
+}
+
+/// The clusters are home, the overflow, and a distant one with spare capacity. List `n` has the clients of cluster `n`.
+struct Event {
+    conditions: Conditions,
+    topology: TestTopology,
+    balancer: LoadBalancer,
+    summary: BalanceSummary,
+    /// Each list's demand, as a fraction of its cluster's capacity.
+    audience: [f64; 3],
+    /// Load at home that is not from viewers, such as a backup job.
+    background: f64,
+    /// What home reports instead of its counter's rate.
+    false_load: Option<f64>,
+    /// The connected viewers by list and cluster, in capacity units.
+    viewers: [[f64; 3]; 3],
+    /// The share of the answers by list and cluster, in each of the last seconds.
+    answers: VecDeque<[[f64; 3]; 3]>,
+    sent: VecDeque<[f64; 3]>,
+}
+
+/// Returns one event for each combination of conditions, in which home has been at `load` for a while.
+fn all_events(load: f64) -> Vec<Event> {
+    let mut events = Vec::new();
+    for connection_secs in [3.0, 30.0, 60.0, 600.0] {
+        for overflow in [Overflow::Near, Overflow::Far, Overflow::Cdn] {
+            events.push(Event::new(Conditions { connection_secs, overflow }, load));
+        }
+    }
+    events
+}
+
+impl Event {
+    fn new(conditions: Conditions, load: f64) -> Event {
+        let (cost_ms, capacity, own_load) = match conditions.overflow {
+            Overflow::Near => (20.0, 100.0, 0.4),
+            Overflow::Far => (155.0, 300.0, 0.4),
+            Overflow::Cdn => (105.0, 5000.0, 0.0),
+        };
+        let mut topology = TestTopology { points: Vec::new(), lists: Vec::new(), clusters: Vec::new() };
+        for (order, costs_ms, capacity, weight) in [
+            ([0, 1, 2], [5.0, cost_ms, 200.0], 100.0, 1.0),
+            ([1, 0, 2], [5.0, cost_ms, 200.0], capacity, own_load),
+            ([2, 1, 0], [5.0, 190.0, 200.0], 400.0, 1.0),
+        ] {
+            let clusters = order.map(ClusterId).into();
+            topology.lists.push(TestList { clusters, costs_ms: costs_ms.into(), weight, kind: 0 });
+            let open_slots = vec![u64::MAX];
+            topology.clusters.push(TestCluster { capacity, up_fraction: 1.0, open_slots, report: None });
+        }
+
+        let mut event = Event {
+            conditions,
+            topology,
+            balancer: LoadBalancer::new(BalanceConfig::default()),
+            summary: BalanceSummary::default(),
+            audience: [load, own_load, 0.3],
+            background: 0.0,
+            false_load: None,
+            viewers: [[0.0; 3]; 3],
+            answers: VecDeque::new(),
+            sent: VecDeque::new(),
+        };
+        event.run(200);
+        event
+    }
+
+    fn load(&self, cluster: usize) -> f64 {
+        self.viewers.iter().map(|list| list[cluster]).sum::<f64>() / self.topology.clusters[cluster].capacity
+    }
+
+    fn is_any_overloaded(&self) -> bool {
+        (0..3).any(|cluster| self.load(cluster) > 1.0)
+    }
+
+    /// Returns the share of its new clients that home gets.
+    fn share_at_home(&self) -> f64 {
+        self.answers.back().unwrap()[0][0]
+    }
+
+    fn run(&mut self, seconds: u32) {
+        (0..seconds).for_each(|_| self.step());
+    }
+
+    /// Changes the audience of home to `load` at a constant rate, and returns the lowest load of home on the way.
+    fn ramp_to(&mut self, load: f64, seconds: u32) -> f64 {
+        let growth = (load - self.audience[0]) / f64::from(seconds);
+        let mut lowest = f64::INFINITY;
+        for _ in 0..seconds {
+            self.audience[0] += growth;
+            self.step();
+            lowest = lowest.min(self.load(0));
+        }
+        lowest
+    }
+
+    fn step(&mut self) {
+        self.summary = self.topology.step_balancer(&mut self.balancer, SECOND);
+        self.resolve();
+        self.reconnect();
+        self.report();
+    }
+
+    fn resolve(&mut self) {
+        let mut answers = [[0.0; 3]; 3];
+        for (list, shares) in answers.iter_mut().enumerate() {
+            for (cluster, slots) in self.topology.slots_per_cluster(self.balancer.table(), list) {
+                shares[cluster] = slots / 64.0;
+            }
+        }
+        self.answers.push_back(answers);
+        if self.answers.len() > CACHE_SECS + 1 {
+            self.answers.pop_front();
+        }
+    }
+
+    fn reconnect(&mut self) {
+        for (list, viewers) in self.viewers.iter_mut().enumerate() {
+            let audience = self.audience[list] * self.topology.clusters[list].capacity;
+            let connected: f64 = viewers.iter().sum();
+            let staying = (1.0 - 1.0 / self.conditions.connection_secs).min(audience / connected);
+            for (viewers, share) in viewers.iter_mut().zip(self.answers[0][list]) {
+                *viewers = *viewers * staying + share * (audience - connected * staying);
+            }
+        }
+    }
+
+    fn report(&mut self) {
+        let loads = [self.load(0) + self.background, self.load(1), self.load(2)];
+        self.sent.push_back(loads.map(|load| load.min(SATURATED)));
+        if self.sent.len() > COUNTER_WINDOW_SECS {
+            self.sent.pop_front();
+        }
+
+        for (index, cluster) in self.topology.clusters.iter_mut().enumerate() {
+            let rate = self.sent.iter().map(|sent| sent[index]).sum::<f64>() / self.sent.len() as f64;
+            let utilization = if index == 0 { self.false_load.unwrap_or(rate) } else { rate };
+            let is_cdn = index == 1 && self.conditions.overflow == Overflow::Cdn;
+            cluster.report = (!is_cdn).then_some(UtilizationReport { utilization, age: Duration::ZERO });
+        }
+    }
+}
+
+#[test]
+fn peak_of_four_seconds_moves_nobody_even_if_it_recurs_every_minute() {
+    for load in [0.3, 0.6, 0.79] {
+        for (background, false_load) in [(1.0, None), (0.0, Some(1.0))] {
+            for mut event in all_events(load) {
+                for second in 0..300 {
+                    let is_peak = second % 60 < 4;
+                    event.background = if is_peak { background } else { 0.0 };
+                    event.false_load = if is_peak { false_load } else { None };
+                    event.step();
+                    assert_eq!(event.summary.moved_slots, 0, "{:?}: {load} at {second} s", event.conditions);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn clients_are_home_about_a_minute_after_a_longer_peak() {
+    for (peak_secs, return_secs) in [(6, 60), (10, 75), (20, 90)] {
+        for mut event in all_events(0.6) {
+            event.false_load = Some(1.0);
+            event.run(peak_secs);
+            event.false_load = None;
+            event.step();
+            assert!(event.share_at_home() < 0.5, "{:?}: the peak should move clients", event.conditions);
+
+            event.run(return_secs);
+            for _ in 0..120 {
+                event.step();
+                let share = event.share_at_home();
+                assert!(share >= 0.9, "{:?}: {share} after a peak of {peak_secs} s", event.conditions);
+            }
+        }
+    }
+}
+
+#[test]
+fn small_excess_keeps_the_cluster_well_used_and_overloads_none() {
+    for (from, to, seconds) in [(0.8, 0.97, 1), (0.8, 0.99, 30), (0.85, 1.0, 60), (0.88, 1.05, 180)] {
+        for mut event in all_events(from) {
+            let lowest = event.ramp_to(to, seconds).min(event.ramp_to(to, 600));
+            let minimum = if event.conditions.connection_secs <= 60.0 { 0.7 } else { 0.6 };
+            assert!(
+                lowest >= minimum,
+                "{:?}: {lowest} after growing to {to} in {seconds} s",
+                event.conditions
+            );
+            assert!(event.load(0) < 0.96, "{:?}: {} of {to}", event.conditions, event.load(0));
+        }
+    }
+}
+
+#[test]
+fn no_cluster_is_overloaded_again_once_the_audience_has_been_steady_for_three_minutes() {
+    for (to, seconds) in [(1.1, 20), (1.4, 10), (2.0, 60), (2.0, 180), (3.0, 60)] {
+        for mut event in all_events(0.3) {
+            event.ramp_to(to, seconds);
+            event.run(180);
+
+            // Viewers who connected during the surge may keep a cluster overloaded for longer.
+            let mut was_overloaded = event.is_any_overloaded();
+            for second in 180..900 {
+                event.step();
+                let is_overloaded = event.is_any_overloaded();
+                assert!(was_overloaded || !is_overloaded, "{:?}: {to} at {second} s", event.conditions);
+                was_overloaded = is_overloaded;
+            }
+            assert!(
+                !was_overloaded && event.load(0) > 0.6,
+                "{:?}: {to}, {:?}",
+                event.conditions,
+                event.viewers
+            );
+        }
+    }
+}
+
+#[test]
+fn saturated_cluster_soon_gets_almost_no_new_clients_and_all_return_after_the_event() {
+    // A nearly full cluster shows little of a surge.
+    for (from, relief_secs) in [(0.3, 14), (0.6, 13), (0.87, 13)] {
+        for mut event in all_events(from) {
+            event.audience[0] = 2.0;
+            for second in 1..=300 {
+                event.step();
+                let share = event.share_at_home();
+                let is_harmful = event.load(0) > SATURATED && share > 0.05;
+                let is_late = (relief_secs..30).contains(&second);
+                assert!(
+                    !(is_harmful && is_late),
+                    "{:?}: {share} at {second} s from {from}",
+                    event.conditions
+                );
+            }
+
+            event.audience[0] = 0.6;
+            event.run(240);
+            assert_eq!(event.balancer.table().count_modified_lists(), 0, "{:?}", event.conditions);
+        }
+    }
+}
+
+#[test]
+fn clients_stop_leaving_and_returning_after_a_lasting_excess() {
+    for mut event in all_events(0.6) {
+        event.audience[0] = 1.2;
+        event.run(900);
+        for second in 900..1800 {
+            event.step();
+            let share = event.share_at_home();
+            assert!((0.6..0.82).contains(&share), "{:?}: {share} at {second} s", event.conditions);
+        }
+    }
+}
+
+/// A restart keeps only the learned demand.
+#[test]
+fn overflow_is_not_mistaken_for_the_demand_of_the_neighbor() {
+    for mut event in all_events(0.6).into_iter().filter(|event| event.conditions.connection_secs <= 30.0) {
+        event.ramp_to(1.4, 10);
+        event.run(180);
+        for second in 180..900 {
+            event.step();
+            let demand = event.summary.clusters[0].home_demand;
+            assert!(
+                (120.0..170.0).contains(&demand),
+                "{:?}: {demand} of 140 at {second} s",
+                event.conditions
+            );
+        }
+    }
+}
