@@ -423,6 +423,7 @@ fn build_inventory(
             target: raw.target.clone(),
             region: raw.region.clone(),
             capacity: raw.capacity,
+            is_elastic: raw.target.is_some() && raw.capacity.is_none(),
             capacity_per_node: raw.capacity_per_node,
             check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
             min_nodes: raw.min_nodes.value,

@@ -260,11 +260,14 @@ impl Reranker {
         {
             let reports = reports.for_cluster(cluster, |node| availability.nodes[node]);
             let total_load = reports.as_ref().map(ClusterReports::total_load);
-            clusters.push(
-                ClusterCapacity::new(availability.nominal_capacity?, open, total_load)?
-                    .with_available_fraction(availability.share)
-                    .with_node_load(reports.as_ref().map(ClusterReports::node_load)),
-            );
+            let capacity = ClusterCapacity::new(availability.nominal_capacity?, open, total_load)?
+                .with_available_fraction(availability.share)
+                .with_node_load(reports.as_ref().map(ClusterReports::node_load));
+            clusters.push(if cluster.is_elastic && reports.is_none() {
+                capacity.into_elastic()
+            } else {
+                capacity
+            });
         }
 
         let mut lists = Vec::new();

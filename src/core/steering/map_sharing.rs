@@ -135,6 +135,7 @@ fn site_of(cluster: &Cluster) -> (Option<GeoPoint>, Option<Country>) {
         target: _,
         region: _,
         capacity: _,
+        is_elastic: _,
         capacity_per_node: _,
         check: _,
         min_nodes: _,

@@ -95,6 +95,8 @@ pub struct Cluster {
     pub region: Option<Arc<str>>,
     /// The load the cluster can handle, in any unit that is the same for all clusters. At least 1.
     pub capacity: Option<u64>,
+    /// Whether this is an external target without a configured `capacity`, whose default is only a guess.
+    pub is_elastic: bool,
     /// The load that each node can handle, if the cluster's capacity depends on its number of nodes.
     pub capacity_per_node: Option<u64>,
     /// The health check for services that do not set their own.
@@ -386,6 +388,7 @@ impl Cluster {
             target,
             region,
             capacity,
+            is_elastic: false,
             capacity_per_node: None,
             check,
             min_nodes: 1,

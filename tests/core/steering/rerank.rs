@@ -566,6 +566,25 @@ fn capacity_per_node_conflicts_with_capacity_and_counts_toward_a_cdn() {
 }
 
 #[test]
+fn cdn_takes_all_that_a_full_cluster_cannot_unless_it_has_a_capacity() {
+    for (capacity, is_relieved) in [("", true), ("capacity = 100\n", false)] {
+        let cdn = format!("[cluster.cdn]\ntarget = \"live.cdn.example.net.\"\ncheck = \"edge\"\n{capacity}");
+        let sin = CLUSTERS.split("[cluster.jkt]").next().unwrap();
+        let mut sim = start_sim_with_clusters(sin, "clusters = [\"sin\", \"cdn\"]\n", &cdn);
+        let mut reranker = Reranker::default();
+        let mut load = 0.6;
+        for second in 0..280 {
+            let share = f64::from(count_networks(&sim, 16, 256).get("sin").copied().unwrap_or(0)) / 256.0;
+            let demand = if second < 30 { 0.6 } else { 3.0 };
+            load += (demand * share - load) / 10.0;
+            let loads = vec![load_report(&sim, "sin", load.min(1.0))];
+            rerank_once(&mut sim, &mut reranker, &RerankMeasurements { loads, ..Default::default() });
+        }
+        assert!(load > 0.6 && (load < 0.95) == is_relieved, "{load} with {capacity:?}");
+    }
+}
+
+#[test]
 fn capacity_during_slow_start_is_proportional_to_open_slots() {
     let clusters = CLUSTERS.replace("node.jkt-1 =", "ramp = \"640s\"\nnode.jkt-1 =");
     let mut sim = start_sim_with_clusters(&clusters, "", "");

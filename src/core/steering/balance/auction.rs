@@ -177,8 +177,9 @@ impl LoadAuction<'_> {
         let capacity = self.input.clusters()[cluster].capacity();
         let watermark = watermarks.middle()
             + (watermarks.high() - watermarks.middle()) * (price_ms / HIGH_WATERMARK_PRICE_MS).min(1.0);
-        if price_ms < HIGH_WATERMARK_PRICE_MS || self.state.load[cluster] <= watermarks.high() * capacity {
-            return watermark * capacity;
+        let high_limit = self.input.clusters()[cluster].load_limit(watermarks.high());
+        if price_ms < HIGH_WATERMARK_PRICE_MS || self.state.load[cluster] <= high_limit {
+            return self.input.clusters()[cluster].load_limit(watermark);
         }
         let input = self.input;
         let state = &*self.state;

@@ -92,10 +92,10 @@ impl SlotPlacement {
         (0..SLOT_COUNT).filter(|&slot| is_held(slot)).fold(0, |slots, slot| slots | 1 << slot)
     }
 
-    /// Returns whether any slots are shed, and relief moved some less than `time` ago.
-    pub(super) fn is_relieved_within(&self, now_ms: u64, time: Duration) -> bool {
-        self.shed_slots != 0
-            && self.relieved_ms.is_some_and(|relieved_ms| now_ms - relieved_ms < to_millis(time))
+    /// Returns `None` unless slots are shed, and relief has moved some.
+    pub(super) fn time_since_relief(&self, now_ms: u64) -> Option<Duration> {
+        let relieved_ms = self.relieved_ms?;
+        (self.shed_slots != 0).then(|| Duration::from_millis(now_ms - relieved_ms))
     }
 
     /// Calls `visit(rank, slots)` with where the clients currently are. The slot counts add up to 64, and may

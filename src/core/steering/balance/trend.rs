@@ -9,28 +9,35 @@ use super::slot_state::to_millis;
 /// The reports at or above the low watermark must span this long before relief starts. A shorter peak, such as a
 /// scheduled job, is not an audience.
 const MIN_BUSY_MS: u64 = 4_000;
+/// A shorter dip below the low watermark does not end that span. Viewers fetch their segments in bursts.
+const MAX_DIP_MS: u64 = 2_000;
 /// The time constant of the moving average. The *rise* of a load is its distance above that average.
 const AVERAGE_TIME: Duration = Duration::from_secs(5);
-/// A smaller rise is noise.
+/// A smaller rise or fall is noise.
 const MIN_RISE: f64 = 0.02;
 /// The rise of a load that grows by 1.6 percentage points a second.
 const SURGE_RISE: f64 = 0.08;
-/// A smaller excess over the full watermark is no sign of a surge, however fast it came.
+/// The weighted *excess* at which the severity is 1.0. The excess is the load above the full watermark, or above 100%
+/// less this value if that is lower, because many nodes cannot report more than 100%.
+const SEVERE_EXCESS: f64 = 0.05;
+/// A smaller excess is no sign of a surge, however fast it came.
 const MIN_SURGE_EXCESS: f64 = 0.02;
 /// A saturated node may report no larger excess, so a load that stops rising here does not show that a surge has ended.
 const SATURATED_EXCESS: f64 = 0.04;
-/// The weighted excess at which the severity is 1.0.
-const SEVERE_EXCESS: f64 = 0.05;
+/// An excess that lasts counts as at least this much, because some nodes saturate just above the watermark.
+const MIN_LASTING_EXCESS: f64 = 0.03;
 /// After this time, an excess counts in full. A small move shows in the reports before that.
-const FULL_WEIGHT_MS: f64 = 30_000.0;
+const FULL_WEIGHT_TIME: Duration = Duration::from_secs(35);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LoadTrend {
     /// The moving average of the utilization; `None` without a report.
     average: Option<f64>,
     rise: f64,
-    /// When the first of the consecutive reports at or above the low watermark was measured.
-    busy_since_ms: Option<u64>,
+    /// When the first and the last report of the current span at or above the low watermark were measured.
+    busy_ms: Option<(u64, u64)>,
+    /// The time at or above the full watermark, less the time below it.
+    full_time: Duration,
     overload: Option<Overload>,
     /// From 0.0 to 1.0, at which half of the cluster's slots leave. It is 0.0 unless this step has a new report that
     /// confirms an overload.
@@ -40,7 +47,6 @@ pub(super) struct LoadTrend {
 /// Consecutive reports at or above the full watermark.
 #[derive(Clone, Copy, Debug)]
 struct Overload {
-    since_ms: u64,
     /// When the last report was counted. Nodes report in turn, so a report is new only if it was measured later.
     counted_ms: u64,
     /// The excess in that report.
@@ -63,29 +69,38 @@ impl LoadTrend {
         };
         let load = report.utilization;
         let measured_ms = now_ms.saturating_sub(to_millis(report.age));
+        let watermarks = &config.watermarks;
 
-        let average = self.average.get_or_insert(load);
+        // A cluster that is full in its first report, as after a restart, has probably had a surge.
+        let average = self.average.get_or_insert(load.min(watermarks.low()));
         *average += (load - *average) * elapsed.div_duration_f64(elapsed + AVERAGE_TIME);
-        self.rise = (load - *average).max(0.0);
+        self.rise = load - *average;
 
-        let is_busy = load >= config.watermarks.low();
-        self.busy_since_ms = is_busy.then(|| self.busy_since_ms.unwrap_or(measured_ms));
-        let busy_ms = self.busy_since_ms.map_or(0, |since_ms| measured_ms.saturating_sub(since_ms));
+        if load >= watermarks.low() {
+            self.busy_ms.get_or_insert((measured_ms, measured_ms)).1 = measured_ms;
+        } else {
+            self.busy_ms.take_if(|(_, last_ms)| measured_ms > *last_ms + MAX_DIP_MS);
+        }
 
         self.severity = 0.0;
-        let excess = load - config.watermarks.full();
-        if excess < 0.0 {
+        if load < watermarks.full() {
+            self.full_time = self.full_time.min(FULL_WEIGHT_TIME).saturating_sub(elapsed);
             self.overload = None;
             return;
         }
 
-        let first = Overload { since_ms: now_ms, counted_ms: now_ms, excess, is_saturated: false };
-        let overload = self.overload.get_or_insert(first);
+        let excess = load - watermarks.full().min(1.0 - SEVERE_EXCESS);
+        let Some(overload) = &mut self.overload else {
+            self.overload = Some(Overload { counted_ms: now_ms, excess, is_saturated: false });
+            return;
+        };
+        self.full_time += elapsed;
         if measured_ms <= overload.counted_ms {
             return;
         }
-        if busy_ms >= MIN_BUSY_MS {
-            self.severity = overload.update_severity(excess, self.rise, now_ms);
+
+        if self.busy_ms.is_some_and(|(first_ms, last_ms)| last_ms >= first_ms + MIN_BUSY_MS) {
+            self.severity = overload.update_severity(excess, self.rise.max(0.0), self.full_time);
         }
         overload.counted_ms = now_ms;
         overload.excess = excess;
@@ -93,6 +108,10 @@ impl LoadTrend {
 
     pub(super) fn is_rising(&self) -> bool {
         self.rise >= MIN_RISE
+    }
+
+    pub(super) fn is_falling(&self) -> bool {
+        self.rise <= -MIN_RISE
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -103,7 +122,7 @@ impl LoadTrend {
 impl Overload {
     /// Weighs the `excess` in a new report by how fast it came and how long it has lasted. The result is squared, because
     /// reports repeat a small excess for many seconds after enough clients have been moved.
-    fn update_severity(&mut self, excess: f64, rise: f64, now_ms: u64) -> f64 {
+    fn update_severity(&mut self, excess: f64, rise: f64, full_time: Duration) -> f64 {
         self.is_saturated |= excess >= SATURATED_EXCESS && rise >= SURGE_RISE;
         if self.is_saturated {
             return 1.0;
@@ -114,7 +133,8 @@ impl Overload {
             let two_reports_ahead = excess + 2.0 * (excess - self.excess).max(0.0);
             by_speed = (two_reports_ahead - MIN_SURGE_EXCESS) * rise / SURGE_RISE;
         }
-        let by_duration = excess * (now_ms - self.since_ms) as f64 / FULL_WEIGHT_MS;
+        let by_duration = excess.max(MIN_LASTING_EXCESS) * full_time.div_duration_f64(FULL_WEIGHT_TIME);
+
         let ratio = ((by_speed + by_duration) / SEVERE_EXCESS).min(1.0);
         ratio * ratio
     }

@@ -38,6 +38,8 @@ struct Event {
     background: f64,
     /// What home reports instead of its counter's rate.
     false_load: Option<f64>,
+    /// The highest load that a node can report.
+    ceiling: f64,
     /// The connected viewers by list and cluster, in capacity units.
     viewers: [[f64; 3]; 3],
     /// The share of the answers by list and cluster, in each of the last seconds.
@@ -83,6 +85,7 @@ impl Event {
             audience: [load, own_load, 0.3],
             background: 0.0,
             false_load: None,
+            ceiling: SATURATED,
             viewers: [[0.0; 3]; 3],
             answers: VecDeque::new(),
             sent: VecDeque::new(),
@@ -153,7 +156,7 @@ impl Event {
 
     fn report(&mut self) {
         let loads = [self.load(0) + self.background, self.load(1), self.load(2)];
-        self.sent.push_back(loads.map(|load| load.min(SATURATED)));
+        self.sent.push_back(loads.map(|load| load.min(self.ceiling)));
         if self.sent.len() > COUNTER_WINDOW_SECS {
             self.sent.pop_front();
         }
@@ -281,6 +284,62 @@ fn clients_stop_leaving_and_returning_after_a_lasting_excess() {
             assert!((0.6..0.82).contains(&share), "{:?}: {share} at {second} s", event.conditions);
         }
     }
+}
+
+#[test]
+fn saturated_cluster_is_relieved_even_if_its_reports_hide_the_excess() {
+    // The last value makes every so many reports low, as bursts of segment requests do.
+    for (ceiling, high, dip_interval, relief_secs) in
+        [(0.96, 0.95, None, 45), (1.0, 1.0, None, 20), (1.0, 0.95, Some(4), 30), (1.0, 0.95, Some(3), 45)]
+    {
+        for mut event in all_events(0.6) {
+            let watermarks = LoadWatermarks::new(0.8, high).unwrap();
+            event.balancer = LoadBalancer::new(BalanceConfig { watermarks, ..BalanceConfig::default() });
+            event.ceiling = ceiling;
+            event.run(60);
+
+            event.audience[0] = 1.6;
+            let mut smallest_share = 1.0_f64;
+            for second in 1..=relief_secs {
+                let is_dip = dip_interval.is_some_and(|interval| second % interval == 0);
+                event.false_load = is_dip.then_some(0.75);
+                event.step();
+                smallest_share = smallest_share.min(event.share_at_home());
+            }
+            let case = (event.conditions, ceiling, high, dip_interval);
+            assert!(smallest_share * 1.6 < 0.8, "{case:?}: {smallest_share}");
+        }
+    }
+}
+
+#[test]
+fn clients_are_home_soon_after_an_event_ends() {
+    for mut event in all_events(0.6) {
+        event.audience[0] = 1.8;
+        event.run(300);
+        event.audience[0] = 0.6;
+        event.run(90);
+        assert!(event.share_at_home() >= 0.9, "{:?}: {}", event.conditions, event.share_at_home());
+    }
+}
+
+/// The audience may be in any one of a cluster's lists, and would overload a neighbor that got all of it.
+#[test]
+fn lists_of_a_full_cluster_share_a_small_neighbor() {
+    let mut topology =
+        Event::new(Conditions { connection_secs: 30.0, overflow: Overflow::Near }, 0.6).topology;
+    topology.lists.extend(vec![topology.lists[0].clone(); 7]);
+    let mut balancer = LoadBalancer::new(BalanceConfig::default());
+    for (utilization, seconds) in [(0.6, 60), (SATURATED, 12)] {
+        topology.clusters[0].report = Some(UtilizationReport { utilization, age: Duration::ZERO });
+        for _ in 0..seconds {
+            topology.step_balancer(&mut balancer, SECOND);
+        }
+    }
+
+    let lists = [0, 3, 4, 5, 6, 7, 8, 9];
+    let slots = lists.map(|list| topology.slots_per_cluster(balancer.table(), list).nth(1).unwrap().1);
+    assert!(slots.iter().all(|slots| *slots >= 8.0), "{slots:?}");
 }
 
 /// A restart keeps only the learned demand.
