@@ -313,6 +313,16 @@ fn saturated_cluster_is_relieved_even_if_its_reports_hide_the_excess() {
 }
 
 #[test]
+fn cluster_is_refilled_after_a_surge_even_if_the_overflow_reports_no_load() {
+    for mut event in all_events(0.6).into_iter().filter(|event| event.conditions.connection_secs <= 30.0) {
+        event.ceiling = 1.0;
+        event.audience[0] = 2.5;
+        event.run(270);
+        assert!((0.7..0.95).contains(&event.load(0)), "{:?}: {}", event.conditions, event.load(0));
+    }
+}
+
+#[test]
 fn clients_are_home_soon_after_an_event_ends() {
     for mut event in all_events(0.6) {
         event.audience[0] = 1.8;
@@ -326,8 +336,7 @@ fn clients_are_home_soon_after_an_event_ends() {
 /// The audience may be in any one of a cluster's lists, and would overload a neighbor that got all of it.
 #[test]
 fn lists_of_a_full_cluster_share_a_small_neighbor() {
-    let mut topology =
-        Event::new(Conditions { connection_secs: 30.0, overflow: Overflow::Near }, 0.6).topology;
+    let mut topology = Event::new(Conditions { connection_secs: 30.0, overflow: Overflow::Near }, 0.6).topology;
     topology.lists.extend(vec![topology.lists[0].clone(); 7]);
     let mut balancer = LoadBalancer::new(BalanceConfig::default());
     for (utilization, seconds) in [(0.6, 60), (SATURATED, 12)] {
