@@ -43,7 +43,11 @@ async fn start_and_watch(server: &Server, audience: &Audience, key: &str) -> Res
         return Err("load balancing is disabled: set `capacity` on every cluster".into());
     };
 
-    wait_until(|| !audience.subnets().is_empty()).await;
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    while audience.subnets().is_empty() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+
     let factor = multiply_viewers(audience, cluster, SURGE_LOAD * capacity as f64)
         .ok_or_else(|| format!("cluster {key} has no viewers to multiply"))?;
     let viewers = audience.count_viewers(cluster);
@@ -51,14 +55,12 @@ async fn start_and_watch(server: &Server, audience: &Audience, key: &str) -> Res
         "{key}: the audience grew {factor}-fold, to {viewers:.0} viewers for a capacity of {capacity}\n"
     ));
 
-    let started_at = Instant::now();
-    if !wait_until(|| audience.count_viewers(cluster) <= capacity as f64).await {
-        return Err(format!("{key} is still overloaded after {}s", CHANGE_TIMEOUT.as_secs()));
-    }
-    let seconds = started_at.elapsed().as_secs_f64();
-    print_stdout(format_args!("{key} is within its capacity again after {seconds:.1}s\n"));
-
-    sleep(FOLLOW_TIME).await;
+    match wait_for_relief(audience, inventory).await {
+        Some(time) => {
+            print_stdout(format_args!("no cluster is overloaded after {:.1}s\n", time.as_secs_f64()))
+        }
+        None => print_stdout(format_args!("viewers are still moving after {}s\n", CHANGE_TIMEOUT.as_secs())),
+    };
     let destinations = describe_destinations(audience, inventory);
     print_stdout(format_args!(
         "the audience of {key} is now in {destinations}; type `calm` to end the surge\n"
@@ -98,14 +100,23 @@ fn describe_destinations(audience: &Audience, inventory: &Inventory) -> String {
     parts.join(", ")
 }
 
-/// Returns `false` after [`CHANGE_TIMEOUT`].
-async fn wait_until(is_done: impl Fn() -> bool) -> bool {
-    let deadline = Instant::now() + CHANGE_TIMEOUT;
-    while !is_done() {
-        if Instant::now() >= deadline {
-            return false;
+/// Returns how long any cluster was overloaded, or `None` after [`CHANGE_TIMEOUT`]. The moved viewers may overload a
+/// neighbor for a while.
+async fn wait_for_relief(audience: &Audience, inventory: &Inventory) -> Option<Duration> {
+    let started_at = Instant::now();
+    let mut overloaded_at = started_at;
+    while overloaded_at.elapsed() < FOLLOW_TIME {
+        if started_at.elapsed() >= CHANGE_TIMEOUT {
+            return None;
+        }
+        if inventory.clusters.iter().any(|cluster| is_overloaded(audience, cluster)) {
+            overloaded_at = Instant::now();
         }
         sleep(POLL_INTERVAL).await;
     }
-    true
+    Some(overloaded_at - started_at)
+}
+
+fn is_overloaded(audience: &Audience, cluster: &Cluster) -> bool {
+    cluster.total_capacity().is_some_and(|capacity| audience.count_viewers(cluster) > capacity as f64)
 }

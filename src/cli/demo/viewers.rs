@@ -18,31 +18,32 @@ use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::topology::cluster::Cluster;
 
 const SERVICE: &str = "play.live.example.com.";
-/// The first two bytes of a network, and how many of its /24s have viewers.
-const NETWORKS: [([u8; 2], u8); 23] = [
-    ([175, 139], 20), // Malaysia
-    ([118, 200], 10), // Singapore
-    ([49, 32], 20),   // India
-    ([112, 198], 10), // Philippines
-    ([36, 68], 15),   // Indonesia
-    ([171, 96], 20),  // Thailand
-    ([14, 160], 15),  // Vietnam
-    ([73, 0], 25),    // United States
-    ([68, 32], 15),   // United States
-    ([24, 5], 35),    // United States
-    ([142, 112], 15), // Canada
-    ([189, 128], 10), // Mexico
-    ([79, 192], 30),  // Germany
-    ([79, 0], 15),    // Italy
-    ([78, 160], 10),  // Turkey
-    ([86, 128], 30),  // United Kingdom
-    ([196, 25], 5),   // South Africa
-    ([90, 0], 20),    // France
-    ([83, 32], 10),   // Spain
-    ([177, 32], 20),  // Brazil
-    ([179, 96], 15),  // Brazil
-    ([181, 0], 8),    // Argentina
-    ([190, 160], 4),  // Chile
+/// The first two bytes of a network, how many /16s it spans, and how many of its /24s have viewers. Load balancing moves
+/// a /16 as a whole, so an audience in only a few of them could not be divided.
+const NETWORKS: [([u8; 2], u8, u8); 23] = [
+    ([175, 136], 8, 24),  // Malaysia
+    ([118, 200], 1, 4),   // Singapore
+    ([49, 32], 16, 22),   // India
+    ([112, 200], 8, 10),  // Philippines
+    ([36, 68], 15, 15),   // Indonesia
+    ([171, 96], 6, 20),   // Thailand
+    ([14, 160], 15, 15),  // Vietnam
+    ([73, 0], 25, 25),    // United States
+    ([68, 32], 15, 15),   // United States
+    ([24, 4], 4, 35),     // United States
+    ([142, 112], 2, 15),  // Canada
+    ([189, 128], 10, 10), // Mexico
+    ([79, 192], 30, 30),  // Germany
+    ([79, 0], 15, 15),    // Italy
+    ([78, 160], 10, 10),  // Turkey
+    ([86, 128], 30, 30),  // United Kingdom
+    ([196, 25], 1, 5),    // South Africa
+    ([90, 0], 20, 20),    // France
+    ([83, 32], 10, 10),   // Spain
+    ([177, 32], 4, 12),   // Brazil
+    ([179, 208], 12, 23), // Brazil
+    ([181, 0], 8, 8),     // Argentina
+    ([190, 160], 4, 4),   // Chile
 ];
 /// How many viewers each /24 stands for, in the unit of the clusters' `capacity`.
 const VIEWERS_PER_SUBNET: f64 = 180.0;
@@ -103,8 +104,10 @@ pub(super) async fn send_queries(
     let socket = UdpSocket::bind(SocketAddr::new(server.ip(), 0)).await?;
     socket.connect(server).await?;
     let name = Name::parse(SERVICE, None).map_err(|_| io::ErrorKind::InvalidInput)?;
-    let subnets = NETWORKS.iter().flat_map(|([first, second], count)| {
-        (128..128 + count).map(|third| ClientSubnet::new(Ipv4Addr::new(*first, *second, third, 0).into(), 24))
+    let subnets = NETWORKS.iter().flat_map(|&([first, second], span, count)| {
+        (0..count).map(move |index| {
+            ClientSubnet::new(Ipv4Addr::new(first, second + index % span, 128 + index, 0).into(), 24)
+        })
     });
     let mut queries: Vec<_> =
         subnets.map(|subnet| OutgoingQuery::new(&name, rtype::A, subnet.as_ref())).collect();
