@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+use steerdns_io::admin::control::{call_server, socket_path};
 use tempfile::TempDir;
 
 use crate::support::full_stats::{send_varied_queries, start_busy_server};
@@ -141,13 +142,17 @@ fn prometheus_has_data_for_every_grafana_panel_and_evaluates_every_rule() {
     if !are_installed(&[PROMETHEUS]) {
         return;
     }
-    let (_fixture, server) = start_busy_server();
+    let (fixture, server) = start_busy_server();
+    let socket = socket_path(&fixture.path("state"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let prometheus = PrometheusProcess::start(&server);
     let expressions = dashboard_expressions();
     assert!(expressions.len() > 40, "{expressions:#?}");
     for (title, expression) in &expressions {
         let has_data = || {
             send_varied_queries(&server);
+            let report = call_server(&socket, "PUT", "/load/fra/fra-1", r#"{"load": 0.2}"#.into());
+            assert!(runtime.block_on(report).is_ok());
             prometheus.count_series(expression) > 0
         };
         wait_until(&format!("`{title}` has data: {expression}"), has_data);
