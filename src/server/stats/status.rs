@@ -25,6 +25,7 @@ use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};
+use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
 use steerdns_io::clock::unix_now;
@@ -132,6 +133,7 @@ impl ServerStats {
                 held_back_s: pools
                     .failback_pending_since()
                     .map(|since| now.saturating_duration_since(since).as_secs()),
+                partly_held_back: is_partly_held_back(snapshot, index),
                 client_limit: pools.client_limit(),
                 paths: balance
                     .and_then(|balance| balance.paths.get(index))
@@ -220,6 +222,17 @@ pub fn target_statuses(
         })
     });
     selected.collect()
+}
+
+/// `cluster` is the cluster's index.
+fn is_partly_held_back(snapshot: &Snapshot, cluster: usize) -> bool {
+    let pools = &snapshot.pools[cluster];
+    pools.failback_pending_since().is_some()
+        && snapshot.plan.groups.iter().any(|group| {
+            let pool = pools.pool(group.kind);
+            let is_serving = pool.failback_pending.is_none() && pool.pool.status == PoolStatus::Up;
+            is_serving && group.candidates.iter().any(|id| usize::from(id.0) == cluster)
+        })
 }
 
 fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {

@@ -12,7 +12,9 @@ use steerdns_core::health::quorum::{Quorum, QuorumPeer};
 use steerdns_core::health::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::{AlertCondition, AlertKind, AlertSeverity};
+use steerdns_core::observability::shares::{ClusterShare, ClusterShareBasis};
 use steerdns_core::steering::choose::PoolStatus;
+use steerdns_server::stats::ServerStats;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
@@ -129,6 +131,21 @@ fn service_can_use_manual_failback_when_its_clusters_do_not() {
     assert_eq!(serving_clusters(&sim), ["sin", "fra"], "`sin` has no region");
     sim.apply_override("clear", "s*", None).unwrap();
     assert_eq!(serving_clusters(&sim), ["sin"; 2]);
+}
+
+#[test]
+fn idle_cluster_is_in_rotation_while_one_service_has_failed_back() {
+    for (clusters, expected) in [(CLUSTERS, 0), (&*CLUSTERS.replace("failback = \"manual\"\n", ""), 2)] {
+        let mut sim = SimServer::start(&config_files(clusters)).unwrap();
+        sim.bring_all_up();
+        mark_down(&mut sim, "sin");
+        mark_up(&mut sim, "sin");
+
+        let mut status = ServerStats::new(sim.now).build_status(&sim.snapshot, sim.now);
+        let sin = status.clusters.iter_mut().find(|cluster| &*cluster.cluster == "sin").unwrap();
+        sin.share = Some(ClusterShare { fraction: 0.0, of: ClusterShareBasis::Queries });
+        assert_eq!(sin.count_nodes().in_rotation, expected);
+    }
 }
 
 #[test]

@@ -30,6 +30,9 @@ pub struct ClusterStatus {
     pub capacity: Option<u64>,
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback.
     pub held_back_s: Option<u64>,
+    /// Whether some services still use the cluster while it waits for that failback. Present only if `true`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub partly_held_back: bool,
     /// The share of its clients that the cluster accepts, 0 to 1, if it has a client limit.
     pub client_limit: Option<f64>,
     /// The measurements of the network paths to the cluster, by record type.
@@ -247,7 +250,8 @@ impl ClusterStatus {
         let nodes = self.node_statuses();
         // A standby that had no clients when it failed has no failover.
         let is_idle = self.share.is_some_and(|share| share.fraction == 0.0);
-        let is_bypassed = self.failover.is_some() || self.held_back_s.is_some() && is_idle;
+        let is_held_back = self.held_back_s.is_some() && !self.partly_held_back;
+        let is_bypassed = self.failover.is_some() || is_held_back && is_idle;
 
         let mut others: Vec<(DisplayState, usize)> = Vec::new();
         for node in nodes.iter().filter(|node| is_bypassed || node.state != DisplayState::Up) {
