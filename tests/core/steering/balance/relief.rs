@@ -336,7 +336,8 @@ fn clients_are_home_soon_after_an_event_ends() {
 /// The audience may be in any one of a cluster's lists, and would overload a neighbor that got all of it.
 #[test]
 fn lists_of_a_full_cluster_share_a_small_neighbor() {
-    let mut topology = Event::new(Conditions { connection_secs: 30.0, overflow: Overflow::Near }, 0.6).topology;
+    let mut topology =
+        Event::new(Conditions { connection_secs: 30.0, overflow: Overflow::Near }, 0.6).topology;
     topology.lists.extend(vec![topology.lists[0].clone(); 7]);
     let mut balancer = LoadBalancer::new(BalanceConfig::default());
     for (utilization, seconds) in [(0.6, 60), (SATURATED, 12)] {
