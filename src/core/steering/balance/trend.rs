@@ -20,7 +20,7 @@ const SURGE_RISE: f64 = 0.08;
 /// The weighted *excess* at which the severity is 1.0. The excess is the load above the full watermark, or above 100%
 /// less this value if that is lower, because many nodes cannot report more than 100%.
 const SEVERE_EXCESS: f64 = 0.05;
-/// A smaller excess is no sign of a surge, however fast it came.
+/// A smaller excess does not indicate a surge, however fast it came.
 const MIN_SURGE_EXCESS: f64 = 0.02;
 /// A saturated node may report no larger excess, so a load that stops rising here does not show that a surge has ended.
 const SATURATED_EXCESS: f64 = 0.04;

@@ -1,4 +1,4 @@
-//! How load reports combine into one load, and what operators are told about it.
+//! How load reports combine into one load, and what operators are shown about it.
 
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::rerank::shedding::{SheddingEvent, SheddingTracker};
