@@ -1,4 +1,7 @@
 //! Follows the load that a cluster reports over time, to distinguish a surge from a short peak or a small excess.
+//!
+//! The *excess* is the load above the full watermark. If that watermark is above 95%, the excess is measured from 95%,
+//! because many nodes cannot report more than 100%.
 
 use std::time::Duration;
 
@@ -17,8 +20,7 @@ const AVERAGE_TIME: Duration = Duration::from_secs(5);
 const MIN_RISE: f64 = 0.02;
 /// The rise of a load that grows by 1.6 percentage points a second.
 const SURGE_RISE: f64 = 0.08;
-/// The weighted *excess* at which the severity is 1.0. The excess is the load above the full watermark, or above 100%
-/// less this value if that is lower, because many nodes cannot report more than 100%.
+/// The weighted excess at which the severity is 1.0.
 const SEVERE_EXCESS: f64 = 0.05;
 /// A smaller excess does not indicate a surge, however fast it came.
 const MIN_SURGE_EXCESS: f64 = 0.02;
