@@ -4,6 +4,8 @@
 # Ends a connection to an encoder or to the origin that has gone silent. The default is 10s.
 readTimeout: 4s
 rtspTransports: [tcp]
+# Each node would name its segments differently, so hls-cache.conf serves HLS instead.
+hls: no
 
 authInternalUsers:
   - user: encoder

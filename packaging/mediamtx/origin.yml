@@ -4,7 +4,11 @@ rtspTransports: [tcp]
 rtmp: no
 srt: no
 webrtc: no
-hls: no
+
+# The only HLS packager, which the nodes cache with hls-cache.conf.
+hls: yes
+hlsAlwaysRemux: yes     # the first viewer does not wait for a segment
+hlsVariant: fmp4        # `lowLatency` works too, but players take longer to recover when a stream restarts
 
 authInternalUsers:
   - user: any

@@ -2,5 +2,6 @@
 
 mod eviction;
 mod media_servers;
+mod mediamtx;
 mod publish;
 mod viewer_failover;

@@ -2,18 +2,17 @@
 //! (packaging/reference). `benches/failover` measures how long that takes.
 
 use std::io::Write;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::netns::find_unshare_command;
 use crate::support::programs::{are_installed, assert_succeeds, find_node_module};
-use crate::support::{report_missing, report_skipped};
+use crate::support::report_missing;
 
 const BENCHMARK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/failover");
 const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/reference/run");
 
 /// Returns whether this machine can run the reference deployment, and reports what is missing otherwise.
-fn can_run_deployment() -> bool {
+pub(super) fn can_run_deployment() -> bool {
     if find_unshare_command().is_none() {
         report_missing("network namespace support (needed for the reference deployment)");
         return false;
@@ -71,19 +70,4 @@ fn reference_deployment_carries_a_stream_from_the_encoder_to_an_edge() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}");
     assert!(text.contains("#EXTINF") && text.contains("from 203.0.113."), "{text}");
-}
-
-#[test]
-fn mediamtx_relay_carries_a_stream_across_an_ingest_failover() {
-    let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mediamtx = repository.join("target/peers/conda/bin/mediamtx");
-    if !mediamtx.exists() {
-        return report_skipped("MediaMTX is not installed (`./check peers --install`, with micromamba)");
-    }
-    if !can_run_deployment() {
-        return;
-    }
-    let mut command = Command::new("/usr/bin/python3");
-    command.arg("-B").arg(repository.join("tests/peers/media/mediamtx_relay.py")).arg(mediamtx);
-    assert_succeeds(command.env("PYTHONPATH", repository.join("packaging/reference")));
 }
