@@ -254,6 +254,10 @@ fn health_check_examples_are_accepted_on_top_of_the_files_from_init() {
         let (blocks, _) = split_code_blocks(&page);
         let blocks: Vec<_> = blocks.iter().filter(|block| block.language == "toml").collect();
         let mut service_keys = String::new();
+        if name == "media-servers.md" {
+            // This page gives the key once, in its introduction.
+            service_keys += code_spans(&page).find(|span| span.starts_with("detect_within")).unwrap();
+        }
         for (index, block) in blocks.iter().enumerate().filter(|(_, block)| block.text.contains("[check.")) {
             let mut tables = split_tables(&block.text);
             if let Some((_, service)) = tables.iter().find(|(header, _)| header.starts_with("service.")) {
@@ -495,8 +499,10 @@ fn assert_alerts_documented(path: &str, severity_prefix: &str, items: [&str; 3])
         let section = section.unwrap_or_else(|| panic!("{path} has no section for {name}"));
         let severity = format!("{severity_prefix}{}", kind.severity().name());
         assert!(section.trim_start().starts_with(&severity), "{path}, {name}: expected `{severity}`");
+        // An alert with several causes has the items once for each.
+        let cause_count = section.matches(items[0]).count().max(1);
         for item in items {
-            assert_eq!(section.matches(item).count(), 1, "{path}, {name}: {item}");
+            assert_eq!(section.matches(item).count(), cause_count, "{path}, {name}: {item}");
         }
     }
     let sections = runbook.lines().filter(|line| line.starts_with("### ")).count();

@@ -94,6 +94,18 @@ fn recipes_load_on_top_of_the_files_from_init() {
     assert!(section_count > 40, "{section_count}");
 }
 
+/// Media servers' own counters omit HLS, advance in coarse steps or freeze.
+#[test]
+fn every_media_server_refers_to_the_one_recipe_for_traffic() {
+    let page = include_str!("../../../docs/media-servers.md");
+    for section in page.split("\n## ").filter(|section| section.contains("[check.push]")) {
+        assert!(section.contains("(#any-linux-edge)"), "{section}");
+    }
+
+    let manual: String = read_pages().into_iter().map(|(_, page)| page).collect();
+    assert_eq!(manual.matches("[check.traffic]").count(), 1);
+}
+
 #[test]
 fn obs_retry_advice_outlasts_a_publish_check_and_the_ttl() {
     let mut paragraphs = include_str!("../../../docs/streaming.md").split("\n\n");

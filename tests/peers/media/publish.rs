@@ -1,6 +1,7 @@
 //! Tests health checks that publish a stream against real media servers, using the checks and settings in
 //! docs/media-servers.md.
 
+mod load_recipes;
 mod matrix;
 mod nginx;
 mod node_exporter;
@@ -80,21 +81,6 @@ async fn probe_until(prober: &TestProber, is_expected: impl Fn(&str, &[ProbeDeta
 async fn wait_until_ready(kind: CheckKind, addr: SocketAddr) {
     probe_until(&TestProber::new(kind, addr).with_timeout(SHORT_TIMEOUT), |result, _| result == "succeeded")
         .await;
-}
-
-/// Publishes and plays `stream`, and waits until the documented `load` check of `section` reads a load above
-/// 0 from `addr`.
-async fn wait_for_nonzero_load(section: &str, addr: SocketAddr, rtmp: SocketAddr, stream: &str) {
-    let _encoder = ChildProcess::from_argv(media::ffmpeg_publish_command(rtmp, stream));
-    let play = format!(
-        "until ffmpeg -nostdin -v quiet -i 'rtmp://{rtmp}/live/{stream}' -c copy -f null -; do sleep 0.2; done"
-    );
-    let _viewer = ChildProcess::start("sh", &["-c", &play]);
-    let is_load = |detail: &ProbeDetail| matches!(detail, ProbeDetail::Load { used } if *used > 0.0);
-    probe_until(&TestProber::new(documented_check(section, "load"), addr), |_, details| {
-        details.iter().any(is_load)
-    })
-    .await;
 }
 
 /// Waits until ffmpeg decodes `file` without errors to the probe's video: two black frames of 64 x 64 pixels.
@@ -205,21 +191,20 @@ async fn publish_fails_when_node_media_server_starts_and_then_rejects_the_stream
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mediamtx_accepts_the_documented_publish_checks_and_reports_its_load() {
+async fn mediamtx_accepts_the_documented_publish_checks() {
     if !Path::new(MEDIAMTX).exists() || !are_installed(&[FFMPEG]) {
         return report_skipped("MediaMTX is not installed (`./check peers --install`, with micromamba)");
     }
-    let (dir, [rtmp_addr, srt_addr, metrics]) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_port()));
-    let extra_user =
-        "  - { user: show, pass: show, permissions: [{ action: publish }, { action: read }] }\npaths:";
+    let dir = tempfile::tempdir().unwrap();
+    let rtmp_addr = free_port();
+    let srt_addr = free_port();
     let settings = doc_code_blocks("MediaMTX", "yaml")
         .remove(0)
         .replace("THE-KEY", KEY)
         .replace("THE-PASSPHRASE", PASSPHRASE);
     let settings = format!(
-        "{}rtsp: no\nhls: no\nwebrtc: no\nrtmpAddress: {rtmp_addr}\nsrtAddress: {srt_addr}\nmetricsAddress: {metrics}\n\
-         logDestinations: [file]\nlogFile: log\npathDefaults: {{ runOnReady: 'touch hook-ran' }}\n",
-        settings.replace("paths:", extra_user)
+        "{settings}rtsp: no\nhls: no\nwebrtc: no\nrtmpAddress: {rtmp_addr}\nsrtAddress: {srt_addr}\n\
+         logDestinations: [file]\nlogFile: log\npathDefaults: {{ runOnReady: 'touch hook-ran' }}\n"
     );
     fs::write(dir.path().join("mediamtx.yml"), settings).unwrap();
     let _server = ChildProcess::start_in(MEDIAMTX, &["mediamtx.yml"], dir.path());
@@ -256,5 +241,4 @@ async fn mediamtx_accepts_the_documented_publish_checks_and_reports_its_load() {
         "{results:?}"
     );
     assert!(!dir.path().join("hook-ran").exists());
-    wait_for_nonzero_load("MediaMTX", metrics, rtmp_addr, "show?user=show&pass=show").await;
 }

@@ -9,8 +9,7 @@ use steerdns_core::health::check::{CheckKind, ExecCheck};
 use tempfile::TempDir;
 
 use super::{
-    FFMPEG, KEY, doc_code_blocks, documented_check, rtmp_check, wait_for_nonzero_load, wait_for_probe_video,
-    wait_until_ready,
+    FFMPEG, KEY, doc_code_blocks, documented_check, rtmp_check, wait_for_probe_video, wait_until_ready,
 };
 use crate::health::probing::start_tls_proxy;
 use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, resolve_play};
@@ -20,8 +19,6 @@ use crate::support::probing::LONG_TIMEOUT;
 use crate::support::programs::{ChildProcess, are_installed};
 use crate::support::server_process::wait_until;
 use crate::support::web::{BufferedRequest, TestProber, start_web_server, status_response, tls_settings};
-
-const XSLT_MODULE: &str = "/usr/lib/nginx/modules/ngx_http_xslt_filter_module.so";
 
 /// How the mock backend responds to `on_publish`.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +32,6 @@ enum HookBehavior {
 /// nginx with the settings in docs/media-servers.md. Its application `live` has hooks and records streams.
 pub(super) struct RtmpNginx {
     pub(super) rtmp: SocketAddr,
-    http: SocketAddr,
     hook_behavior: Arc<Mutex<HookBehavior>>,
     /// The request bodies of all hook calls.
     hook_calls: Arc<Mutex<Vec<String>>>,
@@ -45,7 +41,7 @@ pub(super) struct RtmpNginx {
 
 impl RtmpNginx {
     pub(super) async fn start() -> Option<RtmpNginx> {
-        if !are_installed(&[NGINX_BINARY, RTMP_MODULE, XSLT_MODULE, FFMPEG]) {
+        if !are_installed(&[NGINX_BINARY, RTMP_MODULE, FFMPEG]) {
             return None;
         }
         let (hook_behavior, hook_calls) =
@@ -67,29 +63,22 @@ impl RtmpNginx {
             }
         })
         .await;
-        let (dir, [addr, http]) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| free_port()));
+        let dir = tempfile::tempdir().unwrap();
+        let addr = free_port();
         let root = dir.path().display().to_string();
-        let [location, application] =
-            <[String; 2]>::try_from(doc_code_blocks("nginx-rtmp", "nginx")).unwrap();
-        let location = location.replace("/etc/nginx", &root);
+        let application = doc_code_blocks("nginx-rtmp", "nginx").remove(0);
         let config = format!(
             "daemon off; master_process off; user root root; pid nginx.pid; error_log error.log;
-            load_module {RTMP_MODULE}; load_module {XSLT_MODULE}; events {{ worker_connections 256; }}
-            http {{
-                access_log off; client_body_temp_path body; proxy_temp_path proxy;
-                fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
-                server {{ listen {http}; {location} }}
-            }}
+            load_module {RTMP_MODULE}; events {{ worker_connections 256; }}
             rtmp {{ access_log off; server {{ listen {addr}; {application} application live {{
                 live on; record all; record_path {root}; on_publish http://{hooks}/; on_publish_done http://{hooks}/;
             }} }} }}"
         );
         fs::write(dir.path().join("nginx.conf"), config).unwrap();
-        fs::write(dir.path().join("load.xsl"), doc_code_blocks("nginx-rtmp", "xml").remove(0)).unwrap();
         let process =
             ChildProcess::start(NGINX_BINARY, &["-p", &root, "-c", "nginx.conf", "-e", "error.log"]);
         wait_until_ready(CheckKind::Rtmp(rtmp_check("live", None)), addr).await;
-        Some(RtmpNginx { rtmp: addr, http, hook_behavior, hook_calls, process, dir })
+        Some(RtmpNginx { rtmp: addr, hook_behavior, hook_calls, process, dir })
     }
 
     fn set_hook_behavior(&self, hook_behavior: HookBehavior) {
@@ -98,7 +87,7 @@ impl RtmpNginx {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nginx_accepts_the_documented_publish_checks_and_reports_its_load() {
+async fn nginx_accepts_the_documented_publish_checks() {
     let Some(nginx) = RtmpNginx::start().await else { return };
     let push = |kind, addr, key| {
         TestProber::new(kind, addr).with_secrets(Some(key), None).with_timeout(LONG_TIMEOUT)
@@ -128,7 +117,6 @@ async fn nginx_accepts_the_documented_publish_checks_and_reports_its_load() {
     let (proxy, roots) = start_tls_proxy(nginx.rtmp).await;
     let rtmps = CheckKind::Rtmps(rtmp_check("live", Some("probe?key=${KEY}")), tls_settings(Some(&roots)));
     assert_eq!(push(rtmps, proxy, KEY).probe_result().await, "succeeded");
-    wait_for_nonzero_load("nginx-rtmp", nginx.http, nginx.rtmp, &format!("show?key={KEY}")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,5 @@
-//! Tests the documented load check for any Linux edge against the real node_exporter.
+//! Tests the production checklist's load check against the real node_exporter.
 
-use super::doc_code_blocks;
 use crate::support::fixture::{
     SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play,
 };
@@ -20,8 +19,13 @@ fn exporter_reports_the_load_but_does_not_decide_the_health() {
     let listen = format!("--web.listen-address={address}");
     let exporter = ChildProcess::start(NODE_EXPORTER, &[&listen, "--collector.netdev.device-exclude=^$"]);
 
+    let blocks = include_str!("../../../../docs/production.md").split("```");
+    let recipe = blocks
+        .filter_map(|block| block.strip_prefix("toml\n"))
+        .find(|block| block.contains("[check.traffic]"))
+        .unwrap();
+
     // The probes themselves are the traffic.
-    let recipe = doc_code_blocks("Any Linux edge", "toml").remove(0);
     let play = format!("[check.play]\nkind = 'tcp'\nport = {}\n", fixture.backends[0].address.port());
     let checks =
         recipe.replace("9100", &address.port().to_string()).replace("eth0", "lo").replace("1.125e9", "1e4");
