@@ -170,18 +170,20 @@ fn joining_a_fleet_adds_no_finding() {
 }
 
 #[test]
-fn only_a_service_with_an_hls_check_keeps_each_player_on_one_node() {
-    let dir = tempfile::tempdir().unwrap();
-    let flags = "--cluster sin=192.0.2.1+2001:db8::1,192.0.2.2+2001:db8::2 --service play=hls/a.m3u8 --service ingest=rtmp";
-    let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
-    assert_eq!(code, 0, "{output}");
-    assert_eq!(check_diagnostics(dir.path()), [""; 0]);
-    let services = read_file(dir.path(), "zones/live.example.com.toml");
-    let is_sticky = |name: &str| {
-        let table = services.split("[service.").find(|table| table.starts_with(name)).unwrap();
-        ["\nanswers = 1\nsticky = true ", "\nipv6 = \"off\" "].map(|line| table.contains(line))
-    };
-    assert_eq!([is_sticky("play"), is_sticky("ingest")], [[true; 2], [false; 2]], "{services}");
+fn hls_viewers_spread_over_nodes_that_must_share_a_packager() {
+    for (flags, needs_recipe) in [
+        ("--cluster sin=192.0.2.1+2001:db8::1,192.0.2.2+2001:db8::2 --service play=hls/a.m3u8", true),
+        ("--cluster sin=192.0.2.1+2001:db8::1 --service play=hls/a.m3u8", false),
+        ("--cluster sin=192.0.2.1,192.0.2.2 --service ingest=rtmp", false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
+        assert_eq!((code, output.contains("hls-cache.conf")), (0, needs_recipe), "{output}");
+        assert_eq!(check_diagnostics(dir.path()), [""; 0]);
+
+        let services = read_file(dir.path(), "zones/live.example.com.toml");
+        assert!(!["answers =", "sticky", "ipv6"].iter().any(|key| services.contains(key)), "{services}");
+    }
 }
 
 #[test]

@@ -167,10 +167,6 @@ impl InitConfig {
         let has_ipv6 = |cluster: &InitCluster| {
             cluster.nodes.iter().flat_map(|node| &node.addresses).any(IpAddr::is_ipv6)
         };
-        let has_ipv4 = |cluster: &InitCluster| {
-            cluster.nodes.iter().flat_map(|node| &node.addresses).any(IpAddr::is_ipv4)
-        };
-        let is_dual_stack = self.clusters.iter().any(has_ipv6) && self.clusters.iter().all(has_ipv4);
         let is_mixed = self.clusters.iter().any(has_ipv6) && !self.clusters.iter().all(has_ipv6);
 
         let mut text = format!("# {}\n", comments.services);
@@ -190,13 +186,8 @@ impl InitConfig {
                 let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
                 text += &format!("{}\n", append_comment(detect_within, comments.detect_within));
             }
-            if service.kind == "hls" && is_dual_stack {
-                text += &format!("{}\n", append_comment("ipv6 = \"off\"", comments.ipv6_off));
-            } else if is_mixed {
+            if is_mixed {
                 text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
-            }
-            if service.kind == "hls" {
-                text += &format!("answers = 1\n{}\n", append_comment("sticky = true", comments.sticky));
             }
         }
         text

@@ -367,8 +367,8 @@ static SERVICE: TableSchema = TableSchema {
             Boolean,
             "false",
             "Whether to return a consistent set of addresses to each resolver that does not send EDNS Client \
-         Subnet. Enable this if sessions break when players repeat the DNS lookup. To keep each player on \
-         the same node, also set `answers = 1`, because the order of the records still varies.",
+         Subnet. With `answers = 1`, all clients of a resolver get the same node, which a large resolver can \
+         overload. A resolver that queries from several networks, or over IPv4 and IPv6, still gets several nodes.",
         ),
         optional_key(
             "failback",

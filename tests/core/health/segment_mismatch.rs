@@ -17,7 +17,6 @@ const CLUSTERS: &str = "[check.stream]\nkind = \"hls\"\npath = \"/show/index.m3u
     [cluster.sin]\nplace = [1.35, 103.82]\n[cluster.sin.node]\n\
     sin-1 = [\"192.0.2.11\"]\nsin-2 = [\"192.0.2.12\"]\nsin-3 = [\"192.0.2.13\"]\n\
     [cluster.fra]\nplace = [50.11, 8.68]\n[cluster.fra.node]\nfra-1 = [\"192.0.2.21\"]\n";
-const ONE_NODE_PER_CLIENT: &str = "answers = 1\nsticky = true\n";
 const SIN_NODES: [&str; 3] = ["sin-1", "sin-2", "sin-3"];
 
 /// Returns a configuration whose only service has the `hls` check and these settings.
@@ -97,27 +96,27 @@ fn nodes_with_their_own_segment_names_are_reported_with_the_fix() {
     assert_eq!(
         ProblemSummary::new(&stream.sim.snapshot, &conditions, &Default::default()).one_line_summary(),
         "Clients may get errors. Nodes sin/sin-1 and sin/sin-2 list different HLS segments, but service \
-         play.live.example.com can send a client to both; set `answers = 1` and `sticky = true`, or use a \
-         shared packager"
+         play.live.example.com can send a client to both; make the nodes caches of one packager \
+         (\"HLS caches\" in docs/media-servers.md)"
     );
 }
 
 #[test]
-fn both_settings_are_needed_to_keep_a_client_on_one_node() {
-    for (settings, expected) in
-        [("answers = 1\n", true), ("sticky = true\n", true), (ONE_NODE_PER_CLIENT, false)]
-    {
-        assert_eq!(StreamSim::start(CLUSTERS, settings).run(20, own_packager), expected, "{settings}");
+fn no_setting_keeps_a_client_on_one_node() {
+    for settings in ["answers = 1\n", "sticky = true\n", "answers = 1\nsticky = true\n"] {
+        assert!(StreamSim::start(CLUSTERS, settings).run(20, own_packager), "{settings}");
+        assert!(!StreamSim::start(CLUSTERS, settings).run(20, shared_packager), "{settings}");
     }
 }
 
 #[test]
-fn the_report_clears_when_the_segments_agree_or_the_service_is_fixed() {
+fn the_report_clears_when_the_segments_agree_or_each_cluster_has_one_node() {
     let mut stream = StreamSim::start(CLUSTERS, "");
     assert!(stream.run(20, own_packager));
     assert!(!stream.run(60, shared_packager));
     assert!(stream.run(20, own_packager));
-    stream.sim.reload(&hls_config(CLUSTERS, ONE_NODE_PER_CLIENT)).unwrap();
+    let clusters = CLUSTERS.replace("sin-2", "# sin-2").replace("sin-3", "# sin-3");
+    stream.sim.reload(&hls_config(&clusters, "")).unwrap();
     assert!(!stream.run(5, own_packager));
 }
 

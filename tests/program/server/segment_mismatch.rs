@@ -23,7 +23,7 @@ fn start_packager(runtime: &Runtime, prefix: &'static str, start: Instant) -> So
 }
 
 #[test]
-fn different_segment_names_appear_in_status_nodes_and_the_log_until_the_service_is_fixed() {
+fn different_segment_names_appear_in_status_nodes_and_the_log_until_the_nodes_share_a_packager() {
     let (runtime, start) = (Runtime::new().unwrap(), Instant::now());
     let [first, second] = ["4f1c9a", "b7e203"].map(|prefix| start_packager(&runtime, prefix, start));
     let clusters = format!(
@@ -42,14 +42,14 @@ fn different_segment_names_appear_in_status_nodes_and_the_log_until_the_service_
         let status = fetch_status(&server);
         status["wrong"].as_array().unwrap().iter().any(|problem| problem["alert"] == "SegmentsDiffer")
     };
-    let has_warning = || server.cli_stdout(&["nodes"]).contains("`answers = 1` and `sticky = true`");
+    let has_warning = || server.cli_stdout(&["nodes"]).contains("caches of one packager");
     server.wait_for_log(0, "alert firing: nodes sin/sin-1 and sin/sin-2 list different HLS segments");
     wait_until("`status` lists the problem", is_listed);
     wait_until("`nodes` shows the fix", has_warning);
     for node in ["sin-1", "sin-2"] {
         wait_for_verdict(&server, node, "up");
     }
-    fixture.write_file("zones/live.example.com.toml", &format!("{SERVICE}answers = 1\nsticky = true\n"));
+    fixture.write_file("zones/clusters.toml", &clusters.replace(&second.to_string(), &first.to_string()));
     server.cli_stdout(&["reload"]);
     wait_until("the problem clears", || !is_listed() && !has_warning());
 }

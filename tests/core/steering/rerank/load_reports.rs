@@ -3,6 +3,7 @@
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::rerank::shedding::{SheddingEvent, SheddingTracker};
 use steerdns_core::health::quality::QualityMonitor;
+use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::steering::balance::input::UtilizationReport;
 
@@ -115,11 +116,14 @@ impl ReportingServer {
         self.node_report().map(|report| report.utilization)
     }
 
+    fn conditions(&self) -> Vec<AlertCondition> {
+        health_conditions(&self.sim.snapshot, self.sim.now, 86_400 * SECOND).unwrap()
+    }
+
     /// Returns the name and the label values of each alert condition.
     fn problems(&self) -> Vec<String> {
-        let conditions = health_conditions(&self.sim.snapshot, self.sim.now, 86_400 * SECOND).unwrap();
         let mut problems = Vec::new();
-        for condition in conditions {
+        for condition in self.conditions() {
             let labels: Vec<&str> = condition.identity.labels.iter().map(|(_, value)| &**value).collect();
             problems.push(format!("{} {}", condition.identity.kind.name(), labels.join("/")));
         }
@@ -328,4 +332,21 @@ fn full_node_is_not_named_while_its_cluster_is_full_or_its_viewers_are_leaving()
     assert_eq!(server.problems(), NO_PROBLEMS);
     server.run_minutes(2);
     assert_eq!(server.problems(), ["ClusterOverloaded sin/sin-1"]);
+}
+
+#[test]
+fn drain_of_a_full_node_is_not_advised_if_it_would_only_move_a_sticky_resolver() {
+    for (settings, advises_drain) in [("", true), ("answers = 1\nsticky = true\n", false)] {
+        let mut files = config_with_check(LOAD_CHECKS, "");
+        files.append("zones/x.test.toml", settings);
+        let mut server = ReportingServer::start(&files);
+        server.probed.insert(("sin/sin-1", "cpu"), 1.4);
+        server.run(45);
+        let summary = &server.conditions()[0].summary;
+        assert_eq!(
+            [summary.contains("drain"), !summary.contains("`sticky`")],
+            [advises_drain; 2],
+            "{summary}"
+        );
+    }
 }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
+use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::rerank::RankAdjustments;
+use crate::topology::cluster::ClusterId;
 
 /// `all_clusters` is indexed by cluster ID.
 pub(super) fn overload_conditions(
@@ -56,8 +58,9 @@ pub(super) fn full_node_conditions(
         let identity = AlertKey { kind: AlertKind::ClusterOverloaded, labels };
         let summary = format!(
             "node {node} in cluster {cluster} stays full at a load of {:.0}% while other nodes have spare capacity, \
-             so lower its `weight` or drain it",
-            100.0 * utilization
+             so {}",
+            100.0 * utilization,
+            suggest_full_node_fix(&snapshot.plan, id)
         );
         conditions.push(AlertCondition {
             place: Some(all_clusters[usize::from(id.0)].clone()),
@@ -65,6 +68,16 @@ pub(super) fn full_node_conditions(
         });
     }
     conditions
+}
+
+/// With `sticky`, a drain would only move the same resolver to the next node.
+fn suggest_full_node_fix(plan: &Plan, cluster: ClusterId) -> &'static str {
+    let groups = plan.groups.iter().filter(|group| group.candidates.contains(&cluster));
+    if groups.flat_map(|group| &group.services).any(|id| plan.services[id.0 as usize].sticky) {
+        "check whether `sticky` sends it all clients of a large resolver"
+    } else {
+        "drain it, or raise the `weight` of the other nodes"
+    }
 }
 
 /// `all_clusters` is indexed by cluster ID.

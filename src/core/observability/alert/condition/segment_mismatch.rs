@@ -47,7 +47,7 @@ impl SegmentMismatches {
         let mut groups: BTreeMap<_, (&ServiceRoute, usize)> = BTreeMap::new();
         for route in plan.routes.iter().filter(|route| route.is_steering()) {
             let spread = plan.services[route.service.0 as usize].spread_answers;
-            let key = (route.map, route.kind, route.sticky, spread, is_dynamic(snapshot, route));
+            let key = (route.map, route.kind, spread, is_dynamic(snapshot, route));
             groups.entry(key).or_insert((route, 0)).1 += 1;
         }
         for (route, service_count) in groups.into_values() {
@@ -83,8 +83,11 @@ impl SegmentMismatches {
             0 => format!("service {name}"),
             others => format_and_others(name, others, "service"),
         };
-        let remove = if service.spread_answers > 1 { "remove `spread_answers` and " } else { "" };
-        let fix = format!("{remove}set `answers = 1` and `sticky = true`, or use a shared packager");
+        let mut fix =
+            String::from("make the nodes caches of one packager (\"HLS caches\" in docs/media-servers.md)");
+        if target.cluster != peer.cluster {
+            fix += ", or remove `spread_answers`";
+        }
         let [node, peer] = [target, peer].map(|key| format!("{}/{}", key.cluster, key.node));
         let labels =
             vec![(AlertLabel::Service, owner.into()), (AlertLabel::Check, Arc::clone(&target.check))];
@@ -173,17 +176,15 @@ fn playlists_in_rotation<'s>(
 }
 
 /// Maps each cluster of `route` to the clusters whose nodes a client can get together with one of its nodes.
-/// That includes the cluster itself, unless each client always gets the same single node of it.
+/// That includes the cluster itself even with `sticky`, because a resolver may query from several networks.
 fn clusters_returned_together(
     snapshot: &Snapshot,
     route: &ServiceRoute,
 ) -> BTreeMap<ClusterId, BTreeSet<ClusterId>> {
     let plan = &*snapshot.plan;
     let map = &plan.maps[usize::from(route.map)];
-    let mut together: BTreeMap<ClusterId, BTreeSet<ClusterId>> = BTreeMap::new();
-    if !route.sticky || plan.pool_kinds[usize::from(route.kind)].answers.max_addresses > 1 {
-        together.extend(map.candidates.iter().map(|id| (*id, BTreeSet::from([*id]))));
-    }
+    let mut together: BTreeMap<ClusterId, BTreeSet<ClusterId>> =
+        map.candidates.iter().map(|id| (*id, BTreeSet::from([*id]))).collect();
     if plan.services[route.service.0 as usize].spread_answers > 1 {
         for list in map.policy_map.lists.iter().zip(0..) {
             let clusters = snapshot.clusters_in_answer(route, list);
