@@ -1,6 +1,7 @@
 //! Tests that an HLS probe behaves like one viewer: it keeps its session and connection, and requests segments.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -278,5 +279,37 @@ async fn requests_of_one_probe_share_a_connection_unless_the_server_closes_it() 
             assert_eq!(result == "succeeded", max_responses > 0, "{result}");
             assert_eq!(connections.load(SeqCst), probes * per_probe, "{max_responses} responses");
         }
+    }
+}
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut compressed = Vec::new();
+    flate2::read::GzEncoder::new(text.as_bytes(), flate2::Compression::fast())
+        .read_to_end(&mut compressed)
+        .unwrap();
+    compressed
+}
+
+#[tokio::test]
+async fn compressed_playlist_is_read_within_the_size_limit_but_not_requested() {
+    let text = playlist(&["ok.ts"]);
+    let compressed = gzip(&text);
+    for (encoding, body, expected) in [
+        ("gzip", compressed.clone(), "succeeded"),
+        ("X-Gzip", compressed.clone(), "succeeded"),
+        ("identity", text.clone().into(), "succeeded"),
+        ("identity", compressed.clone(), "playlist: not an HLS playlist"),
+        ("gzip", compressed[..compressed.len() - 4].to_vec(), "body: invalid gzip data"),
+        ("gzip", gzip(&(text + &"\n".repeat(1 << 20))), "body: exceeds the size limit"),
+    ] {
+        let addr = start_web_server(None, move |request: BufferedRequest| {
+            assert!(!request.headers().contains_key("accept-encoding"));
+            let mut response = ok_response(body.clone());
+            response.headers_mut().insert("content-encoding", encoding.parse().unwrap());
+            async move { response }
+        })
+        .await;
+        let result = TestProber::new(hls_check(false), addr).probe_result().await;
+        assert!(result.starts_with(expected), "{encoding}: {result}");
     }
 }

@@ -172,7 +172,7 @@ async fn fetch_playlist(
     received.require_success().map_err(|error| (kind, error))?;
     let HlsResponse { response, path, connection } = received;
     let age = playlist_age(response.headers());
-    let mut body = BodyReader::new(response.into_body(), MAX_PLAYLIST_BYTES);
+    let mut body = BodyReader::from_response(response, MAX_PLAYLIST_BYTES);
     probe.deadline.run_step("body", body.read_to_end()).await.map_err(failed)?;
     client.reuse(connection);
     Ok(FetchedPlaylist { text: body.into_bytes(), path, age })
@@ -216,7 +216,8 @@ fn validate_playlist(
 
     let max_age = check.max_age.unwrap_or(media.target_duration.saturating_mul(MAX_STALE_TARGET_DURATIONS));
     let is_first = positions.is_unobserved();
-    let unchanged_since = positions.observe((media.next_sequence(), media.parts), age, max_age, now);
+    let position = media.playable_position().or(positions.newest_position()).unwrap_or_default();
+    let unchanged_since = positions.observe(position, age, max_age, now);
     let stale_for = now.saturating_duration_since(unchanged_since);
     if stale_for <= max_age {
         return Ok(());
@@ -236,6 +237,11 @@ fn validate_playlist(
             "has not advanced for {stale_for} (limit {max_age}); the server alternates between stale \
              playlists that end before segments {first} and {second}"
         );
+        return Err(ProbeError::at_layer(LAYER, reason));
+    }
+
+    if position != (media.next_sequence(), media.parts) {
+        let reason = format!("has gained only gaps (EXT-X-GAP) for {stale_for} (limit {max_age})");
         return Err(ProbeError::at_layer(LAYER, reason));
     }
 
@@ -267,7 +273,15 @@ mod tests {
     }
 
     fn media_playlist(sequence: u64, segments: u64, parts: u64) -> MediaPlaylist {
-        MediaPlaylist { sequence, segments, parts, target_duration: Duration::from_secs(2), ended: false }
+        let playable_end = Some((segments, parts));
+        MediaPlaylist {
+            sequence,
+            segments,
+            parts,
+            playable_end,
+            target_duration: Duration::from_secs(2),
+            ended: false,
+        }
     }
 
     /// Returns the failure message, if any, for each observation: a time in seconds and the playlist's state.
@@ -383,6 +397,42 @@ mod tests {
         let failures = collect_failures(&hls_check(None), &observations);
         assert!(failures[..7].iter().all(Option::is_none), "{failures:?}");
         assert_eq!(failures[8].as_deref(), Some(expected));
+    }
+
+    /// Returns an `x` for each failed probe of a playlist that gains an entry of `pattern` every 2 seconds, and lists
+    /// three. `s` is a segment, `p` a part, and their capitals are gaps.
+    fn mark_failures(pattern: &str) -> String {
+        let mut observations = Vec::new();
+        for (first, entries) in (0..).zip(pattern.as_bytes().windows(3)) {
+            let mut text = format!("#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXT-X-MEDIA-SEQUENCE:{first}\n");
+            text.extend(entries.iter().map(|entry| match entry {
+                b's' => "#EXTINF:2,\na.ts\n",
+                b'S' => "#EXT-X-GAP\n#EXTINF:2,\na.ts\n",
+                b'p' => "#EXT-X-PART:DURATION=1,URI=\"a.mp4\"\n",
+                _ => "#EXT-X-PART:DURATION=1,URI=\"a.mp4\",GAP=YES\n",
+            }));
+            let Ok(HlsPlaylist::Media(media)) = playlist::parse_playlist(text.as_bytes()) else {
+                panic!("{text}")
+            };
+            observations.push((2 * first, media));
+        }
+
+        let failures = collect_failures(&hls_check(None), &observations);
+        assert!(failures.iter().flatten().all(|failure| failure.contains("only gaps")), "{failures:?}");
+        failures.iter().map(|failure| if failure.is_some() { 'x' } else { '.' }).collect()
+    }
+
+    #[test]
+    fn gaps_are_not_progress_but_a_few_are_tolerated() {
+        for (pattern, expected) in [
+            ("sssSSSSSSSs", "....xxxx."),
+            ("SSSSSSSS", "....xx"),
+            ("sssPPPPP", "....xx"),
+            ("sssSsSSsSs", "........"),
+            ("SSSSSSppp", "......."),
+        ] {
+            assert_eq!(mark_failures(pattern), expected, "{pattern}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::position::PlaylistPosition;
 use crate::probe::http::body::find_bytes;
 use crate::probe::uri_reference::MAX_PATH_BYTES;
 
@@ -16,13 +17,15 @@ pub(super) enum HlsPlaylist<'t> {
 }
 
 /// The state of a media playlist.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct MediaPlaylist {
     /// The sequence number of the first segment. Defaults to 0 (RFC 8216 §4.3.3.2).
     pub(super) sequence: u64,
     pub(super) segments: u64,
     /// The number of partial segments after the last complete one (RFC 8216bis §4.4.4.9).
     pub(super) parts: u64,
+    /// `segments` and `parts` up to the last one that is not a gap; `None` if all are.
+    pub(super) playable_end: Option<(u64, u64)>,
     /// The maximum segment duration, rounded to seconds.
     pub(super) target_duration: Duration,
     /// Whether the playlist has ended (EXT-X-ENDLIST).
@@ -32,6 +35,10 @@ pub(super) struct MediaPlaylist {
 impl MediaPlaylist {
     pub(super) fn next_sequence(&self) -> u64 {
         self.sequence.saturating_add(self.segments)
+    }
+
+    pub(super) fn playable_position(&self) -> Option<PlaylistPosition> {
+        self.playable_end.map(|(segments, parts)| (self.sequence.saturating_add(segments), parts))
     }
 }
 
@@ -44,11 +51,11 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
         return Err("not an HLS playlist (first line is not #EXTM3U)");
     }
 
-    let mut media =
-        MediaPlaylist { sequence: 0, segments: 0, parts: 0, target_duration: Duration::ZERO, ended: false };
+    let mut media = MediaPlaylist::default();
     let mut target_duration = None;
     let mut expects_segment = false;
     let mut expects_variant = false;
+    let mut is_gap = false;
     for line in lines.filter(|line| !line.is_empty()) {
         if !line.starts_with(b"#") {
             if expects_variant {
@@ -57,6 +64,9 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
             if std::mem::take(&mut expects_segment) {
                 media.segments += 1;
                 media.parts = 0;
+                if !std::mem::take(&mut is_gap) {
+                    media.playable_end = Some((media.segments, 0));
+                }
             }
             continue;
         }
@@ -65,7 +75,13 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
         let (tag, value) = line.split_once(':').unwrap_or((&line, ""));
         match tag {
             "#EXTINF" => expects_segment = true,
-            "#EXT-X-PART" => media.parts += 1,
+            "#EXT-X-GAP" => is_gap = true,
+            "#EXT-X-PART" => {
+                media.parts += 1;
+                if !value.split(',').any(|attribute| attribute == "GAP=YES") {
+                    media.playable_end = Some((media.segments, media.parts));
+                }
+            }
             "#EXT-X-STREAM-INF" => expects_variant = true,
             "#EXT-X-ENDLIST" => media.ended = true,
             "#EXT-X-MEDIA-SEQUENCE" => {
@@ -169,7 +185,14 @@ mod tests {
         let target_duration = Duration::from_secs(4);
         assert_eq!(
             parse_media_playlist(text),
-            MediaPlaylist { sequence: 7, segments: 2, parts: 0, target_duration, ended: false }
+            MediaPlaylist {
+                sequence: 7,
+                segments: 2,
+                parts: 0,
+                playable_end: Some((2, 0)),
+                target_duration,
+                ended: false
+            }
         );
         assert_eq!(parse_media_playlist(text).next_sequence(), 9);
         assert!(parse_media_playlist(&format!("{text}#EXT-X-ENDLIST\n")).ended);

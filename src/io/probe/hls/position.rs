@@ -38,6 +38,10 @@ impl PositionTracker {
         self.newest.is_none()
     }
 
+    pub(super) fn newest_position(&self) -> Option<PlaylistPosition> {
+        self.newest.map(|(position, _)| position)
+    }
+
     /// The playlist may have advanced unseen during a `stall` of this process in the current probe, so that
     /// time does not count as stuck.
     pub(super) fn discount_stall(&mut self, stall: Duration) {

@@ -1,8 +1,13 @@
 //! Reads HTTP response bodies, either completely or until an expected text arrives.
 
+use std::io::Read;
+
 use bytes::Bytes;
+use flate2::bufread::MultiGzDecoder;
 use http_body_util::BodyExt;
+use hyper::Response;
 use hyper::body::{Body, Incoming};
+use hyper::header::CONTENT_ENCODING;
 
 use super::client::convert_hyper_error;
 use crate::probe::error::ProbeError;
@@ -13,11 +18,15 @@ pub(crate) const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Size limit for Prometheus expositions.
 pub(super) const MAX_PROMETHEUS_BODY_BYTES: usize = 1024 * 1024;
 
+/// The first bytes of gzip data (RFC 1952 §2.3.1).
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
 /// Reads a response body incrementally, up to a size limit.
 pub(crate) struct BodyReader<B = Incoming> {
     body: B,
     buffer: Vec<u8>,
     max_bytes: usize,
+    needs_decompression: bool,
 }
 
 #[derive(PartialEq)]
@@ -30,7 +39,16 @@ enum ReadProgress {
 
 impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
     pub(crate) fn new(body: B, max_bytes: usize) -> BodyReader<B> {
-        BodyReader { body, buffer: Vec::new(), max_bytes }
+        BodyReader { body, buffer: Vec::new(), max_bytes, needs_decompression: false }
+    }
+
+    /// Decompresses gzip, up to the same size limit. Probes do not request it, but a cache may return the copy that
+    /// a browser did.
+    pub(crate) fn from_response(response: Response<B>, max_bytes: usize) -> BodyReader<B> {
+        let encoding =
+            response.headers().get(CONTENT_ENCODING).map(|value| value.as_bytes().to_ascii_lowercase());
+        let needs_decompression = matches!(encoding.as_deref(), Some(b"gzip" | b"x-gzip"));
+        BodyReader { needs_decompression, ..BodyReader::new(response.into_body(), max_bytes) }
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
@@ -50,20 +68,20 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
             }
             // Skip what was already searched, since a body may arrive one byte at a time.
             searched = (self.buffer.len() + 1).saturating_sub(needle.len());
-            progress = self.read_frame().await?;
+            progress = self.read_more().await?;
         }
     }
 
     /// Returns the first bytes that arrive, which are empty only if the body is.
     pub(crate) async fn read_start(&mut self) -> Result<&[u8], ProbeError> {
-        self.read_frame().await?;
+        self.read_more().await?;
         Ok(&self.buffer)
     }
 
     /// Reads the entire body. Fails if it exceeds the size limit.
     pub(crate) async fn read_to_end(&mut self) -> Result<&[u8], ProbeError> {
         loop {
-            match self.read_frame().await? {
+            match self.read_more().await? {
                 ReadProgress::Data => {}
                 ReadProgress::Eof => return Ok(&self.buffer),
                 ReadProgress::LimitExceeded => {
@@ -75,6 +93,29 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
                 }
             }
         }
+    }
+
+    /// Reads one frame, or all of a compressed body.
+    async fn read_more(&mut self) -> Result<ReadProgress, ProbeError> {
+        let mut progress = self.read_frame().await?;
+        if !std::mem::take(&mut self.needs_decompression) {
+            return Ok(progress);
+        }
+
+        while progress == ReadProgress::Data {
+            progress = self.read_frame().await?;
+        }
+        if progress == ReadProgress::LimitExceeded || !self.buffer.starts_with(&GZIP_MAGIC) {
+            return Ok(progress);
+        }
+
+        let compressed = std::mem::take(&mut self.buffer);
+        let mut decoder = MultiGzDecoder::new(&compressed[..]).take(self.max_bytes as u64 + 1);
+        let length = decoder
+            .read_to_end(&mut self.buffer)
+            .map_err(|error| ProbeError::at_layer("body", format!("invalid gzip data ({error})")))?;
+        self.buffer.truncate(self.max_bytes);
+        Ok(if length > self.max_bytes { ReadProgress::LimitExceeded } else { ReadProgress::Eof })
     }
 
     /// Appends the next non-empty data frame to the buffer, up to the size limit.

@@ -59,7 +59,7 @@ async fn probe_with_hyper(
     evaluate_head(probe, check, response.status(), response.headers(), details)?;
     let header_load = load::load_from_headers(response.headers());
 
-    let mut body = BodyReader::new(response.into_body(), max_body_bytes(check));
+    let mut body = BodyReader::from_response(response, max_body_bytes(check));
     if let Some(expected) = &check.body {
         probe.deadline.run_step("body", body.read_until_found(expected)).await?;
     }
