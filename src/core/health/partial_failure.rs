@@ -12,6 +12,8 @@
 //!
 //! A timeout after connecting is either a hung worker, which is an error, or repeated packet loss. Loss delays
 //! many more probes than it fails, whereas a hung worker delays none, so delayed probes excuse timeouts.
+//! They do not excuse a playback probe that waited for media in vain, because a stream that arrives too slowly delays
+//! the other probes too.
 
 use std::time::{Duration, Instant};
 
@@ -51,6 +53,8 @@ pub(crate) struct PartialFailureTracker {
     error_bits: u32,
     /// One bit for each of the last 64 probes, set if it timed out after connecting.
     timeout_bits: u64,
+    /// The `timeout_bits` of playback probes that were waiting for media.
+    starved_bits: u64,
     /// One bit for each of the last 64 probes, set if it could not connect or succeeded late.
     delay_bits: u64,
     /// Whether two retransmissions, each about as long as a typical probe, exceed the timeout.
@@ -178,6 +182,8 @@ impl PartialFailureTracker {
         self.failure_bits = push_bit(self.failure_bits, cause.is_some());
         self.error_bits = push_bit(self.error_bits, outcome == ProbeOutcome::Error);
         self.timeout_bits = self.timeout_bits << 1 | u64::from(outcome == ProbeOutcome::TimedOut);
+        let lacks_media = check.kind.plays_stream() && cause.is_some_and(|cause| cause.layer == "media");
+        self.starved_bits = (self.starved_bits << 1 | u64::from(lacks_media)) & self.timeout_bits;
         self.is_distant = probe.typical_duration.is_some_and(|typical| typical * 3 > check.timeout);
         let is_delayed = matches!(outcome, ProbeOutcome::Lost | ProbeOutcome::Delayed);
         self.delay_bits = self.delay_bits << 1 | u64::from(is_delayed);
@@ -198,12 +204,17 @@ impl PartialFailureTracker {
 
     /// Returns the number of recent timeouts that packet loss does not explain.
     fn hung_count(&self) -> u32 {
-        let unexcused =
-            |bits: u64| bits.count_ones().saturating_sub(TIMEOUTS_PER_DELAY * self.delay_bits.count_ones());
-        match self.is_distant && unexcused(self.timeout_bits) < DISTANT_TIMEOUT_THRESHOLD {
-            true => 0,
-            false => unexcused(self.timeout_bits & ((1 << WINDOW_LEN) - 1)),
+        if self.is_distant && self.count_unexcused(u64::MAX) < DISTANT_TIMEOUT_THRESHOLD {
+            return 0;
         }
+        self.count_unexcused((1 << WINDOW_LEN) - 1)
+    }
+
+    /// `window` has a bit for each probe to consider.
+    fn count_unexcused(&self, window: u64) -> u32 {
+        let excused = TIMEOUTS_PER_DELAY * self.delay_bits.count_ones();
+        let timeouts = (self.timeout_bits & window).count_ones();
+        timeouts.saturating_sub(excused).max((self.starved_bits & window).count_ones())
     }
 
     /// `hold_down` delays the recovery if the failure returned soon after the previous one.

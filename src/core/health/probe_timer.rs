@@ -22,15 +22,17 @@
 //!
 //! A [playback probe](super::check::CheckProperties::plays_stream) outlives its deadline by the round trips that
 //! precede its request. The [detection bound](super::detection_bound) has no time for that, so such an *overdue*
-//! probe fails at once if that marks the target down. A healthy stream never has enough overdue probes, because
-//! each keyframe completes a probe, and each success renews the deadlines of the others.
+//! probe fails early if that marks the target down. This happens only when the bound is about to end, because after
+//! packet loss, a healthy edge needs the time for its next keyframe. Each success renews the deadlines of the others.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::adaptive_timeout::{AdaptiveTimeout, PeakDuration};
 use super::check::{CheckKind, HealthCheck, MAX_IN_FLIGHT};
-use super::detection_bound::REPROBE_INTERVAL;
+use super::detection_bound::{
+    DetectionBound, MAX_PUBLICATION_DELAY, ORDINARY_PROBE_DURATION, REPROBE_INTERVAL,
+};
 use super::partial_failure::RegularProbe;
 use super::reprobe_budget::ReprobeBudget;
 use super::stalls::LONG_STALL;
@@ -78,6 +80,8 @@ pub(crate) struct ProbeTimer {
     adaptive_timeout: AdaptiveTimeout,
     /// Zero unless probes regularly wait for a new HLS segment or for a keyframe, which must not count as late.
     longest_wait: PeakDuration,
+    /// No playback probe is overdue before this time.
+    earliest_overdue: Instant,
     /// Probes in flight, in start order.
     in_flight: Vec<InFlightProbe>,
     /// Regular probes that are still running although a newer probe has succeeded.
@@ -132,6 +136,7 @@ impl ProbeTimer {
             tracker: tracker.without_suspicion(),
             adaptive_timeout,
             longest_wait: PeakDuration::default(),
+            earliest_overdue: now,
             in_flight: Vec::new(),
             superseded: Vec::new(),
             next_seq: 0,
@@ -241,7 +246,7 @@ impl ProbeTimer {
         self.record_if_regular(&completed, &result, now);
         if result.is_success() {
             self.supersede_oldest(index, actions);
-            self.renew_playback_deadlines(now);
+            self.renew_playback_deadlines(completed.started, now);
         }
         self.handle_result(result, completed.started, now, budget, actions);
         self.tick(now, budget, actions);
@@ -292,14 +297,22 @@ impl ProbeTimer {
         actions.extend(canceled.map(|older| TimerAction::Cancel { probe: older.probe }));
     }
 
-    /// The stream has just delivered media, so the probes in flight are waiting for its next keyframe.
-    fn renew_playback_deadlines(&mut self, now: Instant) {
+    /// The probe that `started` has just received media, so those in flight are waiting for the next keyframe.
+    fn renew_playback_deadlines(&mut self, started: Instant, now: Instant) {
         if !self.check.kind.plays_stream() {
             return;
         }
         for running in &mut self.in_flight {
             running.deadline = now + self.check.timeout;
             running.late_at = running.late_at.and(Some(running.deadline));
+        }
+
+        // For faster probes, a fleet needs the rest of the bound for its votes.
+        if self.adaptive_timeout.typical_duration() > Some(ORDINARY_PROBE_DURATION) {
+            // The edge may have failed for new viewers right after this probe's request.
+            let earliest_request = now - (now - started).min(self.check.timeout);
+            let bound = DetectionBound::worst_case(&self.check).total();
+            self.earliest_overdue = earliest_request + bound - MAX_PUBLICATION_DELAY - OVERDUE_MARGIN;
         }
     }
 
@@ -311,8 +324,9 @@ impl ProbeTimer {
 
         let failures_left = self.tracker.failures_until_down(&self.check) as usize;
         let decisive = self.in_flight.get(failures_left - 1)?;
+        let overdue_at = (decisive.deadline + OVERDUE_MARGIN).max(self.earliest_overdue);
         // After a long stall the target may have dropped the sessions. Only the probes can tell.
-        (self.in_flight[0].stalled < LONG_STALL).then_some(decisive.deadline + OVERDUE_MARGIN)
+        (self.in_flight[0].stalled < LONG_STALL).then_some(overdue_at)
     }
 
     fn fail_oldest_probe(

@@ -7,6 +7,8 @@ use steerdns_core::health::scheduler::{ProbeScheduler, SchedulerAction};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
 
 use crate::alerts::alert_conditions::config_files;
+use crate::support::quick_or_full;
+use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::SimServer;
 
 const RTMP: &str = "kind = 'rtmp', play = 'monitor'";
@@ -30,6 +32,12 @@ enum Fault {
     NoMediaForNewViewers,
     /// The edge accepts connections, but does not respond.
     Frozen,
+    /// Once, 4 seconds pass between two keyframes.
+    Gap,
+    /// A keyframe arrives every 4.4 seconds, as in a stream with one every 2 seconds at 45% of its speed.
+    Starved,
+    /// The probes of 2 seconds each lose their first SYN.
+    LostSyns,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,21 +45,37 @@ struct Edge {
     rtt_ms: u64,
     setup_round_trips: u64,
     keyframe_ms: u64,
+    /// In each direction.
+    loss_percent: usize,
+    seed: u64,
     /// What goes wrong, and when.
     fault: Option<(Fault, u64)>,
 }
 
 impl Edge {
     fn new(rtt_ms: u64, setup_round_trips: u64) -> Edge {
-        Edge { rtt_ms, setup_round_trips, keyframe_ms: 2000, fault: None }
+        Edge { rtt_ms, setup_round_trips, keyframe_ms: 2000, loss_percent: 0, seed: 0, fault: None }
     }
 
     /// Returns when a probe that starts at `start_ms` ends, and its result.
-    fn probe(&self, start_ms: u64, timeout_ms: u64) -> (u64, ProbeResult) {
-        let sent = start_ms + self.setup_round_trips * self.rtt_ms;
-        let received = sent + self.rtt_ms / 2;
-        let keyframe = (received + 1).next_multiple_of(self.keyframe_ms);
-        let end = keyframe + self.rtt_ms / 2;
+    fn probe(&self, start_ms: u64, timeout_ms: u64, rng: &mut SeededRng) -> (u64, ProbeResult) {
+        let retransmission_ms = self.rtt_ms + 200;
+        let mut sent = start_ms + self.setup_round_trips * self.rtt_ms;
+        sent += 1000 * self.count_lost(2, rng);
+        sent += retransmission_ms * self.count_lost(2 * (self.setup_round_trips - 1), rng);
+        if matches!(self.fault, Some((Fault::LostSyns, since)) if (since..since + 2000).contains(&start_ms)) {
+            sent += 1000;
+        }
+        if sent >= start_ms + timeout_ms {
+            return (
+                start_ms + timeout_ms,
+                ProbeResult::Failed(FailureCause::new("handshake", "no response")),
+            );
+        }
+
+        let received = sent + self.rtt_ms / 2 + retransmission_ms * self.count_lost(1, rng);
+        let keyframe = self.next_keyframe(received);
+        let end = keyframe + self.rtt_ms / 2 + retransmission_ms * self.count_lost(2, rng);
 
         let timed_out = ProbeResult::Failed(FailureCause::new("media", "no response"));
         match self.fault {
@@ -60,7 +84,25 @@ impl Edge {
                 (sent + timeout_ms, timed_out)
             }
             Some((Fault::NoMediaForNewViewers, since)) if received > since => (sent + timeout_ms, timed_out),
+            _ if end > sent + timeout_ms => (sent + timeout_ms, timed_out),
             _ => (end, ProbeResult::Succeeded(Duration::from_millis(end - start_ms))),
+        }
+    }
+
+    fn count_lost(&self, packets: u64, rng: &mut SeededRng) -> u64 {
+        (0..packets).map(|_| u64::from(rng.next_bool(self.loss_percent))).sum()
+    }
+
+    fn next_keyframe(&self, now_ms: u64) -> u64 {
+        let phase = self.seed * 1510;
+        let usual = (now_ms + phase + 1).next_multiple_of(self.keyframe_ms) - phase;
+        let Some((fault, since)) = self.fault else { return usual };
+
+        let last = since - (since + phase) % self.keyframe_ms;
+        match fault {
+            Fault::Gap if usual > last => usual.max(last + 4000),
+            Fault::Starved if usual > last => last + (now_ms + 1 - last).next_multiple_of(4440),
+            _ => usual,
         }
     }
 }
@@ -81,6 +123,7 @@ fn run_edge(server: &SimServer, edge: Edge, duration_ms: u64) -> Vec<(u64, Verdi
     let mut actions = Vec::new();
     scheduler.set_targets(&server.publisher().build_probe_list(), server.now, &mut actions);
 
+    let mut rng = SeededRng::new(edge.seed);
     let mut running = Vec::new();
     let mut changes = Vec::new();
     for ms in (0..duration_ms).step_by(STEP_MS as usize) {
@@ -91,7 +134,9 @@ fn run_edge(server: &SimServer, edge: Edge, duration_ms: u64) -> Vec<(u64, Verdi
         scheduler.tick(now, &mut actions);
         for action in actions.drain(..) {
             let SchedulerAction::Start { probe, spec, .. } = action else { continue };
-            let (end_ms, result) = edge.probe(ms, spec.check.timeout.as_millis() as u64);
+            // `fall` does not apply to the first probe of a new edge.
+            let edge = if changes.is_empty() { Edge { loss_percent: 0, ..edge } } else { edge };
+            let (end_ms, result) = edge.probe(ms, spec.check.timeout.as_millis() as u64, &mut rng);
             running.push((end_ms, probe, result));
         }
         if let Some(report) = scheduler.take_report(now) {
@@ -103,6 +148,55 @@ fn run_edge(server: &SimServer, edge: Edge, duration_ms: u64) -> Vec<(u64, Verdi
 
 fn find_down_time(changes: &[(u64, Verdict)]) -> Option<u64> {
     changes.iter().find(|(_, verdict)| *verdict == Verdict::Down).map(|(ms, _)| *ms)
+}
+
+#[test]
+fn only_starved_and_frozen_edges_leave_rotation_on_any_path() {
+    const FAULT_MS: u64 = 30_000;
+    // Each condition, and how soon the edge must be down, if at all.
+    let conditions = [
+        (None, None),
+        (Some(Fault::LostSyns), None),
+        (Some(Fault::Gap), None),
+        (Some(Fault::Starved), Some(60_000)),
+        (Some(Fault::NoMedia), Some(6800)),
+        (Some(Fault::Frozen), Some(6800)),
+    ];
+
+    let mut wrong = Vec::new();
+    // With five round trips at 300 ms, a lost SYN makes the probe time out before its request.
+    for (check_keys, round_trips) in [(RTMP, 5), CHECKS[2]] {
+        let server = start_server(check_keys);
+        for edge in all_edges(round_trips) {
+            for (fault, limit_ms) in conditions {
+                let edge = Edge { fault: fault.map(|fault| (fault, FAULT_MS)), ..edge };
+                let duration_ms = if fault.is_some() { limit_ms.unwrap_or(30_000) } else { 300_000 };
+                let changes = run_edge(&server, edge, FAULT_MS + duration_ms + STEP_MS);
+
+                let down_ms = find_down_time(&changes);
+                let is_right = match limit_ms {
+                    Some(_) => down_ms > Some(FAULT_MS) && changes.last().unwrap().1 == Verdict::Down,
+                    None => down_ms.is_none(),
+                };
+                if !is_right {
+                    wrong.push(format!("{edge:?}: down at {down_ms:?}"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn all_edges(setup_round_trips: u64) -> Vec<Edge> {
+    let mut edges = Vec::new();
+    for rtt_ms in [2, 80, 200, 300] {
+        for (loss_percent, keyframe_ms) in [(0, 1000), (0, 2000), (1, 1000), (1, 2000)] {
+            for seed in 0..quick_or_full(2, 12) {
+                edges.push(Edge { rtt_ms, setup_round_trips, keyframe_ms, loss_percent, seed, fault: None });
+            }
+        }
+    }
+    edges
 }
 
 #[test]
