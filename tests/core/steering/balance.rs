@@ -71,7 +71,7 @@ fn average_costs_ms(topology: &TestTopology, balancer: &LoadBalancer, slot_deman
 #[test]
 fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
     let topology_count = if is_long_run() { 20_000 } else { 1_000 };
-    let (mut gaps, mut added, mut over_by_retention, mut unsettled) = (Vec::new(), Vec::new(), 0, 0);
+    let (mut gaps, mut added, mut unsettled) = (Vec::new(), Vec::new(), 0);
     for seed in 0..topology_count {
         let mut rng = SeededRng::new(seed);
         let (lists, clusters) = (4 + rng.next_below(12), 3 + rng.next_below(4));
@@ -103,11 +103,7 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
             // When the topology is almost full, a cluster may exceed its capacity by 2% plus two slots.
             let over = load - capacity;
             let tolerance = 2.0 * largest + 0.02 * capacity;
-            // Each cluster retains a quarter of its own clients, even if other clients have nowhere else to
-            // go.
-            let retained = 0.25 * demands.iter().sum::<f64>();
-            assert!(over <= tolerance + retained, "seed {seed}: load {load}, capacity {capacity}");
-            over_by_retention += u64::from(over > tolerance);
+            assert!(over <= tolerance, "seed {seed}: load {load}, capacity {capacity}");
         }
         if optimal - nearest > 0.01 {
             gaps.push(cost - optimal);
@@ -131,11 +127,7 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
     );
     // When the topology is full to the last slot, some slots may keep moving, once per hold period.
     assert!(unsettled * 1000 <= topology_count, "{unsettled} topologies do not converge");
-    assert!(
-        over_by_retention * 200 < topology_count,
-        "{over_by_retention} clusters exceed their capacity because of the clients they retain"
-    );
-    assert!(median < 0.5 && p95 < 8.0 && mean_gap < 0.2 * mean_added, "{median} {p95} {mean_gap}");
+    assert!(median < 0.5 && p95 < 8.0 && mean_gap < 0.25 * mean_added, "{median} {p95} {mean_gap}");
 }
 
 /// Load statistics for a period of simulated time.

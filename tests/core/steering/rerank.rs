@@ -3,6 +3,7 @@
 
 mod live_event;
 mod load_reports;
+mod surges;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

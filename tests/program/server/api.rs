@@ -186,7 +186,8 @@ fn status_nodes_and_metrics_show_a_pushed_load() {
 fn srs_heartbeat_recipe_authenticates_and_rejections_are_logged_without_the_token() {
     let fixture = fixture_with_tokens();
     let server = fixture.start_warm_server();
-    let recipe = include_str!("../../../docs/formats.md").split_once("url http://ADMIN_ADDRESS").unwrap().1;
+    let recipe =
+        include_str!("../../../docs/load-balancing.md").split_once("url http://ADMIN_ADDRESS").unwrap().1;
     // SRS sends neither the query nor an `Authorization` header.
     let path = recipe.split(['?', ';']).next().unwrap();
     let body = r#"{"device_id": "sin/sin-1", "summaries": {"data": {"system": {"cpu_percent": 0.5}}}}"#;
