@@ -216,11 +216,22 @@ impl QualityMonitor {
         loads.filter(|load| now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE).collect()
     }
 
-    /// Like [`Self::probed_loads`], but includes the pushed and relayed loads.
+    /// Like [`Self::probed_loads`], but includes the pushed and relayed loads. A peer's reading counts only once this
+    /// server has missed its own, or each member would add a report of the same peak.
     pub fn current_loads(&self, now: Instant) -> Vec<ReportedLoad> {
+        let mut due_times = HashMap::new();
+        for (key, measurements) in &self.targets {
+            let Some((_, read_at)) = measurements.load else { continue };
+            let due_at = read_at + measurements.spec.check.interval + MAX_COPY_DELAY;
+            let latest = due_times.entry((&key.cluster, &key.node, Some(&key.check))).or_insert(due_at);
+            *latest = due_at.max(*latest);
+        }
+
         let mut loads = self.probed_loads(now);
         for ReceivedLoad { load, .. } in self.received_loads.values() {
-            if now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE {
+            let due_at = due_times.get(&(&load.cluster, &load.node, load.check.as_ref()));
+            let is_needed = due_at.is_none_or(|due_at| load.reported_at > *due_at);
+            if is_needed && now.saturating_duration_since(load.reported_at) <= MAX_LOAD_AGE {
                 loads.push(load.clone());
             }
         }

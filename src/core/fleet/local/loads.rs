@@ -1,6 +1,7 @@
 //! Shares node loads across the fleet, because a node reports to only one server, and probing may be shared
 //! between servers.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use super::{FleetAction, LocalMember};
 use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::health::quality::ReportedLoad;
-use crate::health::quorum::PROBERS_PER_REGION;
+use crate::health::quorum::{PROBERS_PER_REGION, VoteStatus};
 use crate::steering::balance::input::UTILIZATION_MAX;
 use crate::steering::balance::settings::BalanceConfig;
 
@@ -25,24 +26,24 @@ impl LocalMember {
         self.publish_report(format!("{LOAD_PREFIX}{cluster}/{node}"), used, time.instant, time);
     }
 
-    /// Publishes the loads that health checks read, unless the region is so small that each member probes every
-    /// node itself. Peers count the reports of a full node, so they get each of those exactly once.
+    /// Publishes the loads that health checks read. In a small region, each member probes every node, so only the
+    /// clusters that a peer may be unable to read are worth the gossip. Peers count the reports of a full node, so they
+    /// get each of those exactly once.
     pub fn publish_probed_loads(
         &mut self,
         loads: &[ReportedLoad],
         config: &BalanceConfig,
         time: CurrentTime,
     ) {
-        if self.quorum.region_probers.len() <= PROBERS_PER_REGION {
+        let shares_probes = self.quorum.region_probers.len() > PROBERS_PER_REGION;
+        let has_legacy_peer = self.has_peer_without_load_sources(time.instant);
+        if loads.is_empty() || has_legacy_peer && !shares_probes {
             return;
         }
-        let has_legacy_peer = self.peers.iter().any(|(_, peer)| {
-            let state = peer.state();
-            peer.is_alive(time.instant) && !state.summary.files.is_empty() && !state.reads_load_sources
-        });
+        let unreached = self.find_unreached_clusters(time.instant);
         let interval = config.report_expiry / PUBLICATIONS_PER_EXPIRY;
 
-        for load in loads {
+        for load in loads.iter().filter(|load| shares_probes || unreached.contains(&load.cluster)) {
             let key = match &load.check {
                 Some(check) if !has_legacy_peer => {
                     format!("{LOAD_PREFIX}{}/{}/{check}", load.cluster, load.node)
@@ -58,6 +59,27 @@ impl LocalMember {
                 self.publish_report(key, load.used, load.reported_at, time);
             }
         }
+    }
+
+    /// Returns whether a peer runs a release in which relayed loads lack their check, and so look like pushed ones.
+    pub fn has_peer_without_load_sources(&self, now: Instant) -> bool {
+        self.peers.iter().any(|(_, peer)| {
+            let state = peer.state();
+            peer.is_alive(now) && !state.summary.files.is_empty() && !state.reads_load_sources
+        })
+    }
+
+    /// Returns the clusters with a target that some peer does not probe successfully.
+    fn find_unreached_clusters(&self, now: Instant) -> HashSet<Arc<str>> {
+        let mut clusters = HashSet::new();
+        for (_, peer) in self.peers.iter().filter(|(_, peer)| peer.is_alive(now)) {
+            for (cluster, ballot) in peer.state().ballots.iter() {
+                if ballot.votes.iter().any(|vote| vote.status != VoteStatus::Up) {
+                    clusters.insert(Arc::clone(cluster));
+                }
+            }
+        }
+        clusters
     }
 
     fn publish_report(&mut self, key: String, used: f64, reported_at: Instant, time: CurrentTime) {
