@@ -400,7 +400,7 @@ static LOAD: TableSchema = TableSchema::new(&[
         &["prometheus"],
         Text("JSON pointer", "/network/outBps"),
         "JSON pointer to the load value in the response body. Use `*` as a path segment to match every \
-         element at that level. The matching values are averaged.",
+         element at that level. The matching values are added up with `clients`, and averaged otherwise.",
     ),
     required_key_unless(
         "prometheus",

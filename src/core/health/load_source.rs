@@ -18,7 +18,7 @@ pub struct LoadSource {
 #[derive(Clone, Debug, PartialEq)]
 pub enum LoadMetric {
     /// The number at a JSON pointer (RFC 6901). A `*` segment matches all elements or members, and yields
-    /// their mean.
+    /// their mean, or their sum if they count clients.
     Json(String),
     /// A series in the Prometheus text format. Multiple matching series are summed.
     Prometheus(PrometheusSeries),

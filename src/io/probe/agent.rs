@@ -44,11 +44,7 @@ pub(super) async fn probe_agent(
     }
     details.push(ProbeDetail::Drain(status.drain));
     if let Some(percent) = status.weight_percent {
-        // A weight of 75% means a load of 25%. Weights of 100% or more carry no load information, since many
-        // agents always send them.
-        if percent < 100 {
-            details.push(ProbeDetail::Load { used: 1.0 - f64::from(percent) / 100.0 });
-        }
+        details.push(ProbeDetail::Load { used: 1.0 - f64::from(percent.min(100)) / 100.0 });
     }
     Ok(())
 }
@@ -160,9 +156,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_weights_below_100_percent_report_load() {
-        for (line, used) in [("up 75%\n", Some(0.25)), ("up 100%\n", None), ("150%\n", None), ("up\n", None)]
-        {
+    async fn only_relative_weights_report_load() {
+        for (line, used) in [
+            ("up 75%\n", Some(0.25)),
+            ("up 100%\n", Some(0.0)),
+            ("150%\n", Some(0.0)),
+            ("weight:128\n", None),
+            ("up\n", None),
+        ] {
             let mut details = Vec::new();
             let deadline = ProbeDeadline::from_now(std::time::Duration::from_secs(5));
             assert!(probe_agent(line.as_bytes(), &mut details, &deadline).await.is_ok());

@@ -25,6 +25,7 @@ use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};
+use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
@@ -277,6 +278,8 @@ fn target_status(
     let full_node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
     let is_full = load.is_some() && snapshot.rank_adjustments.full_nodes.contains_key(&full_node);
     let warning = state.health.self_report.warning.as_deref().or(mismatches.warning_for(key));
+    let warning = warning
+        .or((load > Some(UTILIZATION_MAX)).then_some("a load above 1,000% is ignored; check its unit"));
     let warning = warning.or(is_full.then_some("full while other nodes have spare capacity"));
 
     status::TargetStatus {

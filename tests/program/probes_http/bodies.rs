@@ -141,11 +141,9 @@ async fn body_load_is_reported_and_a_missing_load_does_not_fail_the_probe() {
     let addr =
         start_web_server(None, |_| async { ok_response(r#"{"network":{"outBps":4500000000}}"#) }).await;
     assert_eq!(TestProber::new(json(), addr).probe().await, result_with_load(0.5));
-    let missing = "metric not found in the response body";
     let bodies = [
-        ("", missing),
-        ("{}", missing),
-        ("no JSON", missing),
+        ("", "the response body is not valid JSON"),
+        ("{}", "`/network/outBps` matches nothing in the response body"),
         (r#"{"network":{"outBps":-1}}"#, "invalid value -1"),
     ];
     for (body, reason) in bodies {
@@ -195,8 +193,8 @@ async fn wildcard_in_the_pointer_gives_the_mean_over_threads() {
         (r#"{"data":[{"load":10},{"load":40},{"name":"idle"},{"load":25}]}"#, result_with_load(0.25)),
         (r#"{"data":{"a":{"load":100},"b":{"load":0}}}"#, result_with_load(0.5)),
         (r#"{"data":{"*":{"load":75},"b":{"load":0}}}"#, result_with_load(0.75)),
-        (r#"{"data":[]}"#, result_without_load("metric not found in the response body")),
-        (r#"{"data":7}"#, result_without_load("metric not found in the response body")),
+        (r#"{"data":[]}"#, result_with_load(0.0)),
+        (r#"{"data":7}"#, result_without_load("`/data/*/load` matches nothing in the response body")),
     ];
     for (body, expected) in cases {
         let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
@@ -245,7 +243,7 @@ async fn counter_reports_load_from_the_second_probe_on() {
     .await;
     let series = LoadMetric::Prometheus(PrometheusSeries::parse("sent_bytes_total").unwrap());
     let prober = TestProber::new(load_check(series, 1_000_000.0, true), addr);
-    assert_eq!(prober.probe().await, ("succeeded".into(), vec![ProbeDetail::Warning(None)]));
+    assert_eq!(prober.probe().await, ("succeeded".into(), vec![]));
     sent.fetch_add(1_000_000, Ordering::Relaxed);
     let started = std::time::Instant::now();
     // Samples that are too close together give no rate; the next one covers the whole interval.
@@ -276,4 +274,23 @@ async fn unfinished_body_does_not_fail_a_load_probe() {
     let kind = load_check(LoadMetric::Json("/x".into()), 1.0, false);
     let prober = TestProber::new(kind, addr).with_timeout(Duration::from_secs(3));
     assert_eq!(prober.probe().await, result_without_load("timed out reading the response body"));
+}
+
+#[tokio::test]
+async fn clients_of_all_streams_add_up_to_the_load_and_an_excessive_one_blames_max() {
+    for (body, clients) in [("[1150,30,20,0]", 1200), ("[]", 0), ("[20000]", 20_000)] {
+        let metric = LoadMetric::Json("/*".into());
+        let load = Some(LoadSource { metric, max: 1000.0, is_rate: false, client_baseline: Some(0) });
+        let check = CheckKind::Http(HttpCheck { load, ..default_http_check() });
+        let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
+
+        let (_, details) = TestProber::new(check, addr).probe().await;
+        let [ProbeDetail::Clients(count), ProbeDetail::Warning(warning), ProbeDetail::Load { used }] =
+            &details[..]
+        else {
+            panic!("{details:?}")
+        };
+        assert_eq!((*count, *used), (Some(clients), f64::from(clients) / 1000.0));
+        assert_eq!(warning.as_ref().map(|text| text.contains("`max`")), (*used > 10.0).then_some(true));
+    }
 }

@@ -29,7 +29,7 @@ async fn agent_status_line_determines_the_result() {
     let cases = [
         ("up\n", "succeeded", vec![ProbeDetail::Drain(false)]),
         ("ready 75%\r\n", "succeeded", vec![ProbeDetail::Drain(false), load(0.25)]),
-        ("up 120%\n", "succeeded", vec![ProbeDetail::Drain(false)]),
+        ("up 120%\n", "succeeded", vec![ProbeDetail::Drain(false), load(0.0)]),
         ("drain\n", "succeeded", vec![ProbeDetail::Drain(true)]),
         ("0%\n", "succeeded", vec![ProbeDetail::Drain(true), load(1.0)]),
         ("down#disk full\n", "agent: reported `down` (disk full)", vec![]),

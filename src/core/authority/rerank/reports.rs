@@ -1,10 +1,11 @@
 //! Combines load reports into the load of each node and cluster, for the balancer, the alerts and all views.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::health::check::CheckKind;
 use crate::health::quality::{MAX_LOAD_AGE, ReportedLoad};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
@@ -54,12 +55,30 @@ impl<'a> NodeReports<'a> {
             let node = nodes.entry((&*load.cluster, &*load.node));
             node.or_insert(NodeReport { sources: Vec::new(), highest: None }).add_report(load);
         }
+        let mut reports = NodeReports(nodes);
+        reports.discard_constant_agents(&snapshot.plan);
 
         let high = snapshot.plan.balance.unwrap_or_default().watermarks.high();
-        for node in nodes.values_mut() {
+        for node in reports.0.values_mut() {
             node.highest = node.find_highest(high, now);
         }
-        NodeReports(nodes)
+        reports
+    }
+
+    /// Many agents always send a weight of 100%, and their cluster must not look empty. That weight therefore counts as a
+    /// load of 0 only while another agent of the cluster sends less.
+    fn discard_constant_agents(&mut self, plan: &Plan) {
+        for check in plan.checks.iter().filter(|check| matches!(check.kind, CheckKind::Agent)) {
+            let key = Some(&check.key);
+            let loads = self.0.values().flat_map(|node| node.sources.iter().copied());
+            let busy = loads.filter(|load| load.check.as_ref() == key && load.used > 0.0);
+            let busy_clusters: HashSet<&str> = busy.map(|load| &*load.cluster).collect();
+
+            for node in self.0.values_mut() {
+                node.sources
+                    .retain(|load| load.check.as_ref() != key || busy_clusters.contains(&*load.cluster));
+            }
+        }
     }
 
     pub fn get(&self, cluster: &str, node: &str) -> Option<UtilizationReport> {

@@ -6,6 +6,7 @@ pub(super) mod counter_rate;
 mod head_only;
 pub(super) mod keep_alive;
 pub(super) mod load;
+mod load_selector;
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 

@@ -350,3 +350,18 @@ fn drain_of_a_full_node_is_not_advised_if_it_would_only_move_a_sticky_resolver()
         );
     }
 }
+
+#[test]
+fn idle_agents_count_only_next_to_a_busy_one() {
+    let mut server = ReportingServer::start(&config_with_check("kind = 'agent'\nport = 9777\n", ""));
+    server.probed = [(("sin", "edge"), 0.0), (("jkt", "edge"), 0.0), (("sin/sin-2", "edge"), 0.97)].into();
+    server.run_minutes(2);
+    assert_eq!((server.node_load(), server.share_in_singapore()), (Some(0.0), 1.0));
+    assert!(!cluster_balance(&server.sim, "jkt").is_load_known);
+
+    server.probed.remove(&("sin/sin-2", "edge"));
+    server.run(1);
+    assert_eq!(server.node_load(), None);
+    server.run_minutes(2);
+    assert_eq!(server.problems(), NO_PROBLEMS);
+}
