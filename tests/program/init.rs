@@ -174,6 +174,7 @@ fn hls_viewers_spread_over_nodes_that_must_share_a_packager() {
     for (flags, needs_recipe) in [
         ("--cluster sin=192.0.2.1+2001:db8::1,192.0.2.2+2001:db8::2 --service play=hls/a.m3u8", true),
         ("--cluster sin=192.0.2.1+2001:db8::1 --service play=hls/a.m3u8", false),
+        ("--cluster sin=192.0.2.1+2001:db8::1 --cluster fra=192.0.2.2 --service play=hls/a.m3u8", true),
         ("--cluster sin=192.0.2.1,192.0.2.2 --service ingest=rtmp", false),
     ] {
         let dir = tempfile::tempdir().unwrap();
@@ -182,7 +183,10 @@ fn hls_viewers_spread_over_nodes_that_must_share_a_packager() {
         assert_eq!(check_diagnostics(dir.path()), [""; 0]);
 
         let services = read_file(dir.path(), "zones/live.example.com.toml");
-        assert!(!["answers =", "sticky", "ipv6"].iter().any(|key| services.contains(key)), "{services}");
+        assert!(
+            !["answers =", "sticky", "ipv6 = \"off"].iter().any(|key| services.contains(key)),
+            "{services}"
+        );
     }
 }
 

@@ -236,8 +236,10 @@ impl InitArgs {
             );
         }
         let has_hls = starter.services.iter().any(|service| service.kind == "hls");
-        if has_hls && starter.clusters.iter().any(|cluster| cluster.nodes.len() > 1) {
-            report += "\nAn HLS player can switch nodes at any time, so the nodes of a cluster must share one packager.\n\
+        if has_hls
+            && (starter.clusters.iter().any(|cluster| cluster.nodes.len() > 1) || starter.has_partial_ipv6())
+        {
+            report += "\nAn HLS player can switch nodes at any time, so the nodes that it can get must share one packager.\n\
                        See \"HLS caches\" in docs/media-servers.md, and packaging/mediamtx/hls-cache.conf.\n";
         }
         if !notes.is_empty() {

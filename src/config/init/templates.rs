@@ -164,11 +164,6 @@ impl InitConfig {
 
     fn render_services_config(&self) -> String {
         let comments = self.comments();
-        let has_ipv6 = |cluster: &InitCluster| {
-            cluster.nodes.iter().flat_map(|node| &node.addresses).any(IpAddr::is_ipv6)
-        };
-        let is_mixed = self.clusters.iter().any(has_ipv6) && !self.clusters.iter().all(has_ipv6);
-
         let mut text = format!("# {}\n", comments.services);
         for service in &self.services {
             let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
@@ -186,11 +181,19 @@ impl InitConfig {
                 let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
                 text += &format!("{}\n", append_comment(detect_within, comments.detect_within));
             }
-            if is_mixed {
+            if self.has_partial_ipv6() {
                 text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
             }
         }
         text
+    }
+
+    /// Returns whether only some clusters have IPv6, so that a client can get one cluster for each family.
+    pub fn has_partial_ipv6(&self) -> bool {
+        let has_ipv6 = |cluster: &InitCluster| {
+            cluster.nodes.iter().flat_map(|node| &node.addresses).any(IpAddr::is_ipv6)
+        };
+        self.clusters.iter().any(has_ipv6) && !self.clusters.iter().all(has_ipv6)
     }
 
     fn render_zone_file(&self) -> String {
