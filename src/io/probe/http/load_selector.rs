@@ -31,7 +31,12 @@ pub(super) fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Result<Selecte
 /// Skips the matches of a `*` that have no number, unless none has one.
 fn select_from_json(pointer: &str, text: &str) -> Result<SelectedNumbers, String> {
     let document = serde_json::from_str(text).map_err(|_| "the response body is not valid JSON")?;
-    let matches = match_pointer(&document, pointer);
+    let mut matches = match_pointer(&document, pointer);
+    // Next to plain numbers, a string in the same object is something else, such as a version.
+    if pointer.ends_with("/*") && matches.iter().flatten().any(|value| value.is_number()) {
+        matches.retain(|value| value.is_some_and(Value::is_number));
+    }
+
     let numbers: Vec<f64> = matches.iter().flatten().copied().filter_map(parse_number).collect();
     if numbers.is_empty() && !matches.is_empty() {
         return Err(match matches.iter().flatten().next() {
@@ -149,6 +154,8 @@ mod tests {
         ] {
             assert_reads(&LoadMetric::Json("/s/*/n".into()), body, expected);
         }
+        assert_reads(&LoadMetric::Json("/*".into()), r#"{"hls":40,"rtmp":10,"pid":"4711"}"#, Ok("50"));
+        assert_reads(&LoadMetric::Json("/*".into()), r#"{"hls":"40","rtmp":"10"}"#, Ok("50"));
     }
 
     #[test]
