@@ -430,6 +430,8 @@ fn estimated_load_is_labeled_and_has_no_bar() {
         cluster("bkk", 0.34, 1.0, true),
     ];
     clusters[1]["load"]["shed_share"] = 0.4.into();
+    clusters[3]["load"]["shed_share"] = 0.83.into();
+    clusters[3]["load"]["returning"] = true.into();
     let page = render_with_status(json!({ "clusters": clusters }), Err("no map".into()));
     let row_html = |key: &str| text_between(&page, &format!("id=\"cluster-{key}\""), "</tbody>");
     assert!(
@@ -444,6 +446,7 @@ fn estimated_load_is_labeled_and_has_no_bar() {
     );
     assert!(row_html("jkt").contains(">–<"), "{}", row_html("jkt"));
     assert!(row_html("bkk").contains("no load reports") && !row_html("bkk").contains("34%"));
+    assert!(row_html("bkk").contains("clients are returning (83% still away)"));
     assert!(row_html("fra").contains("sheds 40% of its clients") && !row_html("sin").contains("sheds"));
 }
 

@@ -240,9 +240,8 @@ static BALANCE: TableSchema = TableSchema::new(&[
         "follow",
         Duration("1s", "1d"),
         "30s",
-        "Expected time for clients to follow a DNS change. Estimate it as the TTL plus the typical \
-         connection lifetime. Increase this if a cluster's utilization drops below `low` right after the \
-         cluster sheds clients.",
+        "Expected time for clients to follow a DNS change. The default also suits connections of several \
+         minutes. It must not exceed `hold`.",
     ),
     optional_key(
         "damping",

@@ -10,7 +10,7 @@ mod remap;
 pub mod reports;
 pub mod shedding;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,6 @@ use self::overloads::OverloadTracker;
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
 use self::reports::{ClusterReports, NodeReports};
-use self::shedding::compute_shed_shares;
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{PoolSnapshot, Snapshot};
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};
@@ -101,6 +100,16 @@ impl Reranker {
     /// `learned` is each cluster's demand from before the restart, by cluster key.
     pub fn from_learned_demand(learned: HashMap<Arc<str>, LearnedDemand>) -> Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
+    }
+
+    /// Continues the alert of an earlier run about the missing load of `cluster`.
+    pub fn restore_missing_load(&mut self, cluster: Arc<str>) {
+        self.missing_load_tracker.restore(cluster);
+    }
+
+    /// Stops expecting the load reports that no `load` key requires, until they have been steady again.
+    pub fn forget_past_reports(&mut self) {
+        self.missing_load_tracker.forget_past_reports();
     }
 
     /// Returns whether a cluster has closed since the last step. Until the next one, all of its clients get the
@@ -185,7 +194,10 @@ impl Reranker {
             reranking.vantage_penalties = Vec::new();
         }
 
-        let (summary, shed_shares) = balance.unwrap_or_default();
+        let summary = balance.unwrap_or_default();
+        let shares = plan.inventory.clusters.iter().zip(summary.shed_shares);
+        let shed_shares =
+            shares.filter_map(|(cluster, share)| Some((Arc::clone(&cluster.key), share?))).collect();
         let overloads = self.overload_tracker.update(snapshot, &reports, elapsed);
         RankAdjustments {
             groups,
@@ -234,13 +246,11 @@ impl Reranker {
             }
         }
 
-        self.missing_load_tracker.forget_past_reports();
         self.weights = weights;
         self.plan = Arc::clone(plan);
     }
 
-    /// Advances the load balancer. Returns its summary and [`RankAdjustments::shed_shares`], or `None` if load
-    /// balancing is disabled.
+    /// Advances the load balancer. Returns `None` if load balancing is disabled.
     fn balance_load(
         &mut self,
         snapshot: &Snapshot,
@@ -248,7 +258,7 @@ impl Reranker {
         penalized: &[Vec<PenalizedList>],
         reports: &NodeReports<'_>,
         elapsed: Duration,
-    ) -> Option<(BalanceSummary, BTreeMap<Arc<str>, f64>)> {
+    ) -> Option<BalanceSummary> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
 
@@ -293,10 +303,7 @@ impl Reranker {
             balancer.migrate(remap.settings, &input, &lists, &remap.clusters);
         }
 
-        let summary = balancer.step(&input, elapsed);
-        let shed_shares =
-            compute_shed_shares(&plan.inventory.clusters, &summary.clusters, &input, balancer.table());
-        Some((summary, shed_shares))
+        Some(balancer.step(&input, elapsed))
     }
 
     /// Combines the `penalized` lists with the balancer's choice of the cluster that clients try first.

@@ -120,9 +120,14 @@ impl AlertCoordinator {
 
         if self.last_shared.is_none() {
             let has_been_member = fleet.with_member(|member, _| !member.is_new_member()).unwrap_or(false);
-            // Earlier releases did not store which groups were reported outside a fleet.
-            let reported =
-                self.stored.reported.iter().map(|alert| &alert.group.name).filter(|_| !has_been_member);
+            // Earlier releases did not store which groups were reported outside a fleet, and each member reported a
+            // missing load with its own key.
+            let reported = self
+                .stored
+                .reported
+                .iter()
+                .filter(|alert| !has_been_member || alert.condition.identity.cluster_without_load().is_some())
+                .map(|alert| &alert.group.name);
             self.dedup.restore_standalone_groups(self.stored.standalone.iter().chain(reported));
         }
 
@@ -144,10 +149,8 @@ impl AlertCoordinator {
         let current = (self.manager.revision(), is_in_fleet);
         let firing = (self.last_shared.replace(current) != Some(current)).then(|| {
             active.set_stages(self.manager.stages());
-            let mark_shared = |alert: Alert| Alert {
-                is_shared: is_in_fleet && !alert.identity.kind.is_server_local(),
-                ..alert
-            };
+            let mark_shared =
+                |alert: Alert| Alert { is_shared: is_in_fleet && !alert.identity.is_server_local(), ..alert };
             self.manager.firing_alerts().into_iter().map(mark_shared).collect()
         });
         AlertActions { due, skipped, firing }

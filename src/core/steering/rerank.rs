@@ -3,11 +3,11 @@
 //!
 //! Only whole lists change, never the prefix map, so ECS scopes stay the same.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::balance::output::{ClusterBalance, StartRanks};
+use super::balance::output::{ClusterBalance, ShedShare, StartRanks};
 use super::client_classes::RankedList;
 use super::rules::QualityWeight;
 use crate::topology::cluster::ClusterId;
@@ -142,15 +142,23 @@ pub struct RankAdjustments {
     pub cluster_balances: Vec<ClusterBalance>,
     /// The demand that no cluster can carry, in capacity units.
     pub shortage: f64,
-    /// The fraction of its home clients that each cluster sends elsewhere because of its load, by key; above 0.
-    pub shed_shares: BTreeMap<Arc<str>, f64>,
+    /// The clusters that shed clients, by key.
+    pub shed_shares: BTreeMap<Arc<str>, ShedShare>,
     /// The reported utilization of each cluster that is far above its capacity or stays full, by key. Also set
     /// without `[balance]`.
     pub overloads: BTreeMap<Arc<str>, f64>,
-    /// The same for each node that stays full while its cluster has spare capacity, by cluster and node key.
+    /// The same for each node that stays full although its cluster had spare capacity, by cluster and node key.
     pub full_nodes: BTreeMap<(Arc<str>, Arc<str>), f64>,
-    /// The keys of the clusters that should report their load, but have long had none.
-    pub missing_loads: BTreeSet<Arc<str>>,
+    /// By cluster key.
+    pub missing_loads: BTreeMap<Arc<str>, MissingLoad>,
+}
+
+/// A source that should report a cluster's load, but has long had none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingLoad {
+    /// `None` for pushed reports.
+    pub check: Option<Arc<str>>,
+    pub has_other_source: bool,
 }
 
 impl RankAdjustments {

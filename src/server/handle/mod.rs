@@ -5,6 +5,7 @@ pub(crate) mod drills;
 mod preview;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -69,6 +70,7 @@ impl ServerHandle {
                 .map(|report| report.message)
                 .map_err(|failure| failure.error),
         };
+        self.context.stats.state.has_operator_reloaded.fetch_or(result.is_ok(), Ordering::Relaxed);
 
         // If zones come from a repository, an operator who reloads expects its newest commit.
         if let (Ok(message), Some(git_sync)) = (&result, &self.context.git_sync) {

@@ -6,6 +6,7 @@ use super::listeners::ListenerStats;
 use super::readiness::ReadinessState;
 use super::write_errors::WriteErrorTracker;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use steerdns_core::authority::export::secondaries::{LaggingSecondary, SecondaryMonitor};
@@ -34,6 +35,8 @@ pub(crate) struct SharedState {
     pub(super) encrypted: OnceLock<EncryptedStats>,
     /// Closed listeners, missing addresses, and settings that wait for a restart.
     pub(crate) listeners: ListenerStats,
+    /// Whether an operator has reloaded since the balancer last checked.
+    pub(crate) has_operator_reloaded: AtomicBool,
     /// The active GeoIP databases and geofeeds.
     pub(super) geo_sources: Mutex<Arc<ActiveGeoSources>>,
     pub(super) database_ages: Mutex<Vec<DatabaseBuildDate>>,
@@ -82,6 +85,7 @@ impl SharedState {
         SharedState {
             encrypted: OnceLock::new(),
             listeners: ListenerStats::default(),
+            has_operator_reloaded: AtomicBool::new(false),
             geo_sources: Mutex::default(),
             database_ages: Mutex::default(),
             unusable_files: Mutex::default(),

@@ -148,7 +148,8 @@ impl ServerStats {
                         price_ms: share.price_ms,
                         shed_slots: share.shed_slots,
                         taken_slots: share.taken_slots,
-                        shed_share: shed_share.unwrap_or_default(),
+                        shed_share: shed_share.unwrap_or_default().fraction,
+                        returning: shed_share.unwrap_or_default().is_returning,
                         known: share.is_load_known,
                         reports_missing: is_balanced && reported_load.is_none(),
                         why: share.role.name().into(),
@@ -276,7 +277,9 @@ fn target_status(
     let key = &state.target.spec.key;
     let load = reports.target_load(key);
     let full_node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
-    let is_full = load.is_some() && snapshot.rank_adjustments.full_nodes.contains_key(&full_node);
+    let is_full = load.is_some()
+        && snapshot.rank_adjustments.full_nodes.contains_key(&full_node)
+        && !snapshot.rank_adjustments.overloads.contains_key(&key.cluster);
     let warning = state.health.self_report.warning.as_deref().or(mismatches.warning_for(key));
     let warning = warning
         .or((load > Some(UTILIZATION_MAX)).then_some("a load above 1,000% is ignored; check its unit"));

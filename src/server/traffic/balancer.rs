@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -18,6 +19,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
+use steerdns_core::observability::alert::condition::AlertKey;
 use steerdns_core::observability::event::EventPayload;
 use steerdns_core::steering::balance::balancer::LearnedDemand;
 use steerdns_core::steering::balance::output::ClusterBalance;
@@ -58,6 +60,9 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         Vec::new()
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
+    for cluster in stats.state.alerts.stages().keys().filter_map(AlertKey::cluster_without_load) {
+        reranker.restore_missing_load(Arc::clone(cluster));
+    }
     let mut shedding = SheddingTracker::default();
 
     let mut latencies_saved_at = Instant::now();
@@ -85,6 +90,10 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             persist_loads(&state_writer, &state_dir, learned_loads.clone());
         }
 
+        if stats.state.has_operator_reloaded.swap(false, Ordering::Relaxed) {
+            reranker.forget_past_reports();
+        }
+
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         let plan = Arc::clone(&snapshot.plan);
         let step_quality = Arc::clone(&quality);
@@ -99,6 +108,10 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
                 let loads = lock_quality(&step_quality).probed_loads(now);
                 let config = snapshot.plan.balance.unwrap_or_default();
                 fleet.update(|member, time| member.publish_probed_loads(&loads, &config, time));
+                // Such a peer's loads look like pushed ones, which would be missed after its upgrade.
+                if fleet.update(|member, time| member.has_peer_without_load_sources(time.instant)) {
+                    reranker.forget_past_reports();
+                }
             }
             let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
             (reranker, snapshot, measurements, rerankings)
@@ -129,6 +142,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             || rerankings.vantage_penalties != last.vantage_penalties
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || have_overloads_changed(&rerankings.full_nodes, &last.full_nodes)
+            || rerankings.shed_shares != last.shed_shares
             || rerankings.missing_loads != last.missing_loads
             || has_shortage_changed(rerankings.shortage, last.shortage)
             || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);

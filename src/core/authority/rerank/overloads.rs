@@ -30,6 +30,8 @@ pub(super) struct Overloads {
 #[derive(Clone, Debug, Default)]
 struct ClusterLoadHistory {
     period: FullPeriod,
+    /// Whether the utilization has reached [`OVERLOAD_THRESHOLD`], and stayed above 1.0 since.
+    is_overloaded: bool,
     /// What remains of [`SURGE_DECAY_TIME`].
     surge_time: Duration,
     node_periods: HashMap<Arc<str>, FullPeriod>,
@@ -74,15 +76,14 @@ impl OverloadTracker {
             history.update_cluster(utilization, watermarks.high(), elapsed);
             history.update_nodes(&node_loads, watermarks, elapsed);
 
-            if utilization >= OVERLOAD_THRESHOLD {
+            if history.is_overloaded {
                 overloads.clusters.insert(Arc::clone(&cluster.key), utilization);
             } else if let Some(load) = history.period.sustained_load {
                 overloads.clusters.insert(Arc::clone(&cluster.key), load);
-            } else {
-                for (node, period) in &history.node_periods {
-                    let Some(load) = period.sustained_load else { continue };
-                    overloads.nodes.insert((Arc::clone(&cluster.key), Arc::clone(node)), load);
-                }
+            }
+            for (node, period) in &history.node_periods {
+                let Some(load) = period.sustained_load else { continue };
+                overloads.nodes.insert((Arc::clone(&cluster.key), Arc::clone(node)), load);
             }
             self.0.insert(Arc::clone(&cluster.key), history);
         }
@@ -93,6 +94,7 @@ impl OverloadTracker {
 impl ClusterLoadHistory {
     fn update_cluster(&mut self, utilization: f64, high: f64, elapsed: Duration) {
         self.period.update(utilization, high, elapsed);
+        self.is_overloaded = utilization >= OVERLOAD_THRESHOLD || self.is_overloaded && utilization > 1.0;
         self.surge_time =
             if utilization >= high { SURGE_DECAY_TIME } else { self.surge_time.saturating_sub(elapsed) };
     }

@@ -56,7 +56,7 @@ impl<'a> NodeReports<'a> {
             node.or_insert(NodeReport { sources: Vec::new(), highest: None }).add_report(load);
         }
         let mut reports = NodeReports(nodes);
-        reports.discard_constant_agents(&snapshot.plan);
+        reports.discard_constant_agents(snapshot);
 
         let high = snapshot.plan.balance.unwrap_or_default().watermarks.high();
         for node in reports.0.values_mut() {
@@ -66,23 +66,33 @@ impl<'a> NodeReports<'a> {
     }
 
     /// Many agents always send a weight of 100%, and their cluster must not look empty. That weight therefore counts as a
-    /// load of 0 only while another agent of the cluster sends less.
-    fn discard_constant_agents(&mut self, plan: &Plan) {
-        for check in plan.checks.iter().filter(|check| matches!(check.kind, CheckKind::Agent)) {
-            let key = Some(&check.key);
-            let loads = self.0.values().flat_map(|node| node.sources.iter().copied());
-            let busy = loads.filter(|load| load.check.as_ref() == key && load.used > 0.0);
-            let busy_clusters: HashSet<&str> = busy.map(|load| &*load.cluster).collect();
-
-            for node in self.0.values_mut() {
-                node.sources
-                    .retain(|load| load.check.as_ref() != key || busy_clusters.contains(&*load.cluster));
+    /// load of 0 only while another of the cluster's nodes in rotation sends less.
+    fn discard_constant_agents(&mut self, snapshot: &Snapshot) {
+        let mut constant = HashSet::new();
+        for pools in &snapshot.pools {
+            let targets = pools.targets.iter().map(|state| &state.target);
+            let agents = targets.filter(|target| matches!(target.spec.check.kind, CheckKind::Agent));
+            let mut serving = agents.clone().filter(|target| pools.is_node_in_rotation(target.node.into()));
+            if !serving.any(|target| self.check_load(&target.spec.key) > Some(0.0)) {
+                constant
+                    .extend(agents.map(|target| (&target.spec.key.cluster, Some(&target.spec.key.check))));
             }
+        }
+
+        for node in self.0.values_mut() {
+            node.sources
+                .retain(|load| load.used > 0.0 || !constant.contains(&(&load.cluster, load.check.as_ref())));
         }
     }
 
     pub fn get(&self, cluster: &str, node: &str) -> Option<UtilizationReport> {
         self.0.get(&(cluster, node))?.highest
+    }
+
+    /// Returns whether `check`, or a push if that is `None`, has reported a valid load for the node.
+    pub(super) fn has_source(&self, cluster: &str, node: &str, check: Option<&str>) -> bool {
+        let mut sources = self.0.get(&(cluster, node)).into_iter().flat_map(|node| &node.sources);
+        sources.any(|load| load.check.as_deref() == check && (0.0..=UTILIZATION_MAX).contains(&load.used))
     }
 
     /// Returns the load that the target's check has read, or the node's load if a pushed report is the highest.
@@ -92,6 +102,11 @@ impl<'a> NodeReports<'a> {
         if highest.check.is_none() {
             return Some(highest.used);
         }
+        self.check_load(target)
+    }
+
+    fn check_load(&self, target: &TargetKey) -> Option<f64> {
+        let sources = &self.0.get(&(&*target.cluster, &*target.node))?.sources;
         sources.iter().find(|load| load.check.as_ref() == Some(&target.check)).map(|load| load.used)
     }
 

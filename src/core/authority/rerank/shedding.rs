@@ -1,4 +1,4 @@
-//! Measures how many of its clients each cluster sheds, and detects when that starts and ends.
+//! Detects when a cluster starts and stops shedding clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::reports::NodeReports;
 use crate::authority::snapshot::Snapshot;
 use crate::health::quality::ReportedLoad;
-use crate::steering::balance::input::BalanceInput;
-use crate::steering::balance::output::{BalanceRole, BalanceTable, ClusterBalance};
-use crate::topology::cluster::Cluster;
+use crate::steering::balance::output::ShedShare;
 
 /// How long a cluster must keep all of its clients before that counts as the end of shedding.
 const END_DELAY: Duration = Duration::from_secs(10);
@@ -35,7 +33,7 @@ impl SheddingTracker {
     pub fn update(
         &mut self,
         snapshot: &Snapshot,
-        shed_shares: &BTreeMap<Arc<str>, f64>,
+        shed_shares: &BTreeMap<Arc<str>, ShedShare>,
         loads: &[ReportedLoad],
         now: Instant,
     ) -> Vec<SheddingEvent> {
@@ -67,36 +65,4 @@ impl SheddingTracker {
         }
         events
     }
-}
-
-/// See [`RankAdjustments::shed_shares`](crate::steering::rerank::RankAdjustments::shed_shares). `clusters` and
-/// `balances` are indexed by cluster ID.
-pub(super) fn compute_shed_shares(
-    clusters: &[Cluster],
-    balances: &[ClusterBalance],
-    input: &BalanceInput<'_>,
-    table: &BalanceTable,
-) -> BTreeMap<Arc<str>, f64> {
-    let mut home_weights = vec![0.0_f64; clusters.len()];
-    let mut shed_weights = vec![0.0_f64; clusters.len()];
-    for (row, list) in input.lists().iter().enumerate() {
-        let Some(home) = list.clusters().first().map(|id| usize::from(id.0)) else { continue };
-        let open_slots = input.clusters()[home].open_slots(list.pool_kind());
-        home_weights[home] += list.weight() * f64::from(open_slots.count_ones());
-
-        let Some(ranks) = table.start_ranks(row) else { continue };
-        let shed =
-            ranks.iter().enumerate().filter(|(slot, rank)| **rank != 0 && (open_slots >> *slot) & 1 == 1);
-        shed_weights[home] += list.weight() * shed.count() as f64;
-    }
-
-    let mut shares = BTreeMap::new();
-    for (index, (cluster, balance)) in clusters.iter().zip(balances).enumerate() {
-        // Clients also start elsewhere after an outage, or because of a slow network path.
-        let is_full = matches!(balance.role, BalanceRole::Shedding | BalanceRole::Overloaded);
-        if is_full && shed_weights[index] > 0.0 {
-            shares.insert(Arc::clone(&cluster.key), shed_weights[index] / home_weights[index]);
-        }
-    }
-    shares
 }

@@ -128,7 +128,11 @@ impl AlertManager {
     /// Call this before [`AlertManager::tick`]. A resolution says that a node, cluster or service is back only if it is.
     pub fn check_recoveries(&mut self, is_back: impl Fn(&AlertKey) -> bool) {
         let cleared = self.alerts.iter().filter(|(_, alert)| {
-            (alert.condition.facts.is_some() || alert.condition.identity.kind == AlertKind::NodeDown)
+            (alert.condition.facts.is_some()
+                || matches!(
+                    alert.condition.identity.kind,
+                    AlertKind::NodeDown | AlertKind::ClusterOverloaded
+                ))
                 && matches!(alert.phase, AlertPhase::Reported { cleared_at: Some(_), .. })
         });
         self.unrecovered = cleared.map(|(key, _)| key).filter(|key| !is_back(key)).cloned().collect();
@@ -409,7 +413,7 @@ impl AlertManager {
             let is_active = matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. })
                 || due_time(alert).is_some();
             if let (true, Some(affected), Some(region)) =
-                (is_active, &alert.condition.place, alert.condition.region())
+                (is_active && !key.is_full_node(), &alert.condition.place, alert.condition.region())
             {
                 let clusters = &mut by_region
                     .entry((key.kind, Arc::clone(&region.key)))
@@ -513,8 +517,7 @@ impl AlertManager {
             let Some(affected) = &alert.condition.place else { continue };
             let kind = alert.condition.identity.kind;
             let is_node_alert = alert.condition.identity.label(AlertLabel::Node).is_some();
-            // Counts of this kind are of clusters. Its nodes are named instead.
-            if is_node_alert && kind == AlertKind::ClusterOverloaded {
+            if alert.condition.identity.is_full_node() {
                 continue;
             }
             let cluster =
@@ -580,7 +583,7 @@ fn grouping_scope(
     let affected = condition.place.as_ref()?;
     let region = affected.region.as_ref().map(|region| (condition.identity.kind, Arc::clone(&region.key)));
     let region = region
-        .filter(|region| regional_outages.contains(region))
+        .filter(|region| regional_outages.contains(region) && !condition.identity.is_full_node())
         .map(|(_, region_key)| AlertScope::Region(region_key));
     Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(&affected.cluster))))
 }

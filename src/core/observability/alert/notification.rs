@@ -52,6 +52,10 @@ pub struct Notification {
 }
 
 impl Notification {
+    pub fn is_server_local(&self) -> bool {
+        self.alerts.iter().any(|alert| alert.identity.is_server_local())
+    }
+
     pub(super) fn is_drill(&self) -> bool {
         self.facts.map_or_else(|| legacy::is_drill_summary(&self.summary), |facts| facts.is_drill)
     }

@@ -144,8 +144,16 @@ fn format_node(node: &ExplainedNode) -> Option<String> {
     }
 
     let separator = if cause.is_empty() { "" } else { ": " };
+    let check = if cause.is_empty() || node.check.is_empty() {
+        String::new()
+    } else {
+        format!(" (health check {})", node.check)
+    };
     let verdict = node.display_verdict();
-    Some(format!("{} {} {verdict} for {}s{rotation}{separator}{cause}", node.node, node.address, node.age_s))
+    Some(format!(
+        "{} {} {verdict} for {}s{check}{rotation}{separator}{cause}",
+        node.node, node.address, node.age_s
+    ))
 }
 
 /// Truncates `text` to at most `max_bytes` bytes, ending it with `…` if anything was removed.

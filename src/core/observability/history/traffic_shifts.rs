@@ -14,6 +14,7 @@ use crate::authority::impact::displaced::{
 };
 use crate::authority::plan::RoutingMap;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::steering::balance::output::ShedShare;
 use crate::steering::choose::{ChoiceReason, PoolAvailability, PoolStatus};
 use crate::steering::pool::PoolHealth;
 use crate::topology::cluster::{AnswerCounterId, ClusterId};
@@ -22,6 +23,10 @@ use crate::topology::member_set::MemberSet;
 /// How often shifts caused by load and path quality are scanned. They may change every second, and would
 /// crowd outages out of the log.
 const RERANK_SCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// They are scanned sooner if a cluster starts or stops shedding, or if the fraction that it sheds changes by this much.
+const SHEDDING_THRESHOLD: f64 = 0.1;
+/// Such a scan waits this many times as long for each entry as one after a failure.
+const SHEDDING_PAUSE_FACTOR: u32 = 20;
 /// How often changes to dynamic records are scanned. There may be hundreds per second.
 const DYNAMIC_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before the next scan, per entry written. When hundreds of clusters fail in sequence, each
@@ -51,6 +56,8 @@ pub struct TrafficShiftTracker {
     changed_ms: Option<u64>,
     /// Whether the order of ranked lists has changed since the last scan.
     is_reranked: bool,
+    /// The shedding clusters at the last scan.
+    shed_shares: BTreeMap<Arc<str>, ShedShare>,
     /// Whether dynamic records have changed since the audiences were built.
     are_names_stale: bool,
     /// When the last scan ran, and the delay after it.
@@ -167,15 +174,25 @@ impl TrafficShiftTracker {
     /// next snapshot.
     pub fn next_scan_at(&self) -> Option<Instant> {
         // Steered queries wait for the first probes, so no client is moved before then.
-        let (_, time) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.is_warming_up)?;
+        let (snapshot, time) = self.last.as_ref().filter(|(snapshot, _)| !snapshot.is_warming_up)?;
         match (self.last_scan, self.changed_ms) {
             (None, _) => Some(time.instant),
             (Some((scanned_at, pause)), Some(_)) => Some(scanned_at + pause),
             (Some((scanned_at, pause)), None) if self.are_names_stale => {
                 Some(scanned_at + pause.max(DYNAMIC_SCAN_INTERVAL))
             }
+            (Some((scanned_at, pause)), None) if self.has_shedding_changed(snapshot) => {
+                Some(scanned_at + RERANK_SCAN_INTERVAL.min(pause * SHEDDING_PAUSE_FACTOR))
+            }
             (Some((scanned_at, _)), None) => self.is_reranked.then(|| scanned_at + RERANK_SCAN_INTERVAL),
         }
+    }
+
+    fn has_shedding_changed(&self, snapshot: &Snapshot) -> bool {
+        let current = &snapshot.rank_adjustments.shed_shares;
+        let mut pairs = current.values().zip(self.shed_shares.values());
+        current.keys().ne(self.shed_shares.keys())
+            || pairs.any(|(new, old)| (new.fraction - old.fraction).abs() >= SHEDDING_THRESHOLD)
     }
 
     /// Returns the shifts that started, changed or ended since the last scan, or nothing if no scan is
@@ -242,6 +259,7 @@ impl TrafficShiftTracker {
         let pause = PAUSE_PER_ENTRY.saturating_mul(u32::try_from(changes.len()).unwrap_or(u32::MAX));
         self.last_scan = Some((now.instant, pause.min(RERANK_SCAN_INTERVAL)));
         self.is_reranked = false;
+        self.shed_shares.clone_from(&snapshot.rank_adjustments.shed_shares);
         changes
     }
 

@@ -14,6 +14,9 @@ use crate::observability::alert::display_state::DisplayState;
 use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
 
+/// A shedding cluster also shows its expected load if that exceeds the reported one by this much.
+const NOTABLE_LOAD_DIFFERENCE: f64 = 0.15;
+
 const SERVING_STATES: [DisplayState; 4] =
     [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect, DisplayState::PartlyDown];
 
@@ -70,8 +73,10 @@ pub struct ClusterLoadStatus {
     pub shed_slots: u32,
     /// The slots of viewers whose first choice is another cluster, but who get this one.
     pub taken_slots: u32,
-    /// The fraction of the viewers whose first choice is this cluster who get another because of its load.
+    /// The fraction of the viewers whose first available cluster is this one who get another because of its load.
     pub shed_share: f64,
+    /// Whether the cluster is taking those viewers back.
+    pub returning: bool,
     /// Whether the demand was learned from load reports, which may have expired since. Otherwise, it is estimated.
     pub known: bool,
     /// Whether the cluster has nodes in rotation, but none of them has a current load report.
@@ -238,8 +243,18 @@ impl ClusterStatus {
 
     /// Returns a phrase such as "sheds 40% of its clients" if load balancing sends some of them elsewhere.
     pub fn shedding_notice(&self) -> Option<String> {
-        let share = self.load.as_ref()?.shed_share;
-        (share > 0.0).then(|| format!("sheds {:.0}% of its clients", (100.0 * share).max(1.0)))
+        let load = self.load.as_ref().filter(|load| load.shed_share > 0.0)?;
+        let percent = (100.0 * load.shed_share).max(1.0);
+        if load.returning {
+            return Some(format!("clients are returning ({percent:.0}% still away)"));
+        }
+
+        let mut notice = format!("sheds {percent:.0}% of its clients");
+        let expected = load.assigned / load.capacity;
+        if self.reported_load.is_some_and(|reported| expected > reported + NOTABLE_LOAD_DIFFERENCE) {
+            notice += &format!(" at an expected load of {:.0}%", 100.0 * expected);
+        }
+        Some(notice)
     }
 
     pub fn lacks_load_reports(&self) -> bool {

@@ -51,11 +51,21 @@ pub(crate) fn share_if_modified(ranks: &StartRanks) -> Option<Arc<StartRanks>> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BalanceSummary {
     pub clusters: Vec<ClusterBalance>,
+    /// By cluster; `None` if it sheds no clients.
+    pub shed_shares: Vec<Option<ShedShare>>,
     /// The number of slots that moved in this step, across all lists.
     pub moved_slots: usize,
     /// The demand that no cluster can carry. This is 0.0 unless capacity is insufficient overall, or in a
     /// region whose clients can go nowhere else.
     pub shortage: f64,
+}
+
+/// The clients that a cluster sends elsewhere because of its load.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ShedShare {
+    /// Their weight, relative to all clients for whom the cluster is the first open one.
+    pub fraction: f64,
+    pub is_returning: bool,
 }
 
 /// A cluster's load balancing state. Demand is in capacity units.
@@ -79,7 +89,7 @@ pub struct ClusterBalance {
     pub taken_slots: u32,
     /// Whether the cluster's load is known from reports.
     pub is_load_known: bool,
-    /// Whether some of its home clients were away because of load within the last `hold`.
+    /// Whether it shed clients within the last `hold`.
     pub has_shed_recently: bool,
     pub role: BalanceRole,
 }
@@ -97,7 +107,7 @@ pub enum BalanceRole {
     HomeOnly,
     /// The cluster also serves clients of other clusters.
     Receiving,
-    /// The cluster sheds home clients, because it would otherwise be full.
+    /// The cluster sheds its home clients or those of a closed cluster, because it would otherwise be full.
     Shedding,
     /// The cluster is over capacity, because no other cluster can take these clients.
     Overloaded,

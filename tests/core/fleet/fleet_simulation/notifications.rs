@@ -45,8 +45,9 @@ impl NotificationObservations {
     ) -> InvariantResult {
         let Notification { event, kind, alerts, .. } = notification;
         // A lasting alert may date from a partition, in which each side opened an incident.
-        let is_counted =
-            *event != AlertEvent::Repeated && !kind.is_server_local() && !LASTING_ALERTS.contains(kind);
+        let is_counted = *event != AlertEvent::Repeated
+            && !notification.is_server_local()
+            && !LASTING_ALERTS.contains(kind);
         let Some(delivered) = self.delivered.as_mut().filter(|_| is_counted) else { return Ok(()) };
         let mut entries =
             alerts.iter().map(|alert| (receiver, alert.identity.clone(), *event == AlertEvent::Resolved));

@@ -1,5 +1,7 @@
 //! How load reports combine into one load, and what operators are shown about it.
 
+mod signals;
+
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::rerank::shedding::{SheddingEvent, SheddingTracker};
 use steerdns_core::health::quality::QualityMonitor;
@@ -10,7 +12,7 @@ use steerdns_core::steering::balance::input::UtilizationReport;
 use super::*;
 
 const TCP_CHECK: &str = "kind = \"tcp\"\nport = 80\nfall = 3\nrise = 2\n";
-/// Only `web` decides whether a node is in rotation.
+/// Only `web` decides whether a node is in rotation. `cpu` may get a load in a header.
 const LOAD_CHECKS: &str = r#"kind = "all"
 of = ["optional", "web"]
 [check.optional]
@@ -21,12 +23,12 @@ kind = "http"
 [check.cpu]
 kind = "http"
 path = "/cpu"
-load = { json = "/cpu", max = 1 }
 [check.traffic]
 kind = "http"
 path = "/traffic"
 load = { json = "/traffic", max = 1 }
 "#;
+const SECOND_FRA_NODE: &str = "[cluster.fra.node.fra-2]\naddresses = ['198.51.100.22']\n";
 const SECOND: Duration = Duration::from_secs(1);
 const NO_PROBLEMS: [&str; 0] = [];
 
@@ -123,7 +125,7 @@ impl ReportingServer {
     /// Returns the name and the label values of each alert condition.
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for condition in self.conditions() {
+        for condition in self.conditions().into_iter().filter(|condition| !condition.is_inhibited) {
             let labels: Vec<&str> = condition.identity.labels.iter().map(|(_, value)| &**value).collect();
             problems.push(format!("{} {}", condition.identity.kind.name(), labels.join("/")));
         }
@@ -241,7 +243,7 @@ fn unreadable_load_expires_and_is_a_problem_that_moves_no_client() {
 
 #[test]
 fn load_is_not_missed_from_a_drained_cluster_a_down_one_or_a_cdn() {
-    let cdn = "[cluster.cdn]\ntarget = \"cdn.example.net\"\ncheck = \"cpu\"\n";
+    let cdn = "[cluster.cdn]\ntarget = \"cdn.example.net\"\ncheck = \"traffic\"\n";
     let mut server = ReportingServer::start(&config_with_check(LOAD_CHECKS, cdn));
     server.probed.retain(|(cluster, _), _| *cluster == "fra" || *cluster == "sin");
     server.sim.apply_override("drain", "jkt", None).unwrap();
@@ -251,7 +253,7 @@ fn load_is_not_missed_from_a_drained_cluster_a_down_one_or_a_cdn() {
 }
 
 #[test]
-fn pushed_load_is_missed_only_after_steady_reports_and_until_a_reload() {
+fn pushed_load_is_missed_only_after_steady_reports_and_until_an_operator_reloads() {
     let mut server = ReportingServer::start(&config_with_check(TCP_CHECK, ""));
     server.push(0.5);
     server.run_minutes(3);
@@ -264,7 +266,17 @@ fn pushed_load_is_missed_only_after_steady_reports_and_until_a_reload() {
     server.run_minutes(2);
     assert_eq!(server.problems(), ["CheckBlind sin"]);
 
-    server.sim.reload(&config_with_check(TCP_CHECK, "# edited\n")).unwrap();
+    // This adds a node to Frankfurt, as an inventory or a commit would.
+    server.sim.reload(&config_with_check(TCP_CHECK, SECOND_FRA_NODE)).unwrap();
+    server.run_minutes(2);
+    assert_eq!(server.problems(), ["CheckBlind sin"]);
+
+    server.reranker = Reranker::default();
+    server.reranker.restore_missing_load("sin".into());
+    server.run(1);
+    assert_eq!(server.problems(), ["CheckBlind sin"]);
+
+    server.reranker.forget_past_reports();
     server.run_minutes(2);
     assert_eq!(server.problems(), NO_PROBLEMS);
 }
@@ -276,8 +288,8 @@ fn shedding_is_measured_and_has_one_event_for_its_start_and_one_for_its_end() {
     server.probed.insert(("sin", "traffic"), 1.1);
     server.run(20);
     let shares = &server.sim.snapshot.rank_adjustments.shed_shares;
-    assert!(shares["sin"] > 0.5 && shares.len() == 1, "{shares:?}");
-    assert!((shares["sin"] + server.share_in_singapore() - 1.0).abs() < 0.1, "{shares:?}");
+    assert!(shares["sin"].fraction > 0.5 && shares.len() == 1, "{shares:?}");
+    assert!((shares["sin"].fraction + server.share_in_singapore() - 1.0).abs() < 0.1, "{shares:?}");
     assert_eq!(server.problems(), NO_PROBLEMS);
 
     server.probed.insert(("sin", "traffic"), 0.01);
@@ -359,7 +371,7 @@ fn idle_agents_count_only_next_to_a_busy_one() {
     assert_eq!((server.node_load(), server.share_in_singapore()), (Some(0.0), 1.0));
     assert!(!cluster_balance(&server.sim, "jkt").is_load_known);
 
-    server.probed.remove(&("sin/sin-2", "edge"));
+    server.sim.apply_override("drain", "sin/sin-2", None).unwrap();
     server.run(1);
     assert_eq!(server.node_load(), None);
     server.run_minutes(2);

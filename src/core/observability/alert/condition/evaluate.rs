@@ -290,7 +290,7 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     let shortfall = reranking.shortage;
     let summary = format!(
         "insufficient capacity: reported load exceeds the total capacity of {full}; the shortfall is \
-     {shortfall:.0} capacity units"
+         at least {shortfall:.0} capacity units"
     );
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
 }

@@ -248,11 +248,6 @@ impl AlertKind {
         self == AlertKind::SegmentsDiffer
     }
 
-    /// Returns whether only this nameserver can report alerts of this kind, such as a failed reload.
-    pub fn is_server_local(self) -> bool {
-        self.scope() == AlertScope::Server
-    }
-
     /// Returns whether alerts result from an override's scheduled expiry. They do not flap, and each
     /// occurrence is a new alert.
     pub(crate) fn is_scheduled(self) -> bool {
@@ -338,6 +333,20 @@ impl AlertKey {
     /// Identifies the alert on all members of a fleet, and in the history.
     pub fn id(&self) -> u64 {
         stable_digest([self.digest_text().as_bytes()])
+    }
+
+    /// Returns whether only this nameserver can report the alert, such as a failed reload. A fleet shares its loads.
+    pub fn is_server_local(&self) -> bool {
+        self.kind.scope() == AlertScope::Server && self.cluster_without_load().is_none()
+    }
+
+    pub fn cluster_without_load(&self) -> Option<&Arc<str>> {
+        if self.kind == AlertKind::CheckBlind { self.label(AlertLabel::Cluster) } else { None }
+    }
+
+    /// Such an alert has the same kind as one about a whole cluster, but must not be counted with those.
+    pub(super) fn is_full_node(&self) -> bool {
+        self.kind == AlertKind::ClusterOverloaded && self.label(AlertLabel::Node).is_some()
     }
 
     pub fn label(&self, label: AlertLabel) -> Option<&Arc<str>> {

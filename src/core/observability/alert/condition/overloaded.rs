@@ -7,7 +7,7 @@ use super::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sa
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::steering::balance::output::BalanceRole;
-use crate::steering::rerank::RankAdjustments;
+use crate::steering::rerank::{MissingLoad, RankAdjustments};
 use crate::topology::cluster::ClusterId;
 
 /// `all_clusters` is indexed by cluster ID.
@@ -21,14 +21,12 @@ pub(super) fn overload_conditions(
         let key = &affected.cluster;
         let utilization = overloads.get(key)?;
         // `CapacityShort` already reports that no other cluster has spare capacity.
-        if *shortage > 0.0
-            && cluster_balances.get(index).is_some_and(|cluster| cluster.role == BalanceRole::Overloaded)
-        {
-            return None;
-        }
+        let is_inhibited = *shortage > 0.0
+            && cluster_balances.get(index).is_some_and(|cluster| cluster.role == BalanceRole::Overloaded);
         let state = if *utilization > 1.0 { "overloaded" } else { "full" };
         Some(AlertCondition {
             place: Some(affected.clone()),
+            is_inhibited,
             ..AlertCondition::new(
                 AlertKey {
                     kind: AlertKind::ClusterOverloaded,
@@ -63,6 +61,7 @@ pub(super) fn full_node_conditions(
             suggest_full_node_fix(&snapshot.plan, id)
         );
         conditions.push(AlertCondition {
+            is_inhibited: snapshot.rank_adjustments.overloads.contains_key(cluster),
             place: Some(all_clusters[usize::from(id.0)].clone()),
             ..AlertCondition::new(identity, sanitize_line(&summary), unix_time)
         });
@@ -87,13 +86,20 @@ pub(super) fn missing_load_conditions(
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
     let mut conditions = Vec::new();
-    for cluster in &snapshot.rank_adjustments.missing_loads {
+    for (cluster, MissingLoad { check, has_other_source }) in &snapshot.rank_adjustments.missing_loads {
         let Some(id) = snapshot.plan.inventory.find_id(cluster) else { continue };
         let labels = vec![(AlertLabel::Cluster, Arc::clone(cluster))];
         let identity = AlertKey { kind: AlertKind::CheckBlind, labels };
-        let cause = describe_unreadable_load(&snapshot.pools[id]).unwrap_or_default();
-        let summary =
-            format!("cluster {cluster} has no valid load reports, so an overload would go undetected{cause}");
+        let cause = check
+            .as_ref()
+            .map(|check| describe_unreadable_load(&snapshot.pools[id], check))
+            .unwrap_or_default();
+        let state = match (has_other_source, check) {
+            (false, _) => "has no valid load reports, so an overload would",
+            (true, Some(_)) => "lacks one of its sources of load, so an overload may",
+            (true, None) => "no longer pushes load reports, so an overload may",
+        };
+        let summary = format!("cluster {cluster} {state} go undetected{cause}");
         conditions.push(AlertCondition {
             place: Some(all_clusters[usize::from(id.0)].clone()),
             ..AlertCondition::new(identity, sanitize_line(&summary), unix_time)
@@ -102,15 +108,15 @@ pub(super) fn missing_load_conditions(
     conditions
 }
 
-/// Returns the first error of a check that should read the load, in parentheses.
-fn describe_unreadable_load(pools: &ClusterPools) -> Option<String> {
-    let mut states = pools.targets.iter().filter(|state| state.target.spec.check.kind.has_load_source());
-    states.find_map(|state| {
-        let key = &state.target.spec.key;
+/// Returns the name of `check` and its first error, in parentheses.
+fn describe_unreadable_load(pools: &ClusterPools, check: &str) -> String {
+    let mut states = pools.targets.iter().filter(|state| *state.target.spec.key.check == *check);
+    let error = states.find_map(|state| {
         let error = match state.health.cause() {
             Some(cause) => cause.to_string(),
             None => state.health.self_report.warning.as_deref()?.to_owned(),
         };
-        Some(format!(" (health check \"{}\" on {}: {error})", key.check, key.node))
-    })
+        Some(format!(" on {}: {error}", state.target.spec.key.node))
+    });
+    format!(" (health check \"{check}\"{})", error.unwrap_or_default())
 }

@@ -11,7 +11,7 @@ use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
 
 /// Returns whether the pool or service of an [outage alert](crate::observability::alert::text::outage) has enough healthy nodes in
-/// rotation, or the node of a `NodeDown` alert is healthy. The alert's condition must have cleared.
+/// rotation, the node of a `NodeDown` alert is healthy, or an overload has ended. The alert's condition must have cleared.
 pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
     let plan = &*snapshot.plan;
     let label = |label| key.label(label).map_or("", |value| &**value);
@@ -35,6 +35,13 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
     let Some(id) = plan.inventory.find_id(label(AlertLabel::Cluster)) else { return false };
     let cluster = plan.inventory.cluster(id);
     let pools = &snapshot.pools[id];
+
+    // An overload also clears when the cluster fails or its reports stop.
+    if key.kind == AlertKind::ClusterOverloaded {
+        let balance = snapshot.rank_adjustments.cluster_balances.get(usize::from(id.0));
+        return pools.has_node_in_rotation()
+            && balance.is_none_or(|balance| balance.reported > 0.0 && balance.reported <= balance.capacity);
+    }
 
     if key.kind == AlertKind::NodeDown {
         let node = label(AlertLabel::Node);
