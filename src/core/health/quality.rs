@@ -48,6 +48,8 @@ pub struct QualityMonitor {
     epoch: Instant,
     targets: HashMap<TargetKey, TargetMeasurements>,
     received_loads: HashMap<LoadSourceKey, ReceivedLoad>,
+    /// By check key.
+    intervals: HashMap<Arc<str>, Duration>,
 }
 
 /// The cluster, node and check of a [`ReportedLoad`].
@@ -108,7 +110,12 @@ pub struct StoredBaseline {
 
 impl QualityMonitor {
     pub fn new(now: Instant) -> QualityMonitor {
-        QualityMonitor { epoch: now, targets: HashMap::new(), received_loads: HashMap::new() }
+        QualityMonitor {
+            epoch: now,
+            targets: HashMap::new(),
+            received_loads: HashMap::new(),
+            intervals: HashMap::new(),
+        }
     }
 
     /// Ignores checks whose duration does not reflect the network path, such as those that run a command.
@@ -146,7 +153,11 @@ impl QualityMonitor {
         if let Some(latest) = self.received_loads.get(&key) {
             // Reports that peers relay can arrive out of order.
             let is_outdated = load.reported_at < latest.load.reported_at;
-            let is_copy = received.peer != latest.peer && load.is_copy_of(&latest.load);
+            // Several peers probe a node in turn, but a single server would have one reading per interval.
+            let interval = load.check.as_ref().and_then(|check| self.intervals.get(check));
+            let is_early =
+                interval.is_some_and(|interval| load.reported_at < latest.load.reported_at + *interval);
+            let is_copy = received.peer != latest.peer && (is_early || load.is_copy_of(&latest.load));
             if is_outdated || is_copy {
                 return;
             }
@@ -164,6 +175,8 @@ impl QualityMonitor {
             Some((spec.key.clone(), TargetMeasurements { spec: spec.clone(), ..measurements? }))
         });
         self.targets = retained.collect();
+        self.intervals =
+            specs.clone().map(|spec| (Arc::clone(&spec.key.check), spec.check.interval)).collect();
 
         let mut sources = HashSet::new();
         for spec in specs {
@@ -279,8 +292,10 @@ impl QualityMonitor {
 
     /// Starts with empty measurements if the address is new or is now probed differently.
     fn measurements_mut(&mut self, spec: &Arc<ProbeSpec>) -> &mut TargetMeasurements {
-        let measurements =
-            self.targets.entry(spec.key.clone()).or_insert_with(|| TargetMeasurements::new(spec));
+        let measurements = self.targets.entry(spec.key.clone()).or_insert_with(|| {
+            self.intervals.insert(Arc::clone(&spec.key.check), spec.check.interval);
+            TargetMeasurements::new(spec)
+        });
         if !Arc::ptr_eq(&measurements.spec, spec) && !measurements.spec.is_same_target(spec) {
             *measurements = TargetMeasurements::new(spec);
         }

@@ -9,7 +9,7 @@ use super::{FleetAction, LocalMember};
 use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::health::quality::ReportedLoad;
-use crate::health::quorum::{PROBERS_PER_REGION, VoteStatus};
+use crate::health::quorum::{PROBERS_PER_REGION, TargetVote, VoteStatus};
 use crate::steering::balance::input::UTILIZATION_MAX;
 use crate::steering::balance::settings::BalanceConfig;
 
@@ -69,17 +69,20 @@ impl LocalMember {
         })
     }
 
-    /// Returns the clusters with a target that some peer does not probe successfully.
+    /// Returns the clusters in which some peer probes fewer targets successfully than this member.
     fn find_unreached_clusters(&self, now: Instant) -> HashSet<Arc<str>> {
-        let mut clusters = HashSet::new();
-        for (_, peer) in self.peers.iter().filter(|(_, peer)| peer.is_alive(now)) {
-            for (cluster, ballot) in peer.state().ballots.iter() {
-                if ballot.votes.iter().any(|vote| vote.status != VoteStatus::Up) {
-                    clusters.insert(Arc::clone(cluster));
-                }
+        let mut unreached = HashSet::new();
+        let Some(snapshot) = &self.published_votes.snapshot else { return unreached };
+
+        for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+            let own = count_up_votes(pools.targets.iter().map(|state| &state.vote));
+            let peers = self.peers.iter().filter(|(_, peer)| peer.is_alive(now));
+            let mut ballots = peers.filter_map(|(_, peer)| peer.state().ballots.get(&cluster.key));
+            if ballots.any(|ballot| count_up_votes(ballot.votes.iter()) < own) {
+                unreached.insert(Arc::clone(&cluster.key));
             }
         }
-        clusters
+        unreached
     }
 
     fn publish_report(&mut self, key: String, used: f64, reported_at: Instant, time: CurrentTime) {
@@ -120,4 +123,8 @@ impl LocalMember {
         let load = ReportedLoad { cluster, node, check, used, reported_at };
         (0.0..=UTILIZATION_MAX).contains(&used).then(|| FleetAction::RecordLoad(owner.into(), load))
     }
+}
+
+fn count_up_votes<'v>(votes: impl Iterator<Item = &'v TargetVote>) -> usize {
+    votes.filter(|vote| vote.status == VoteStatus::Up).count()
 }

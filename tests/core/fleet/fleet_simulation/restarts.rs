@@ -33,7 +33,10 @@ fn start_member(disk: &Disk, time: CurrentTime) -> Process {
 
 /// Returns the firing and the resolution of a fleet-wide alert.
 fn node_notifications() -> [Notification; 2] {
-    test_notifications(Duration::ZERO).map(|test| Notification { kind: AlertKind::NodeDown, ..test })
+    test_notifications(Duration::ZERO).map(|mut test| {
+        test.alerts[0].identity.kind = AlertKind::NodeDown;
+        Notification { kind: AlertKind::NodeDown, ..test }
+    })
 }
 
 fn pager_keys(queues: &SimulatedQueues) -> Vec<String> {

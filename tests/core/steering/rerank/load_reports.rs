@@ -377,3 +377,17 @@ fn idle_agents_count_only_next_to_a_busy_one() {
     server.run_minutes(2);
     assert_eq!(server.problems(), NO_PROBLEMS);
 }
+
+#[test]
+fn peers_that_probe_in_turn_give_one_report_per_interval() {
+    let mut server = ReportingServer::start(&config_with_check("kind = 'http'\ninterval = '8s'\n", ""));
+    server.probe("jkt", "edge", 0.2);
+    for (peer, used, expected) in
+        [("ns2", 1.1, 1.1), ("ns3", 1.2, 1.1), ("ns2", 0.5, 0.5), ("ns3", 0.6, 0.5), ("ns3", 0.7, 0.7)]
+    {
+        server.sim.advance(4 * SECOND);
+        let load = ReportedLoad { check: Some("edge".into()), ..load_report(&server.sim, "sin", used) };
+        server.quality.record_relayed_load(peer.into(), load);
+        assert_eq!(server.node_load(), Some(expected));
+    }
+}
