@@ -446,7 +446,7 @@ fn estimated_load_is_labeled_and_has_no_bar() {
     );
     assert!(row_html("jkt").contains(">–<"), "{}", row_html("jkt"));
     assert!(row_html("bkk").contains("no load reports") && !row_html("bkk").contains("34%"));
-    assert!(row_html("bkk").contains("clients are returning (83% still away)"));
+    assert!(row_html("bkk").contains("shed clients are returning (83% still away)"));
     assert!(row_html("fra").contains("sheds 40% of its clients") && !row_html("sin").contains("sheds"));
 }
 

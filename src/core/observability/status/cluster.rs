@@ -246,7 +246,7 @@ impl ClusterStatus {
         let load = self.load.as_ref().filter(|load| load.shed_share > 0.0)?;
         let percent = (100.0 * load.shed_share).max(1.0);
         if load.returning {
-            return Some(format!("clients are returning ({percent:.0}% still away)"));
+            return Some(format!("shed clients are returning ({percent:.0}% still away)"));
         }
 
         let mut notice = format!("sheds {percent:.0}% of its clients");

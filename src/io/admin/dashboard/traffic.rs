@@ -56,7 +56,7 @@ pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: 
 
 pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Markup> {
     let notice = cluster.shedding_notice()?;
-    Some(html! { "Load balancing: " (cluster.cluster) " " (notice) " to other clusters" })
+    Some(html! { "Load balancing: " (notice) })
 }
 
 /// Renders the load of a cluster or node relative to its capacity as text, with a bar if the value is

@@ -287,7 +287,7 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
         }
         _ => format!("the clusters that the affected clients can use ({})", full.join(", ")),
     };
-    let shortfall = reranking.shortage;
+    let shortfall = reranking.shortage.max(1.0);
     let summary = format!(
         "insufficient capacity: reported load exceeds the total capacity of {full}; the shortfall is \
          at least {shortfall:.0} capacity units"

@@ -137,3 +137,15 @@ fn why_names_the_optional_check_that_fails() {
         "{lines:?}"
     );
 }
+
+#[test]
+fn shortage_covers_every_overloaded_cluster_although_earlier_surges_have_skewed_the_plan() {
+    let mut server = ReportingServer::with_load_checks();
+    for load in [1.3, 0.0, 1.3, 0.3, 1.3] {
+        server.probed.insert(("sin", "traffic"), load);
+        server.run(25);
+    }
+    server.probed.values_mut().for_each(|load| *load = 1.3);
+    server.run(15);
+    assert_eq!(server.problems(), ["CapacityShort "]);
+}
