@@ -339,10 +339,10 @@ fn surge_moves_viewers_and_leaves_an_event() {
     assert!(demo.send_line("calm").starts_with("there is no surge"));
 
     let reply = demo.send_line("surge sin");
-    assert!(reply.starts_with("sin: the audience grew "), "{reply}");
+    assert!(reply.starts_with("sin: the audience grows "), "{reply}");
     let status = || host.run_ok(&["status", "--format", "text"]);
     wait_for_output("Singapore sheds clients", status, |output| {
-        output.lines().any(|line| line.starts_with("  sin ") && line.contains("; sheds "))
+        output.lines().any(|line| line.starts_with("  sin ") && line.contains("; shed"))
     });
     assert!(host.run_ok(&["events", "--last", "1000"]).contains("cluster sin started shedding clients"));
 }

@@ -222,8 +222,13 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
     };
 
     let mut reading = true;
+    let mut watch: surge::Watch<'_> = Box::pin(std::future::pending());
     loop {
         let line = tokio::select! {
+            () = &mut watch => {
+                watch = Box::pin(std::future::pending());
+                continue;
+            }
             line = lines.recv(), if reading => line,
             _ = term.recv() => return,
             _ = interrupt.recv() => return,
@@ -238,15 +243,15 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
             (Some("kill"), Some(key)) => (key, MockNodeState::Killed),
             (Some("freeze"), Some(key)) => (key, MockNodeState::Frozen),
             (Some("revive"), Some(key)) => (key, MockNodeState::Alive),
-            (Some("surge"), Some(key)) => {
-                tokio::select! {
-                    () = surge::run_surge(server, audience, key) => continue,
-                    _ = term.recv() => return,
-                    _ = interrupt.recv() => return,
+            (Some("surge"), key @ Some(_)) | (Some("calm"), key @ None) => {
+                let result = match key {
+                    Some(key) => surge::start_surge(server, audience, key).await,
+                    None => surge::end_surge(server, audience),
+                };
+                match result {
+                    Ok(next) => watch = next,
+                    Err(message) => _ = print_stdout(format_args!("{message}\n")),
                 }
-            }
-            (Some("calm"), None) => {
-                surge::end_surge(audience);
                 continue;
             }
             (Some("nodes"), None) => {

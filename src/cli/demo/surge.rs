@@ -1,45 +1,49 @@
 //! The demo's `surge` and `calm` commands, which overload a cluster to show load balancing.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
 use super::CHANGE_TIMEOUT;
-use super::viewers::Audience;
+use super::viewers::{Audience, GROWTH_TIME, Surge};
 use crate::cli::print_stdout;
 use steerdns_core::topology::cluster::{Cluster, Inventory};
 use steerdns_server::Server;
 
 /// The size of a surge, relative to the cluster's capacity.
-const SURGE_LOAD: f64 = 1.5;
-/// How long all viewers take to follow a change: each subnet queries about once in this time.
-const FOLLOW_TIME: Duration = Duration::from_secs(5);
+const SURGE_LOAD: f64 = 1.35;
+/// Viewers have settled once none has moved for this long. Each subnet queries about twice in this time.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+const MAX_WATCH_TIME: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Multiplies the viewers of the cluster `key`, and prints where load balancing moves them. Ends an earlier surge.
-pub(super) async fn run_surge(server: &Server, audience: &Audience, key: &str) {
-    if let Err(message) = start_and_watch(server, audience, key).await {
-        print_stdout(format_args!("{message}\n"));
+/// Prints the outcome of a command. It runs while the demo waits for the next command.
+pub(super) type Watch<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+pub(super) fn end_surge<'a>(server: &'a Server, audience: &Audience) -> Result<Watch<'a>, String> {
+    if audience.subnets().iter().all(|subnet| subnet.surge.is_none()) {
+        return Err("there is no surge; start one with `surge sin`".into());
     }
-}
 
-pub(super) fn end_surge(audience: &Audience) {
-    let has_surge = audience.subnets().iter().any(|subnet| subnet.surge.is_some());
     audience.subnets().iter_mut().for_each(|subnet| subnet.surge = None);
-    print_stdout(match has_surge {
-        true => "the audience is back to normal; the moved viewers return within a few minutes\n",
-        false => "there is no surge; start one with `surge sin`\n",
-    });
+    print_stdout("the audience is back to normal; the moved viewers return within about a minute\n");
+    Ok(Box::pin(watch_return(server)))
 }
 
-async fn start_and_watch(server: &Server, audience: &Audience, key: &str) -> Result<(), String> {
+/// Multiplies the viewers of the cluster `key`. Ends an earlier surge.
+pub(super) async fn start_surge<'a>(
+    server: &'a Server,
+    audience: &'a Audience,
+    key: &str,
+) -> Result<Watch<'a>, String> {
     let plan = Arc::clone(&server.snapshot_cell().load().plan);
     let inventory = &plan.inventory;
     let Some(cluster) = inventory.find_id(key).map(|id| inventory.cluster(id)) else {
         return Err(format!("unknown cluster `{key}`: use the name of a cluster, such as `sin`"));
     };
-    let (Some(capacity), Some(_)) = (cluster.total_capacity(), plan.balance) else {
+    let (Some(capacity), Some(balance)) = (cluster.total_capacity(), plan.balance) else {
         return Err("load balancing is disabled: set `capacity` on every cluster".into());
     };
 
@@ -50,22 +54,61 @@ async fn start_and_watch(server: &Server, audience: &Audience, key: &str) -> Res
 
     let factor = multiply_viewers(audience, cluster, SURGE_LOAD * capacity as f64)
         .ok_or_else(|| format!("cluster {key} has no viewers to multiply"))?;
-    let viewers = audience.count_viewers(cluster);
+    let viewers = factor * audience.count_viewers(cluster);
     print_stdout(format_args!(
-        "{key}: the audience grew {factor}-fold, to {viewers:.0} viewers for a capacity of {capacity}\n"
+        "{key}: the audience grows {factor}-fold in {}s, to {viewers:.0} viewers for a capacity of {capacity}\n",
+        GROWTH_TIME.as_secs()
     ));
 
-    match wait_for_relief(audience, inventory).await {
-        Some(time) => {
-            print_stdout(format_args!("no cluster is overloaded after {:.1}s\n", time.as_secs_f64()))
+    let key = key.to_owned();
+    Ok(Box::pin(async move { watch_surge(audience, &plan.inventory, &key, balance.hold_time).await }))
+}
+
+/// Viewers who were sent far away move nearer only `hold_time` after an overload.
+async fn watch_surge(audience: &Audience, inventory: &Inventory, key: &str, hold_time: Duration) {
+    let started_at = Instant::now();
+    let mut changed_at = started_at;
+    let mut min_time = GROWTH_TIME;
+    let mut destinations = String::new();
+    let mut overloaded = Vec::new();
+    while changed_at.elapsed() < QUIET_TIME && started_at.elapsed() < MAX_WATCH_TIME {
+        sleep(POLL_INTERVAL).await;
+        let elapsed = started_at.elapsed();
+
+        let previous = std::mem::take(&mut overloaded);
+        for cluster in inventory.clusters.iter().filter(|cluster| is_overloaded(audience, cluster)) {
+            if !previous.contains(&&cluster.key) {
+                print_stdout(format_args!("{} is overloaded after {}s\n", cluster.key, elapsed.as_secs()));
+            }
+            overloaded.push(&cluster.key);
+            min_time = elapsed + hold_time;
         }
-        None => print_stdout(format_args!("viewers are still moving after {}s\n", CHANGE_TIMEOUT.as_secs())),
-    };
-    let destinations = describe_destinations(audience, inventory);
+        if overloaded.is_empty() && !previous.is_empty() {
+            print_stdout(format_args!("no cluster is overloaded after {}s\n", elapsed.as_secs()));
+        }
+
+        let current = describe_destinations(audience, inventory);
+        if current != destinations || elapsed < min_time {
+            destinations = current;
+            changed_at = Instant::now();
+        }
+    }
+
+    let state = if changed_at.elapsed() < QUIET_TIME { "is still moving, and is now" } else { "has settled" };
     print_stdout(format_args!(
-        "the audience of {key} is now in {destinations}; type `calm` to end the surge\n"
+        "the audience of {key} {state} in {destinations}; type `calm` to end the surge\n"
     ));
-    Ok(())
+}
+
+async fn watch_return(server: &Server) {
+    let started_at = Instant::now();
+    while !server.snapshot_cell().load().rank_adjustments.shed_shares.is_empty() {
+        sleep(POLL_INTERVAL).await;
+    }
+    print_stdout(format_args!(
+        "all viewers get their usual cluster after {}s\n",
+        started_at.elapsed().as_secs()
+    ));
 }
 
 /// Returns the factor that gives `cluster` about `target` viewers, or `None` if it has none.
@@ -78,7 +121,7 @@ fn multiply_viewers(audience: &Audience, cluster: &Cluster, target: f64) -> Opti
 
     let factor = (target / usual).round().max(2.0);
     for subnet in audience.subnets().iter_mut().filter(|subnet| subnet.is_at(cluster)) {
-        subnet.surge = Some(factor);
+        subnet.surge = Some(Surge { factor, started_at: Instant::now() });
     }
     Some(factor)
 }
@@ -98,23 +141,6 @@ fn describe_destinations(audience: &Audience, inventory: &Inventory) -> String {
     destinations.sort_by(|a, b| b.0.total_cmp(&a.0));
     let parts: Vec<_> = destinations.iter().map(|(percent, key)| format!("{key} ({percent:.0}%)")).collect();
     parts.join(", ")
-}
-
-/// Returns how long any cluster was overloaded, or `None` after [`CHANGE_TIMEOUT`]. The moved viewers may overload a
-/// neighbor for a while.
-async fn wait_for_relief(audience: &Audience, inventory: &Inventory) -> Option<Duration> {
-    let started_at = Instant::now();
-    let mut overloaded_at = started_at;
-    while overloaded_at.elapsed() < FOLLOW_TIME {
-        if started_at.elapsed() >= CHANGE_TIMEOUT {
-            return None;
-        }
-        if inventory.clusters.iter().any(|cluster| is_overloaded(audience, cluster)) {
-            overloaded_at = Instant::now();
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Some(overloaded_at - started_at)
 }
 
 fn is_overloaded(audience: &Audience, cluster: &Cluster) -> bool {

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::net::UdpSocket;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -20,11 +20,15 @@ use steerdns_core::topology::cluster::Cluster;
 const SERVICE: &str = "play.live.example.com.";
 /// The first two bytes of a network, how many /16s it spans, and how many of its /24s have viewers. Load balancing moves
 /// a /16 as a whole, so an audience in only a few of them could not be divided.
-const NETWORKS: [([u8; 2], u8, u8); 23] = [
-    ([175, 136], 8, 24),  // Malaysia
-    ([118, 200], 1, 4),   // Singapore
-    ([49, 32], 16, 22),   // India
-    ([112, 200], 8, 10),  // Philippines
+///
+/// Load balancing also assumes at first that viewers are spread like addresses, so Singapore's audience includes Japan.
+const NETWORKS: [([u8; 2], u8, u8); 25] = [
+    ([175, 136], 10, 10), // Malaysia
+    ([60, 48], 6, 6),     // Malaysia
+    ([118, 200], 2, 2),   // Singapore
+    ([49, 32], 12, 12),   // India
+    ([112, 200], 6, 6),   // Philippines
+    ([126, 0], 24, 24),   // Japan
     ([36, 68], 15, 15),   // Indonesia
     ([171, 96], 6, 20),   // Thailand
     ([14, 160], 15, 15),  // Vietnam
@@ -52,6 +56,7 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(12);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Spreads the subnets of each network over a round. It must not divide their total.
 const STRIDE: usize = 37;
+pub(super) const GROWTH_TIME: Duration = Duration::from_secs(20);
 
 /// The viewers in each subnet. Empty until every subnet has had an answer.
 #[derive(Default)]
@@ -60,8 +65,14 @@ pub(super) struct Audience(Mutex<Vec<SubnetViewers>>);
 pub(super) struct SubnetViewers {
     /// The node that the viewers are connected to.
     address: IpAddr,
-    /// The factor by which a surge has multiplied the viewers.
-    pub(super) surge: Option<f64>,
+    pub(super) surge: Option<Surge>,
+}
+
+/// Multiplies viewers by `factor` within [`GROWTH_TIME`].
+#[derive(Clone, Copy)]
+pub(super) struct Surge {
+    pub(super) factor: f64,
+    pub(super) started_at: Instant,
 }
 
 impl Audience {
@@ -90,7 +101,9 @@ impl SubnetViewers {
     }
 
     fn count(&self) -> f64 {
-        VIEWERS_PER_SUBNET * self.surge.unwrap_or(1.0)
+        let Some(Surge { factor, started_at }) = self.surge else { return VIEWERS_PER_SUBNET };
+        let progress = started_at.elapsed().div_duration_f64(GROWTH_TIME).min(1.0);
+        VIEWERS_PER_SUBNET * (1.0 + progress * (factor - 1.0))
     }
 }
 
