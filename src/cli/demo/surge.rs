@@ -28,7 +28,7 @@ pub(super) fn end_surge<'a>(server: &'a Server, audience: &Audience) -> Result<W
     }
 
     audience.subnets().iter_mut().for_each(|subnet| subnet.surge = None);
-    print_stdout("the audience is back to normal; the moved viewers return within about a minute\n");
+    print_stdout("the audience is back to normal; most moved viewers return within a minute\n");
     Ok(Box::pin(watch_return(server)))
 }
 
