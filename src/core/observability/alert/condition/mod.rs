@@ -335,7 +335,8 @@ impl AlertKey {
         stable_digest([self.digest_text().as_bytes()])
     }
 
-    /// Returns whether only this nameserver can report the alert, such as a failed reload. A fleet shares its loads.
+    /// Returns whether only this nameserver can report the alert, such as a failed reload. A missing load is
+    /// fleet-wide, although other `CheckBlind` alerts are not.
     pub fn is_server_local(&self) -> bool {
         self.kind.scope() == AlertScope::Server && self.cluster_without_load().is_none()
     }
@@ -344,7 +345,7 @@ impl AlertKey {
         if self.kind == AlertKind::CheckBlind { self.label(AlertLabel::Cluster) } else { None }
     }
 
-    /// Such an alert has the same kind as one about a whole cluster, but must not be counted with those.
+    /// An alert about a full node has the same kind as one about a whole cluster, but must not be counted with those.
     pub(super) fn is_full_node(&self) -> bool {
         self.kind == AlertKind::ClusterOverloaded && self.label(AlertLabel::Node).is_some()
     }
