@@ -8,29 +8,57 @@ import tempfile
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urljoin, urlsplit
 
+from mediamtx_relay import write_origin_config
 from sandbox import dns
 from sandbox.nameserver import Steerdns
 from sandbox.network import Network, isolate
 from sandbox.processes import Daemon, run, wait_until
 from sandbox.programs import PACKAGING
-from sandbox.topology import NAMESERVER, NODES, ORIGIN, RESOLVER, ZONE, Host
+from sandbox.topology import NAMESERVER, NODES, ORIGIN, PLAY_HOSTNAMES, RESOLVER, ZONE, Host
 
 TIMEOUT_SECS = 90
 FRAME_RATE = 5
 RECIPE = PACKAGING / "mediamtx"
 PLAYLIST = "/watch/show/index.m3u8"
+MONITOR_PLAYLIST = "/watch/monitor/index.m3u8"
 *EDGES, INGEST = NODES
 NAMESERVER_IPV6 = "2001:db8::53"
 RESOLVER_IPV6 = "2001:db8::1"
 
-NGINX_CONFIG = f"""
-daemon off; master_process off; user root root; pid nginx.pid; events {{}}
-http {{
+CACHE_SITE = (RECIPE / "hls-cache.conf").read_text()
+
+NGINX_CONFIG = """
+daemon off; master_process off; user root root; pid nginx.pid; events {}
+http {
     log_format requests '$request_uri $status $upstream_cache_status $http_user_agent';
     access_log access.log requests;
-    include "{RECIPE}/hls-cache.conf";
-}}
+    include site.conf;
+}
+"""
+
+# How MediaMTX 1.18.1 and later treat the first request for a stream. The mock also rejects a viewer's cookie.
+MOCK_ORIGIN_SITE = """
+server {
+    listen 8888;
+    if ($uri !~ /index.m3u8$) { return 401; }
+    if ($http_authorization != "Bearer SECRET") { return 302 $uri?cookieCheck=1; }
+    if ($http_cookie) { return 400; }
+    return 200 "#EXTM3U";
+}
+"""
+
+# Replaces the start of the cache's `server` block.
+AUTHENTICATION = """
+server {
+    listen 127.0.0.1:9000;
+    if ($cookie_login != subscriber) { return 403; }
+    return 204;
+}
+server {
+    auth_request /auth;
+    location = /auth { internal; proxy_pass http://127.0.0.1:9000; }
 """
 
 # Like most carriers' resolvers, it sends no client subnet.
@@ -62,24 +90,31 @@ class Request:
     user_agent: str
 
 
+def start_nginx(network: Network, host: Host, directory: Path, site: str) -> Daemon:
+    directory.mkdir()
+    (directory / "nginx.conf").write_text(NGINX_CONFIG)
+    (directory / "site.conf").write_text(site)
+    script = 'mount -t tmpfs cache /var/lib/nginx && exec nginx -e stderr -p "$PWD" -c nginx.conf'
+    nginx = Daemon(network.on(host, "unshare", "--mount", "sh", "-c", script), directory / "nginx.log")
+    assert wait_until((directory / "nginx.pid").exists, TIMEOUT_SECS)
+    return nginx
+
+
 class Edge:
     """A node that runs nginx with hls-cache.conf."""
 
-    def __init__(self, network: Network, host: Host, directory: Path) -> None:
+    def __init__(self, network: Network, host: Host, directory: Path, site: str = CACHE_SITE) -> None:
         self.host = host
         self._directory = directory
-        directory.mkdir()
-        (directory / "nginx.conf").write_text(NGINX_CONFIG)
-        script = 'mount -t tmpfs cache /var/lib/nginx && exec nginx -e stderr -p "$PWD" -c nginx.conf'
-        self.nginx = Daemon(network.on(host, "unshare", "--mount", "sh", "-c", script), directory / "nginx.log")
+        self.nginx = start_nginx(network, host, directory, site)
 
     def fetch(self, path: str, *options: str) -> str:
         """Returns the response with its headers, or nothing if the connection fails."""
         command = ["curl", "--silent", "--include", "--max-time", "20", *options, f"http://{self.host.address}{path}"]
         return subprocess.run(command, stdout=subprocess.PIPE, text=True, errors="replace").stdout
 
-    def wait_for_stream(self) -> None:
-        assert wait_until(lambda: "#EXTM3U" in self.fetch(PLAYLIST), TIMEOUT_SECS), self.fetch(PLAYLIST)
+    def wait_for_stream(self, playlist: str) -> None:
+        assert wait_until(lambda: "#EXTM3U" in self.fetch(playlist), TIMEOUT_SECS), self.fetch(playlist)
 
     def read_requests(self) -> list[Request]:
         lines = (self._directory / "access.log").read_text().splitlines()
@@ -112,7 +147,6 @@ class Player:
 
 
 def start_stream(network: Network, mediamtx: str, directory: Path) -> None:
-    Daemon(network.on(ORIGIN, mediamtx, RECIPE / "origin.yml"), directory / "origin.log")
     Daemon(network.on(INGEST, mediamtx, RECIPE / "node.yml"), directory / "ingest.log")
 
     source = f"-re -f lavfi -i testsrc=size=64x36:rate={FRAME_RATE}[out0];anullsrc=r=22050:cl=mono[out1]"
@@ -131,7 +165,7 @@ def start_dns(network: Network, binary: Path, directory: Path) -> Steerdns:
     steerdns = Steerdns(network, binary, directory / "steerdns")
     listen = f"--nameserver {NAMESERVER.address}+{NAMESERVER_IPV6} --listen {NAMESERVER.address}:53 --listen [{NAMESERVER_IPV6}]:53"
     nodes = ",".join(f"{host.address}@{host.address}" for host in EDGES)
-    run(steerdns.command(*f"init --zone {ZONE} {listen} --cluster sin={nodes} --service play=hls:80{PLAYLIST}".split()))
+    run(steerdns.command(*f"init --zone {ZONE} {listen} --cluster sin={nodes} --service play=hls:80{MONITOR_PLAYLIST}".split()))
     steerdns.start()
 
     (directory / "unbound.conf").write_text(UNBOUND_CONFIG)
@@ -166,12 +200,64 @@ def assert_segments_were_cached(edge: Edge) -> None:
     assert set(from_origin.values()) == {1} and len(segments) > len(from_origin), segments
 
 
+def assert_playlist_is_redundant(edge: Edge, stream: str, track_count: int) -> None:
+    """Expects the three entries of docs/streaming.md, each with all tracks on its own hostname."""
+    primary, backup = PLAY_HOSTNAMES
+    path = f"/watch/{stream}/all.m3u8"
+    playlist = edge.fetch(path, "-H", f"Host: {primary}")
+    audio_uris = dict(re.findall(r'(?m)^#EXT-X-MEDIA:.*GROUP-ID="(\w+)".*URI="(.*?)"', playlist))
+    entries = re.findall(r"(?m)^#EXT-X-STREAM-INF:(.*)\n(.*)", playlist)
+    assert len(entries) == 3, playlist
+
+    for (attributes, video_uri), hostname in zip(entries, (primary, backup, primary), strict=True):
+        uris = {video_uri, *(audio_uris[group] for group in re.findall(r'AUDIO="(\w+)"', attributes))}
+        assert len(uris) == track_count, playlist
+        for uri in uris:
+            url = urlsplit(urljoin(f"http://{primary}{path}", uri))
+            assert url.hostname == hostname and "#EXTINF" in edge.fetch(url.path), (uri, playlist)
+
+
+def assert_first_viewer_passes_newer_origin(network: Network, directory: Path) -> None:
+    edge = Edge(network, EDGES[0], directory)
+    for path in "/watch/first/index.m3u8", "/watch/second/all.m3u8":
+        response = edge.fetch(path)
+        assert "#EXTM3U" in response, response
+    edge.nginx.kill()
+
+
+def assert_auth_request_admits_only_subscribers(network: Network, directory: Path) -> None:
+    edge = Edge(network, EDGES[1], directory, CACHE_SITE.replace("\nserver {", AUTHENTICATION))
+    for path in PLAYLIST, "/watch/show/all.m3u8":
+        for login, status in ("subscriber", 200), ("guest", 403):
+            response = edge.fetch(path, "--cookie", f"login={login}")
+            assert response.startswith(f"HTTP/1.1 {status}"), response
+    edge.nginx.kill()
+
+
+def test_access_rules(network: Network, directory: Path) -> None:
+    (secret,) = re.findall(r"(?m)^hlsCDNSecret: (\S+)", (RECIPE / "origin.yml").read_text())
+    origin = start_nginx(network, ORIGIN, directory / "mock-origin", MOCK_ORIGIN_SITE.replace("SECRET", secret))
+    assert_first_viewer_passes_newer_origin(network, directory / "public-edge")
+    assert_auth_request_admits_only_subscribers(network, directory / "private-edge")
+    origin.kill()
+
+
 def test_caches(mediamtx: str, binary: Path, directory: Path) -> None:
     network = Network(directory / "network", rtt_ms=0)
-    start_stream(network, mediamtx, directory)
+    test_access_rules(network, directory)
+
+    # Health checks must pass without any ingest node.
+    Daemon(network.on(ORIGIN, mediamtx, write_origin_config(directory)), directory / "origin.log")
     edges = [Edge(network, host, directory / host.name) for host in EDGES]
     for edge in edges:
-        edge.wait_for_stream()
+        edge.wait_for_stream(MONITOR_PLAYLIST)
+        assert edge.fetch("/healthz").startswith("HTTP/1.1 200")
+
+    start_stream(network, mediamtx, directory)
+    for edge in edges:
+        edge.wait_for_stream(PLAYLIST)
+    assert_playlist_is_redundant(edges[0], "show", track_count=2)
+    assert_playlist_is_redundant(edges[0], "monitor", track_count=1)
     assert_playlist_suits_every_viewer(edges[0])
 
     steerdns = start_dns(network, binary, directory)
