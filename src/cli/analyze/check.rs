@@ -212,7 +212,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
     });
     let counts = [
         format_count(plan.served_zones.len(), "zone"),
-        format_count(plan.zones.name_count(), "name"),
+        format_count(plan.name_count(), "name"),
         format_count(plan.services.len(), "service"),
         format_count(plan.inventory.clusters.len(), "cluster"),
         format_count(nodes, "node"),

@@ -101,7 +101,7 @@ proptest! {
                     prop_assert!(exists || is_family_down, "{}: {}", generated_name, answer_for_family.status());
                 }
             }
-            let missing = send_query(&sim, &ecs_query("cdn.s.steerdns.x.test.", "A", client));
+            let missing = send_query(&sim, &ecs_query("c0.missing.steerdns.x.test.", "A", client));
             prop_assert_eq!(missing.status(), "NXDOMAIN aa");
         }
     }

@@ -7,6 +7,7 @@ mod content_steering;
 mod failback;
 mod learn;
 mod many_services;
+mod mixed_versions;
 mod node_choice;
 mod overload;
 mod path_quality;

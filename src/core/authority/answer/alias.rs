@@ -7,7 +7,7 @@ use super::exchange::SteeringDecision;
 use super::multi_cluster;
 use super::outage::all_down_response;
 use super::steered::extended_error_for;
-use crate::authority::plan::services::{MultiClusterAnswer, ServiceAlias};
+use crate::authority::plan::services::{MultiClusterAnswer, OwnerKind, ServiceAlias};
 use crate::authority::snapshot::view::ServiceView;
 use crate::dns::wire::compression::POINTER_OFFSET_MAX;
 use crate::dns::wire::query::rcode;
@@ -94,7 +94,7 @@ pub(super) fn answer_service_cname(
         Some(route) => {
             let owner = (0xc000 | rdata_start as u16).to_be_bytes();
             let cursor = AnswerCursor { offset: end, answer_count: cursor.answer_count + 1, owner };
-            let multi_cluster = MultiClusterAnswer { route, home_cluster: Some(choice.cluster) };
+            let multi_cluster = MultiClusterAnswer { route, owner_kind: OwnerKind::Cluster(choice.cluster) };
             let with_addresses =
                 multi_cluster::answer_multi_cluster(ctx, buf, multi_cluster, cursor, rotations);
             ResponseBody {

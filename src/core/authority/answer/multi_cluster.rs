@@ -6,7 +6,7 @@ use super::context::QueryContext;
 use super::exchange::SteeringDecision;
 use super::outage::answer_outage;
 use super::steered::{extended_error_for, write_address_records};
-use crate::authority::plan::services::MultiClusterAnswer;
+use crate::authority::plan::services::{MultiClusterAnswer, OwnerKind};
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
@@ -30,7 +30,7 @@ pub(super) fn answer_multi_cluster(
     let rotation = *counter;
     *counter = rotation.wrapping_add(1);
     let pools = snapshot.pools_for_client(route, &mapping);
-    let choice = match snapshot.choose_cluster_preferring_home(answer.home_cluster, pools, route, &mapping) {
+    let choice = match snapshot.choose_cluster_for_owner(answer.owner_kind, pools, route, &mapping) {
         Ok(choice) => choice,
         Err(cause) => {
             let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
@@ -79,8 +79,8 @@ pub(super) fn answer_multi_cluster(
         None => (query.question_end, header.with_truncated()),
     };
     // The CNAME that led here has already been counted.
-    let decision =
-        answer.home_cluster.is_none().then(|| SteeringDecision::for_any_route(plan, route, &mapping, choice));
+    let decision = (answer.owner_kind == OwnerKind::Service)
+        .then(|| SteeringDecision::for_any_route(plan, route, &mapping, choice));
     let error = extended_error_for(choice.reason);
     ResponseBody {
         end,

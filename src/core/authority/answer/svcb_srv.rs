@@ -21,7 +21,7 @@ use super::exchange::SteeringDecision;
 use super::outage::all_down_response;
 use super::steered::extended_error_for;
 use super::{alias, dynamic, multi_cluster};
-use crate::authority::plan::services::BindingAnswer;
+use crate::authority::plan::services::{BindingAnswer, OwnerKind};
 use crate::authority::plan::{ClientMapping, ComputedAnswer, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::dns::wire::query::rcode;
@@ -51,16 +51,10 @@ struct FamilySteering<'s> {
 }
 
 impl<'s> FamilySteering<'s> {
-    /// `home_cluster` is set if the queried name is a CNAME target generated for one cluster, which is then
-    /// preferred.
-    fn new(
-        ctx: &QueryContext<'s>,
-        route: &'s ServiceRoute,
-        home_cluster: Option<ClusterId>,
-    ) -> FamilySteering<'s> {
+    fn new(ctx: &QueryContext<'s>, route: &'s ServiceRoute, owner_kind: OwnerKind) -> FamilySteering<'s> {
         let (client, mapping) = ctx.map_client(route);
         let pools = ctx.snapshot.pools_for_client(route, &mapping);
-        let choice = ctx.snapshot.choose_cluster_preferring_home(home_cluster, pools, route, &mapping).ok();
+        let choice = ctx.snapshot.choose_cluster_for_owner(owner_kind, pools, route, &mapping).ok();
         FamilySteering { route, mapping, address_source: client.source, choice }
     }
 
@@ -150,7 +144,7 @@ pub(super) fn answer_computed(
     rotations[2] = rotation.wrapping_add(1);
     let families = binding_answer
         .routes
-        .map(|route| Some(FamilySteering::new(ctx, plan.route(route?), binding_answer.home_cluster)));
+        .map(|route| Some(FamilySteering::new(ctx, plan.route(route?), binding_answer.owner_kind)));
     let each_family = || families.iter().flatten();
     let scope_len = each_family().map(|steering| steering.mapping.scope_len).max().unwrap_or(0);
     let Some(choice) = each_family().find_map(|steering| steering.choice) else {

@@ -15,6 +15,7 @@ pub mod router;
 pub(crate) mod runtime_nodes;
 mod service_lookup;
 pub(crate) mod services;
+mod wildcards;
 pub mod zones;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -27,6 +28,7 @@ use self::router::{MapSpec, RouteBuilder, build_maps, collect_map_specs};
 use self::services::{BindingAnswer, MultiClusterAnswer, ServiceAlias, ServiceCompiler};
 use self::zones::{ServedZone, ZoneCounterId};
 
+use self::wildcards::GeneratedWildcards;
 use crate::dns::delegation::collect_nameservers;
 use crate::dns::dnssec::signer::{DNSKEY_TTL_SECS, SigningState};
 use crate::dns::wire::name::Name;
@@ -61,6 +63,8 @@ use crate::topology::geo::location_table::LocationTable;
 pub struct Plan {
     /// All names and their static answers.
     pub zones: Arc<CompiledZones>,
+    /// How many of those names exist only because of the generated [`wildcards`].
+    pub wildcard_name_count: usize,
     /// The zones, in file order.
     pub served_zones: Vec<ServedZone>,
     /// The index in `served_zones` of each apex.
@@ -313,6 +317,11 @@ impl Plan {
         }
     }
 
+    /// Includes empty non-terminals, but not the generated [`wildcards`].
+    pub fn name_count(&self) -> usize {
+        self.zones.name_count() - self.wildcard_name_count
+    }
+
     pub(crate) fn computed_answer(&self, id: BindingId) -> &ComputedAnswer {
         &self.computed_answers[id.0 as usize]
     }
@@ -412,17 +421,26 @@ impl UnmappedPlan {
         let mut records = Vec::new();
         let mut served = Vec::new();
         let mut apexes = HashMap::new();
+        let mut wildcard_name_count = 0;
+        let apex_paths: HashSet<Name> = zones
+            .iter()
+            .flat_map(|zone| std::iter::successors(Some(zone.origin.clone()), Name::parent))
+            .collect();
         for zone in zones {
             let soa = zone.records.iter().find(|record| record.rtype == rtype::SOA);
             let serial = soa.and_then(|soa| read_soa_serial(&soa.rdata)).unwrap_or(0);
             let zone_index = served.len() as u32;
             let first_route = layout.routes.len();
             let first_service = layout.services.len();
-            let names = zone
-                .services
-                .into_iter()
-                .flat_map(|steered| layout.add_service(steered, zone_index, &zone.origin));
-            let mut steered: Vec<SteeredName> = names.collect();
+
+            let mut wildcards = GeneratedWildcards::for_zone(&zone, &apex_paths);
+            let mut steered: Vec<SteeredName> = Vec::new();
+            for service in zone.services {
+                steered.extend(layout.add_service(service, zone_index, &zone.origin, wildcards.as_mut()));
+            }
+            if let Some(wildcards) = wildcards {
+                wildcard_name_count += wildcards.append_to(&mut steered);
+            }
 
             let mut dynamic_config = zone.dynamic;
             let dynamic_binding = dynamic_config.as_mut().map(|dynamic_config| {
@@ -524,6 +542,7 @@ impl UnmappedPlan {
 
         let plan = Plan {
             zones: Arc::new(CompiledZones::new(records, settings.extras)?),
+            wildcard_name_count,
             zone_versions: vec![None; served.len()],
             apexes,
             computed_answers: computed,

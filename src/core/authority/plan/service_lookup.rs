@@ -1,6 +1,6 @@
 //! Finds how a name is steered, directly or through CNAMEs.
 
-use super::services::{MultiClusterAnswer, ServiceAlias};
+use super::services::{MultiClusterAnswer, OwnerKind, ServiceAlias};
 use super::{ComputedAnswer, Plan, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
@@ -20,9 +20,10 @@ impl Plan {
             SteeredKind::Addresses(route) => Some(route),
             SteeredKind::Binding(binding) => match self.computed_answer(binding) {
                 ComputedAnswer::Alias(alias) => Some(alias.route),
-                ComputedAnswer::MultiCluster(MultiClusterAnswer { route, home_cluster: None }) => {
-                    Some(*route)
-                }
+                ComputedAnswer::MultiCluster(MultiClusterAnswer {
+                    route,
+                    owner_kind: OwnerKind::Service,
+                }) => Some(*route),
                 ComputedAnswer::MultiCluster(_)
                 | ComputedAnswer::ServiceBinding(_)
                 | ComputedAnswer::Challenge(..)

@@ -5,6 +5,8 @@
 //! service with external targets   CNAME for every type at its own name -> the external name of a CDN
 //!                                                                      -> fra.play.steerdns.<zone>, which has A, AAAA and HTTPS
 //! ```
+//!
+//! Both kinds also get a [generated wildcard](super::wildcards).
 
 use super::input::ServiceInput;
 use super::router::RouteBuilder;
@@ -15,7 +17,19 @@ use crate::steering::service::{Service, ServiceId, generate_cluster_name};
 use crate::steering::svcb_srv::{BindingRecords, ServiceBinding};
 use crate::topology::cluster::{ClusterId, IpFamily};
 
+use super::wildcards::GeneratedWildcards;
 use super::{ComputedAnswer, RouteAnswer, RouteRole, ServiceRoute};
+
+/// Which of a service's names an answer is for. Only [`OwnerKind::Service`] can select an external target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnerKind {
+    /// A configured name, such as the service's own or its backup name.
+    Service,
+    /// The CNAME target generated for this cluster.
+    Cluster(ClusterId),
+    /// The [generated wildcard](super::wildcards).
+    Wildcard,
+}
 
 /// A service's HTTPS, SVCB or SRV answer at one name.
 #[derive(Clone, Debug)]
@@ -28,9 +42,7 @@ pub struct BindingAnswer {
     pub zone: u32,
     /// That zone's apex in wire format.
     pub origin: Box<[u8]>,
-    /// The cluster that the owner name was generated for; `None` if the owner is the service's name or below
-    /// it.
-    pub home_cluster: Option<ClusterId>,
+    pub owner_kind: OwnerKind,
 }
 
 /// The CNAME of a service that may have external targets. One choice applies to all types, based on the
@@ -53,13 +65,11 @@ impl ServiceAlias {
     }
 }
 
-/// An answer with addresses from several clusters, with those of a name generated for one cluster, or with those of
-/// a backup name.
+/// An answer with addresses from several clusters, or with those of a generated name or a backup name.
 #[derive(Clone, Copy, Debug)]
 pub struct MultiClusterAnswer {
     pub route: RouteId,
-    /// The cluster that the owner name was generated for; `None` for the service's name or backup name.
-    pub home_cluster: Option<ClusterId>,
+    pub owner_kind: OwnerKind,
 }
 
 /// Accumulates the services, routes and query-time answers of all zones while a Plan is compiled.
@@ -71,8 +81,14 @@ pub(super) struct ServiceCompiler<'p> {
 }
 
 impl ServiceCompiler<'_> {
-    /// Returns the names to add to the zone for the service.
-    pub(super) fn add_service(&mut self, input: ServiceInput, zone: u32, origin: &Name) -> Vec<SteeredName> {
+    /// Returns the names to add to the zone for the service, except for its wildcard.
+    pub(super) fn add_service(
+        &mut self,
+        input: ServiceInput,
+        zone: u32,
+        origin: &Name,
+        wildcards: Option<&mut GeneratedWildcards>,
+    ) -> Vec<SteeredName> {
         let ServiceInput { service, bindings } = input;
         let id = ServiceId(self.services.len() as u32);
         let routes = IpFamily::ALL.map(|family| {
@@ -86,9 +102,17 @@ impl ServiceCompiler<'_> {
         let make_binding = |(owner, rtype, form, next): (Name, u16, BindingRecords, u8)| {
             let binding = ServiceBinding { service: id, records: form, extra_clusters: next };
             let origin = origin.as_wire().into();
-            (owner, rtype, BindingAnswer { binding, routes, zone, origin, home_cluster: None })
+            (owner, rtype, BindingAnswer { binding, routes, zone, origin, owner_kind: OwnerKind::Service })
         };
         let bindings: Vec<_> = bindings.into_iter().map(make_binding).collect();
+
+        if let Some(wildcards) = wildcards
+            && let Some(wildcard) = self.build_wildcard(&service, origin, routes, &bindings)
+        {
+            let answer = routes[0].map(|route| self.routes[route.0 as usize].answer);
+            wildcards.add(wildcard, &service, answer);
+        }
+
         let names = match routes {
             [Some(a), aaaa] if self.routes[a.0 as usize].answer == RouteAnswer::Alias => {
                 self.build_alias_names(&service, origin, [Some(a), aaaa], a, bindings)
@@ -97,6 +121,51 @@ impl ServiceCompiler<'_> {
         };
         self.services.push(service);
         names
+    }
+
+    /// Returns `None` if no CNAME to a generated name of the service can be answered, or can ever exist.
+    fn build_wildcard(
+        &mut self,
+        service: &Service,
+        origin: &Name,
+        routes: [Option<RouteId>; 2],
+        bindings: &[(Name, u16, BindingAnswer)],
+    ) -> Option<SteeredName> {
+        let inventory = self.route_builder.inventory;
+        let has_own_cluster =
+            self.selectable_clusters(service).any(|id| inventory.cluster(id).target.is_none());
+        if !has_own_cluster || service.is_exposed || service.owner == *origin {
+            return None;
+        }
+
+        let owner = generate_cluster_name(&service.owner, origin, "*")?;
+        Some(self.build_generated_name(owner, OwnerKind::Wildcard, service, routes, bindings))
+    }
+
+    fn selectable_clusters(&self, service: &Service) -> impl Iterator<Item = ClusterId> {
+        let policy = &self.route_builder.policies[usize::from(service.policy.0)];
+        policy.clusters.iter().copied().chain(service.all_down.fallback_cluster())
+    }
+
+    fn build_generated_name(
+        &mut self,
+        owner: Name,
+        owner_kind: OwnerKind,
+        service: &Service,
+        routes: [Option<RouteId>; 2],
+        bindings: &[(Name, u16, BindingAnswer)],
+    ) -> SteeredName {
+        let mut types = Vec::new();
+        for (rtype, route) in [rtype::A, rtype::AAAA].into_iter().zip(routes) {
+            let Some(route) = route else { continue };
+            let answer = MultiClusterAnswer { route, owner_kind };
+            types.push((rtype, self.add_computed_answer(ComputedAnswer::MultiCluster(answer))));
+        }
+        for (_, rtype, answer) in bindings.iter().filter(|(name, ..)| *name == service.owner) {
+            let answer = BindingAnswer { owner_kind, ..answer.clone() };
+            types.push((*rtype, self.add_computed_answer(ComputedAnswer::ServiceBinding(answer))));
+        }
+        SteeredName { owner, ttl_secs: service.ttl_secs, types, alias: None }
     }
 
     fn add_backup_route(&mut self, primary: RouteId) -> RouteId {
@@ -108,7 +177,8 @@ impl ServiceCompiler<'_> {
     fn build_backup_name(&mut self, service: &Service, routes: [Option<RouteId>; 2]) -> Option<SteeredName> {
         let owner = service.backup.clone()?;
         let types = [rtype::A, rtype::AAAA].into_iter().zip(routes).filter_map(|(rtype, primary)| {
-            let answer = MultiClusterAnswer { route: self.add_backup_route(primary?), home_cluster: None };
+            let answer =
+                MultiClusterAnswer { route: self.add_backup_route(primary?), owner_kind: OwnerKind::Service };
             Some((rtype, self.add_computed_answer(ComputedAnswer::MultiCluster(answer))))
         });
         Some(SteeredName { owner, ttl_secs: service.ttl_secs, types: types.collect(), alias: None })
@@ -134,7 +204,7 @@ impl ServiceCompiler<'_> {
                     ..=1 => SteeredKind::Addresses(route),
                     _ => self.add_computed_answer(ComputedAnswer::MultiCluster(MultiClusterAnswer {
                         route,
-                        home_cluster: None,
+                        owner_kind: OwnerKind::Service,
                     })),
                 },
             ))
@@ -166,8 +236,7 @@ impl ServiceCompiler<'_> {
         let owner = &service.owner;
         let ttl_secs = service.ttl_secs;
         let inventory = self.route_builder.inventory;
-        let mut clusters = self.route_builder.policies[usize::from(service.policy.0)].clusters.clone();
-        clusters.extend(service.all_down.fallback_cluster());
+        let mut clusters: Vec<ClusterId> = self.selectable_clusters(service).collect();
         clusters.sort_unstable();
         clusters.dedup();
         let mut targets = Vec::new();
@@ -180,20 +249,16 @@ impl ServiceCompiler<'_> {
             }
             // Configuration validation rejects names that are too long.
             let Some(generated_name) = generate_cluster_name(owner, origin, &cluster.key) else { continue };
-            let mut types = Vec::new();
-            for (rtype, route) in [rtype::A, rtype::AAAA].into_iter().zip(routes) {
-                let answer = route.map(|route| {
-                    ComputedAnswer::MultiCluster(MultiClusterAnswer { route, home_cluster: Some(id) })
-                });
-                types.extend(answer.map(|answer| (rtype, self.add_computed_answer(answer))));
-            }
-            for (_, rtype, answer) in bindings.iter().filter(|(name, ..)| name == owner) {
-                let answer = BindingAnswer { home_cluster: Some(id), ..answer.clone() };
-                types.push((*rtype, self.add_computed_answer(ComputedAnswer::ServiceBinding(answer))));
-            }
             targets.push((id, generated_name.clone()));
-            names.push(SteeredName { owner: generated_name, ttl_secs, types, alias: None });
+            names.push(self.build_generated_name(
+                generated_name,
+                OwnerKind::Cluster(id),
+                service,
+                routes,
+                &bindings,
+            ));
         }
+
         let backup = service.backup.as_ref().map(|backup| (backup, self.add_backup_route(route)));
         for (owner, route) in [(owner, route)].into_iter().chain(backup) {
             let alias = ServiceAlias { route, aaaa: routes[1], targets: targets.as_slice().into() };

@@ -25,6 +25,7 @@ use super::outage::OutageContext;
 use super::view::ServiceView;
 use super::{ClusterPools, Snapshot};
 use crate::authority::dynamic::nodes::NodeSet;
+use crate::authority::plan::services::OwnerKind;
 use crate::authority::plan::{ClientMapping, RouteAnswer, RouteRole, ServiceRoute};
 use crate::steering::choose::{
     self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus,
@@ -113,29 +114,37 @@ impl Snapshot {
         }
     }
 
-    /// Prefers `home_cluster`, which is set if the queried name is a CNAME target generated for that cluster.
-    /// If it is not up, chooses the client's next cluster that has its own nodes, because a cached CNAME may
-    /// still lead to the name.
-    pub(crate) fn choose_cluster_preferring_home(
+    /// A generated name gets its own cluster if that is up. Otherwise it gets the client's best cluster that has its
+    /// own nodes, because a cached CNAME may still lead to the name.
+    pub(crate) fn choose_cluster_for_owner(
         &self,
-        home_cluster: Option<ClusterId>,
+        owner_kind: OwnerKind,
         pools: &[Arc<ClusterPools>],
         route: &ServiceRoute,
         mapping: &ClientMapping<'_>,
     ) -> Result<ClusterChoice, NoClusterReason> {
-        let Some(home_cluster) = home_cluster else {
+        if owner_kind == OwnerKind::Service {
             return self.choose_cluster_in_pools(pools, route, mapping);
-        };
+        }
 
         let pool = |route: &ServiceRoute, id: ClusterId| match self.plan.inventory.cluster(id).target {
             Some(_) => PoolAvailability::WITHDRAWN,
             None => lookup_pool(pools, route, id),
         };
-        if pool(route, home_cluster).status == PoolStatus::Up {
-            return Ok(ClusterChoice { cluster: home_cluster, reason: ChoiceReason::First });
+        if let OwnerKind::Cluster(cluster) = owner_kind
+            && pool(route, cluster).status == PoolStatus::Up
+        {
+            return Ok(ClusterChoice { cluster, reason: ChoiceReason::First });
         }
 
-        let (list, first) = self.current_ranking(route, mapping);
+        let (mut list, mut first) = self.current_ranking(route, mapping);
+        // An `only` rule may leave this client nothing but CDNs, although the CNAME's source allowed it a cluster.
+        if owner_kind == OwnerKind::Wildcard
+            && list.iter().all(|id| self.plan.inventory.cluster(*id).target.is_some())
+        {
+            list = &self.plan.maps[usize::from(route.map)].candidates;
+            first = 0;
+        }
         match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
             Some(choice) => Ok(choice),
             None => OutageContext {

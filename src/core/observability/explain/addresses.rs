@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::parse_packed_addresses;
 use crate::authority::plan::ClientMapping;
+use crate::authority::plan::services::OwnerKind;
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{Snapshot, has_rotating_slot};
 use crate::dns::wire::edns::ClientSubnet;
@@ -55,10 +56,11 @@ impl AnswerAddresses {
         let client = plan.identify_client(route, subnet, peer);
         let placement = plan.map_client(route, &client);
         let pools = snapshot.pools_for_client(route, &placement);
-        let choices = match snapshot.choose_cluster_preferring_home(Some(cluster), pools, route, &placement) {
-            Ok(choice) => snapshot.choices_in_answer(pools, route, &placement, choice),
-            Err(_) => Vec::new(),
-        };
+        let choices =
+            match snapshot.choose_cluster_for_owner(OwnerKind::Cluster(cluster), pools, route, &placement) {
+                Ok(choice) => snapshot.choices_in_answer(pools, route, &placement, choice),
+                Err(_) => Vec::new(),
+            };
         AnswerAddresses::new(snapshot.service_view(route), &placement, client.source, &choices)
     }
 }
