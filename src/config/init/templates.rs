@@ -203,7 +203,7 @@ impl InitConfig {
         let example =
             if self.nameservers.is_empty() { format!("    ; {}", comments.example) } else { String::new() };
         format!(
-            "; {}\n\n$ORIGIN {zone}.\n$TTL 1h\n\n@  SOA  {primary} hostmaster (\n        1 1h 15m 2w 5m )    ; {}\n\n{}",
+            "; {}\n\n$ORIGIN {zone}.\n$TTL 1h\n\n@  SOA  {primary} hostmaster (\n        1 1h 15m 2w 30s )    ; {}\n\n{}",
             comments.zone,
             comments.serial,
             self.render_nameserver_records(&example)
