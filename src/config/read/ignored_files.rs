@@ -14,7 +14,7 @@ use crate::read::filesystem::{CLUSTERS_FILE, FileSystem, has_config_extension};
 use crate::schema::EXPECTATIONS_SUFFIX;
 use crate::tables::csv;
 use crate::text::idn;
-use crate::text::wording::{closest_match, format_value};
+use crate::text::wording::{closest_match, format_file_path, format_value};
 use steerdns_core::base::text::format_and_more;
 use steerdns_core::dns::wire::name::Name;
 
@@ -44,12 +44,12 @@ pub(super) fn find_orphaned_toml_files(
     let diagnose = |name: &String| {
         let stem = name.strip_suffix(EXPECTATIONS_SUFFIX).or_else(|| name.strip_suffix(".toml"));
         let stem = stem.filter(|stem| *name != CLUSTERS_FILE && !stems.contains(stem))?;
-        let path = directory.value.join(name);
-        let diagnostic = Diagnostic::global_error(format!(
-            "`{}` has no matching zone file",
-            format_value(&path.to_string_lossy())
-        ));
-        Some(match closest_match(stem, stems.iter().copied().chain(["clusters"])) {
+        let diagnostic =
+            Diagnostic::global_error(format!("`{}` has no matching zone file", format_path(directory, name)));
+
+        let suffix = &name[stem.len()..];
+        let vacant = stems.iter().copied().filter(|other| !names.contains(&format!("{other}{suffix}")));
+        Some(match closest_match(stem, vacant.chain(["clusters"])) {
             Some("clusters") => diagnostic.with_hint("did you mean `clusters.toml`?"),
             Some(suggestion) => diagnostic.with_hint(format!("rename the file to match `{suggestion}.zone`")),
             None => diagnostic.with_hint(format!("create `{}.zone`", format_value(stem))),
@@ -308,14 +308,8 @@ impl IgnoredFileScanner<'_> {
     }
 }
 
-/// Formats `directory/name` for a diagnostic. Each part is truncated separately, so that a long directory
-/// cannot hide the file name.
 fn format_path(directory: &SpannedValue<PathBuf>, name: &str) -> String {
-    format!(
-        "{}/{}",
-        format_value(directory.value.to_string_lossy().trim_end_matches('/')),
-        format_value(name)
-    )
+    format_file_path(directory.value.join(name))
 }
 
 /// Returns whether a line near the start of the file contents `bytes` looks like an actual SOA record, as

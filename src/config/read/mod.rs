@@ -30,7 +30,7 @@ use crate::tables::{csv, rtt};
 use crate::text::file_kind::FileKind;
 use crate::text::lines::lint_missing_final_newline;
 use crate::text::networks;
-use crate::text::wording::format_value;
+use crate::text::wording::{format_file_path, format_value};
 use crate::validate::{
     ParsedConfig, RawZone, ReferencedFiles, ValidatedConfig, summarize_table, validate_config,
 };
@@ -154,7 +154,7 @@ impl ConfigReader<'_> {
             (WorkingCopy::Directory(_), None) => {
                 let message = format!(
                     "`{}` has no `[git]` section, so zones cannot be loaded from a Git repository",
-                    format_value(&source.path)
+                    format_file_path(&*source.path)
                 );
                 self.report_file_error(
                     message,
@@ -235,10 +235,8 @@ impl ConfigReader<'_> {
                         self.report_wrong_kind(&path, kind);
                         continue;
                     }
-                    let message = format!(
-                        "invalid zone name in file name `{}`: {error}",
-                        format_value(&path.to_string_lossy())
-                    );
+                    let message =
+                        format!("invalid zone name in file name `{}`: {error}", format_file_path(&path));
                     self.report_file_error(
                         message,
                         "name the file after its zone, such as `live.example.com.zone`",
@@ -452,7 +450,7 @@ impl ConfigReader<'_> {
         let source = self.decode_utf8(path, bytes)?;
         if source.text.len() > TOML_BYTES_MAX {
             let message =
-                format!("`{}` is larger than {} MiB", format_value(&source.path), TOML_BYTES_MAX >> 20);
+                format!("`{}` is larger than {} MiB", format_file_path(&*source.path), TOML_BYTES_MAX >> 20);
             self.report_file_error(message, "check that this is a TOML file");
             return None;
         }
@@ -553,7 +551,7 @@ enum OptionalFile {
 fn wrong_kind_error(path: &Path, problem: &str) -> Diagnostic {
     let path = path.to_string_lossy();
     let source = Arc::new(SourceFile { path: path.as_ref().into(), text: String::new() });
-    Diagnostic::error(SourceSpan { source, range: 0..0 }, format!("`{}` {problem}", format_value(&path)))
+    Diagnostic::error(SourceSpan { source, range: 0..0 }, format!("`{}` {problem}", format_file_path(&*path)))
 }
 
 /// Says what the file really is if that is recognizable. Otherwise reports `problem`, which follows the path.

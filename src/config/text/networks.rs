@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::text::file_kind::FileKind;
-use crate::text::wording::format_value;
+use crate::text::wording::{format_file_path, format_value};
 use steerdns_core::base::text::format_and_more;
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_core::topology::geo::subnet_locations::enclosing_subnet;
@@ -17,7 +17,7 @@ pub(crate) fn parse_prefix_file(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<SpannedValue<Prefix>> {
     if let Some(kind) = FileKind::detect(source.text.as_bytes()) {
-        let message = format!("`{}` {}", format_value(&source.path), kind.error_message());
+        let message = format!("`{}` {}", format_file_path(&*source.path), kind.error_message());
         diagnostics.push(Diagnostic::global_error(message));
         return Vec::new();
     }

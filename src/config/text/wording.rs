@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::path::Path;
 
 use super::confusables::ConfusableChar;
 use steerdns_core::base::redact::find_userinfo;
@@ -10,6 +11,8 @@ use steerdns_core::base::redact::find_userinfo;
 const SUGGESTION_CHARS_MAX: usize = 64;
 /// A value in a message is truncated after this many characters.
 const DISPLAY_CHARS_MAX: usize = 60;
+/// The same for a path, which may consist of the state directory, a commit ID and the longest zone name.
+const PATH_CHARS_MAX: usize = 400;
 /// The maximum length of a key, because keys are also used as DNS labels (RFC 1035 §2.3.4).
 const KEY_BYTES_MAX: usize = 63;
 
@@ -35,9 +38,18 @@ pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a s
 /// Formats a value for a message: truncated, on one line, and with invisible characters shown as code points.
 /// The credentials of a URL are redacted first, because a truncated URL no longer shows where they end.
 pub fn format_value(text: &str) -> String {
+    format_truncated(text, DISPLAY_CHARS_MAX)
+}
+
+/// Like [`format_value`], but long enough for the name of a file in a Git working copy.
+pub fn format_file_path(path: impl AsRef<Path>) -> String {
+    format_truncated(&path.as_ref().to_string_lossy(), PATH_CHARS_MAX)
+}
+
+fn format_truncated(text: &str, max_chars: usize) -> String {
     let mut out = String::new();
     for (index, character) in redact_value_credentials(text).chars().enumerate() {
-        if index == DISPLAY_CHARS_MAX {
+        if index == max_chars {
             out.push('…');
             break;
         }

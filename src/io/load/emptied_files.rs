@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::read::FileSystem;
 use steerdns_config::read::empty_file::has_content;
-use steerdns_config::text::wording::format_value;
+use steerdns_config::text::wording::format_file_path;
 
 /// Records for each file whether it had any content. Repository files are keyed by their path in the
 /// repository, so that commits can be compared.
@@ -61,7 +61,7 @@ impl FileEmptiness {
     pub(super) fn report_emptied_files(&self, had_content: impl Fn(&Path) -> bool) -> Vec<Diagnostic> {
         let emptied = self.0.iter().filter(|(path, has_content)| !**has_content && had_content(path));
         let emptied = emptied.map(|(path, _)| {
-            let message = format!("`{}` has become empty", format_value(&path.to_string_lossy()));
+            let message = format!("`{}` has become empty", format_file_path(&path));
             Diagnostic::global_error(message).with_hint(
                 "a failed copy may have truncated the file; if the change is intended, run `steerdns \
                  reload --accept-losses`",

@@ -20,7 +20,7 @@ use super::git_pin::restore_commits;
 use crate::audit_log::AuditLog;
 use crate::process::privileges;
 use crate::removal_guard::OperatorConfirmation;
-use crate::requests::git_sync::{GitSyncCommand, GitSyncHandle};
+use crate::requests::git_sync::{FetchReport, GitSyncCommand, GitSyncHandle};
 use crate::requests::{ExpectationMode, PublisherRequest, PublisherSender, ReloadError, ReloadJob};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
@@ -61,6 +61,8 @@ pub(crate) struct GitSync {
     confirmation: OperatorConfirmation,
     /// The notices from the reload of the active commit, each after a line break, until a reply has shown them.
     reload_notices: String,
+    /// When this process last activated a commit, and the warnings about it.
+    last_activation: Option<(Instant, String)>,
     /// Why the commit in `status.rejected` was rejected.
     rejection_kind: AdminErrorKind,
     state_dir: PathBuf,
@@ -136,6 +138,7 @@ impl GitSync {
             mirror,
             confirmation: OperatorConfirmation::Unconfirmed,
             reload_notices: String::new(),
+            last_activation: None,
             rejection_kind: AdminErrorKind::Conflict,
             state_dir,
             status,
@@ -206,7 +209,10 @@ impl GitSync {
                         self.confirmation = OperatorConfirmation::Unconfirmed;
                     }
 
-                    let status = self.describe_status();
+                    let activation = self.last_activation.clone().filter(|(time, _)| *time >= requested_at);
+                    let new_commit_warnings = activation.map(|(_, warnings)| warnings);
+                    let status =
+                        self.describe_status().map(|status| FetchReport { status, new_commit_warnings });
                     let has_notices = status.is_ok();
                     if reply.send(status).is_ok() && has_notices {
                         self.reload_notices.clear();
@@ -361,8 +367,7 @@ impl GitSync {
         }
     }
 
-    /// Verifies, checks out and activates commit `id`, now and for the next start. Returns the notices of the reload,
-    /// and warnings about zones whose secondaries will not see the change.
+    /// Verifies, checks out and activates commit `id`, now and for the next start. Returns the notices of the reload.
     pub(crate) fn apply_commit(
         &mut self,
         id: &Arc<str>,
@@ -400,10 +405,9 @@ impl GitSync {
             );
         }
         self.report_commit(id, CommitAction::Activated);
-        self.reload_notices = reload_report.notices.iter().map(|notice| format!("\n{notice}")).collect();
-        let stale_serials: String =
-            reload_report.stale_serial_warnings.iter().map(|warning| format!("\n{warning}")).collect();
-        Ok(stale_serials + &self.reload_notices)
+        self.last_activation = Some((Instant::now(), format_lines(&reload_report.warnings, &tree)));
+        self.reload_notices = format_lines(&reload_report.notices, &tree);
+        Ok(self.reload_notices.clone())
     }
 
     /// Also deletes working copies that are no longer needed for rollbacks.
@@ -478,11 +482,19 @@ pub(crate) fn check_ancestry(
 
 /// Reduces a failed reload to its first error, with paths relative to the working copy `tree`.
 fn summarize_rejection(rejection: &ReloadError, tree: &Path) -> CommitError {
-    let prefix = format!("{}/", tree.display());
     CommitError {
         kind: rejection.error.kind,
-        message: rejection.first_error.replace(&prefix, ""),
+        message: shorten_paths(&rejection.first_error, tree),
         other_errors: rejection.other_errors,
         is_config_error: true,
     }
+}
+
+/// Puts each line after a line break.
+fn format_lines(lines: &[String], tree: &Path) -> String {
+    lines.iter().map(|line| format!("\n{}", shorten_paths(line, tree))).collect()
+}
+
+fn shorten_paths(text: &str, tree: &Path) -> String {
+    text.replace(&format!("{}/", tree.display()), "")
 }

@@ -106,7 +106,6 @@ impl LoadInputs {
             let warning =
                 |message| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };
             *stale_serials = serial_warnings.into_iter().map(warning).collect();
-            loaded.diagnostics.extend_from_slice(stale_serials);
         }
         (load_result, removal_check)
     }

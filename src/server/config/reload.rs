@@ -280,22 +280,14 @@ impl ConfigReloader {
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
 
         let changes = ReloadChanges::new(publisher, &loaded.plan, &removed_services);
-        let message =
-            report_reload(&loaded, &changes, removed.as_ref(), &self.startup_config, &self.context.stats);
-        let stale_serials = render::render_diagnostics(stale_serials, render::DiagnosticFormat::Short);
-        let report = ReloadReport {
-            message,
-            stale_serial_warnings: stale_serials
-                .lines()
-                .take(render::RENDERED_MAX)
-                .map(str::to_owned)
-                .collect(),
-            notices: changes
-                .remarks
-                .into_iter()
-                .chain(removed.iter().map(LargeRemoval::format_warning))
-                .collect(),
-        };
+        let report = report_reload(
+            &loaded,
+            changes,
+            removed.as_ref(),
+            stale_serials,
+            &self.startup_config,
+            &self.context.stats,
+        );
         self.stage = ReloadStage::Activating(reply, report);
 
         let pending_removals = (confirmation == OperatorConfirmation::LastGood)
@@ -331,6 +323,7 @@ impl ConfigReloader {
             if let Some(results) = changed_checks {
                 let notice = report_changed_checks(results);
                 report.message += &format!("\n{notice}");
+                report.summary += &format!("\n{notice}");
                 report.notices.push(notice);
             }
             let _ = reply.send(Ok(report));
@@ -351,15 +344,16 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     })
 }
 
-/// Logs what a successful reload changes, and returns that text as the reply. Settings that differ from
+/// Logs what a successful reload changes, and returns the reply. Settings that differ from
 /// `startup_config` and require a restart are listed, and recorded in `stats`.
 fn report_reload(
     loaded: &LoadedConfig,
-    changes: &ReloadChanges,
+    changes: ReloadChanges,
     destructive: Option<&LargeRemoval>,
+    stale_serials: &[Diagnostic],
     startup_config: &ServerConfig,
     stats: &ServerStats,
-) -> String {
+) -> ReloadReport {
     let mut message = String::from("reloaded");
     changes.remarks.iter().for_each(|text| message += &format!("; {text}"));
 
@@ -369,19 +363,33 @@ fn report_reload(
     }
     stats.state.listeners.set_pending_restart(changed, unix_now());
 
-    if let Some(destructive) = destructive {
-        message += &format!("\n{}", destructive.format_warning());
-    }
+    let removal_warning = Vec::from_iter(destructive.map(LargeRemoval::format_warning));
     let diagnostics = [&loaded.diagnostics[..], &loaded.expectations.failures].concat();
-    let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short);
-    let reply = format!("{message}\n{rendered}").trim_end().to_owned();
+    let all_lines = render_lines(&[&diagnostics, stale_serials].concat());
+    let reply = [vec![message.clone()], removal_warning.clone(), all_lines].concat().join("\n");
 
     let has_removals = changes.has_removals || destructive.is_some();
-    let removed_zones = changes.removed_zones.clone();
+    let removed_zones = changes.removed_zones;
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
     let report = reply.clone();
     stats.events().publish(unix_now(), &EventPayload::Reload { commit, removed_zones, report, has_removals });
-    reply
+
+    let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
+        diagnostics.into_iter().partition(|diagnostic| diagnostic.severity == Severity::Note);
+    let new_findings = render_lines(&[stale_serials, &notes].concat());
+    ReloadReport {
+        message: reply,
+        summary: [vec![message], new_findings.clone()].concat().join("\n"),
+        warnings: render_lines(&warnings),
+        notices: [new_findings, changes.remarks, removal_warning].concat(),
+    }
+}
+
+fn render_lines(diagnostics: &[Diagnostic]) -> Vec<String> {
+    render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short)
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Logs `results`, and returns them as a line of the reply.

@@ -18,7 +18,8 @@ use crate::handover_tracker::HandoverTracker;
 use crate::overrides::{is_scheduled, sanitize_line, validate_request};
 use crate::removal_guard::OperatorConfirmation;
 use crate::requests::PublisherRequest;
-use crate::requests::git_sync::GitSyncCommand;
+use crate::requests::ReloadReport;
+use crate::requests::git_sync::{FetchReport, GitSyncCommand, GitSyncHandle};
 use steerdns_core::health::overrides::OverrideChange;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
@@ -57,7 +58,7 @@ impl ServerHandle {
             _ => OperatorConfirmation::Unconfirmed,
         };
 
-        let mut result = match &self.context.git_sync {
+        let local = match &self.context.git_sync {
             // The saved last good configuration does not include the repository's files.
             Some(_) if confirmation == OperatorConfirmation::LastGood => {
                 Err(AdminError::conflict(LAST_GOOD_UNAVAILABLE))
@@ -67,30 +68,17 @@ impl ServerHandle {
                 .requests
                 .call(|reply| PublisherRequest::reload_from_disk(confirmation, reply))
                 .await
-                .map(|report| report.message)
                 .map_err(|failure| failure.error),
         };
-        self.context.stats.state.has_operator_reloaded.fetch_or(result.is_ok(), Ordering::Relaxed);
+        self.context.stats.state.has_operator_reloaded.fetch_or(local.is_ok(), Ordering::Relaxed);
 
         // If zones come from a repository, an operator who reloads expects its newest commit.
-        if let (Ok(message), Some(git_sync)) = (&result, &self.context.git_sync) {
-            let (reply, fetched) = oneshot::channel();
-            git_sync.send(GitSyncCommand::Fetch(requested_at, confirmation, reply));
-            let fetched = match tokio::time::timeout(RELOAD_FETCH_TIMEOUT, fetched).await {
-                Ok(fetched) => fetched.unwrap_or_else(|_| Err(shutting_down())),
-                Err(_) => Err(AdminError::unavailable(
-                    "the Git fetch has not finished yet; run `steerdns status` to see the active commit",
-                )),
-            };
-            result = match fetched {
-                Ok(fetched) => Ok(format!("{message}\n{fetched}")),
-                Err(error) => Err(AdminError {
-                    kind: error.kind,
-                    message: format!("{}\nlocal files {message}", error.message.trim_end()),
-                }),
-            };
-        }
-
+        let result = match (local, &self.context.git_sync) {
+            (Ok(local), Some(git_sync)) => {
+                fetch_after_reload(git_sync, &local, requested_at, confirmation).await
+            }
+            (local, _) => local.map(|report| report.message),
+        };
         self.context.audit_log.record_change("reload", audit, result).await
     }
 
@@ -267,4 +255,32 @@ fn resolved_parameters(change: &OverrideChange) -> ResolvedParameters {
     };
     let begins = start.map(|start| format_rfc3339(Duration::from_millis(start.unix_ms)));
     ResolvedParameters { target: Some(target.to_string()), begins, commit: None }
+}
+
+/// Returns the reply to the whole reload. `local` is the report on the local files, with the commit that was then active.
+async fn fetch_after_reload(
+    git_sync: &GitSyncHandle,
+    local: &ReloadReport,
+    requested_at: Instant,
+    confirmation: OperatorConfirmation,
+) -> Result<String, AdminError> {
+    let (reply, fetched) = oneshot::channel();
+    git_sync.send(GitSyncCommand::Fetch(requested_at, confirmation, reply));
+    let fetched = match tokio::time::timeout(RELOAD_FETCH_TIMEOUT, fetched).await {
+        Ok(fetched) => fetched.unwrap_or_else(|_| Err(shutting_down())),
+        Err(_) => Err(AdminError::unavailable(
+            "the Git fetch has not finished yet; run `steerdns status` to see the active commit",
+        )),
+    };
+
+    match fetched {
+        Ok(FetchReport { status, new_commit_warnings: Some(warnings) }) => {
+            Ok(format!("{}\n{status}{warnings}", local.summary))
+        }
+        Ok(FetchReport { status, new_commit_warnings: None }) => Ok(format!("{}\n{status}", local.message)),
+        Err(error) => Err(AdminError {
+            kind: error.kind,
+            message: format!("{}\nlocal files {}", error.message.trim_end(), local.message),
+        }),
+    }
 }

@@ -14,11 +14,19 @@ pub(crate) enum GitSyncCommand {
     Poll,
     /// Fetch the repository, and reply with which commit is active and why. Without an operator confirmation,
     /// any fetch that started at or after the given time is sufficient.
-    Fetch(Instant, OperatorConfirmation, ReplySender),
+    Fetch(Instant, OperatorConfirmation, ReplySender<FetchReport>),
     /// Pin a commit, or resume following the branch.
     Rollback(RollbackRequest, ReplySender),
     /// Stop the thread, because the server is shutting down.
     Shutdown,
+}
+
+#[derive(Debug)]
+pub(crate) struct FetchReport {
+    /// Which commit is active, and the notices of its reload.
+    pub(crate) status: String,
+    /// The warnings about that commit, each after a line break. `None` if it was active before the request.
+    pub(crate) new_commit_warnings: Option<String>,
 }
 
 /// Sends commands to the git sync thread.

@@ -77,11 +77,14 @@ pub(crate) struct ReloadJob {
 /// The result of a successful reload.
 #[derive(Debug)]
 pub(crate) struct ReloadReport {
-    /// The full reply for the operator, which includes the warnings below.
+    /// The full reply for the operator.
     pub(crate) message: String,
-    /// One line for each zone that changed without a serial increase.
-    pub(crate) stale_serial_warnings: Vec<String>,
-    /// What the reload added, removed, renamed or ended, and how many nodes failed a changed health check.
+    /// The part of `message` that still applies after another commit has become active.
+    pub(crate) summary: String,
+    /// The lines that every reload of this configuration repeats.
+    pub(crate) warnings: Vec<String>,
+    /// What the reload added, removed, renamed or ended, new notes, serials that did not increase, and how many nodes
+    /// failed a changed health check.
     pub(crate) notices: Vec<String>,
 }
 

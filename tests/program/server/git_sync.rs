@@ -989,3 +989,30 @@ fn remarks_of_a_commit_appear_in_one_reply() {
     assert!(has_remark(&["rollback", "--resume"]));
     assert!(!has_remark(&["reload"]));
 }
+
+#[test]
+fn reload_reports_the_commit_that_it_activates_or_the_file_that_it_rejects() {
+    let (fixture, repository) = git_fixture();
+    let git = "[git]\nrepository = 'upstream'\ninterval = '1h'\n[transfer]\nallow = ['192.0.2.60']\n";
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{git}"));
+    repository.commit_all("first");
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&["reload"]);
+
+    for (target, warnings) in [("play.live.example.com", 1), ("play", 0)] {
+        fixture.write_file(ZONE_FILE, &format!("{ZONE_TEXT}tv CNAME {target}\n"));
+        repository.commit_all(target);
+        for stale_serials in [1, 0] {
+            let reply = combined_output(&server.run_cli(&["reload"]));
+            assert_eq!(reply.matches("live.example.com.zone:10:").count(), warnings, "{reply}");
+            assert_eq!(reply.matches("increase the serial").count(), stale_serials, "{reply}");
+        }
+    }
+
+    for (file, text) in [("live.example.com.toml", ""), ("live.example.org.toml", "# no zone\n")] {
+        fixture.write_file(&format!("upstream/zones/{file}"), text);
+        repository.commit_all(file);
+        let reply = combined_output(&server.run_cli(&["reload"]));
+        assert!(reply.contains(&format!("`zones/{file}` has ")) && !reply.contains("rename"), "{reply}");
+    }
+}
