@@ -208,7 +208,7 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
 
     let start_index = diagnostics.len();
     let node_span = table.peek("node").map(|value| value.key_span);
-    let mut nodes = table.take_named_entries("node", parse_node);
+    let mut nodes = table.take_named_entries("node", |value| parse_node(value, &key.value));
     let name = target.as_ref().and_then(parse_target_host);
 
     let inventory = table.take("inventory");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue};
+use crate::schema;
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::cluster::{Node, NodeAddress, NodeOrigin, OverrideKind, StaticOverride};
@@ -22,7 +23,17 @@ pub struct RawNode {
 }
 
 /// Parses a list of addresses, or a table with further settings.
-pub(super) fn parse_node(value: &ConfigValue<'_>) -> Option<(SpannedValue<Arc<str>>, RawNode)> {
+pub(super) fn parse_node(
+    value: &ConfigValue<'_>,
+    cluster: &str,
+) -> Option<(SpannedValue<Arc<str>>, RawNode)> {
+    if is_cluster_setting(value) {
+        let message = format!("`{}` is a cluster setting, but is in the table of nodes", value.key);
+        let hint = format!("move the key directly below `[cluster.{}]`", format_value(cluster));
+        value.report(Diagnostic::error(value.key_span.clone(), message).with_hint(hint));
+        return None;
+    }
+
     let key = value.parse_key_as_label("node");
     // `sin-1 = ["192.0.2.11"]` is shorthand for a table with only `addresses`.
     let is_shorthand = !value.is_table();
@@ -50,6 +61,13 @@ pub(super) fn parse_node(value: &ConfigValue<'_>) -> Option<(SpannedValue<Arc<st
             probe_checks,
         },
     ))
+}
+
+/// A node may have the name of a cluster's key, so the value decides.
+fn is_cluster_setting(value: &ConfigValue<'_>) -> bool {
+    let is_address = value.as_str().is_some_and(|text| text.parse::<IpAddr>().is_ok());
+    let is_node = value.is_list() || is_address || value.has_key("addresses");
+    !is_node && value.key != "node" && schema::CLUSTER.all_keys().any(|key| key.name == value.key)
 }
 
 fn parse_addresses(value: &ConfigValue<'_>) -> Vec<SpannedValue<IpAddr>> {

@@ -135,6 +135,10 @@ impl<'d> ConfigValue<'d> {
         self.value.is_integer() || self.value.is_float()
     }
 
+    pub(crate) fn has_key(&self, name: &str) -> bool {
+        self.value.get(name).is_some()
+    }
+
     pub(crate) fn is_table(&self) -> bool {
         self.value.is_table()
     }

@@ -51,7 +51,7 @@ static VANTAGE: TableSchema =
 /// A fraction of a cluster's capacity.
 const CAPACITY_FRACTION: ValueType = Number(0.0, 1.0, &[0.0]);
 
-static CLUSTER: TableSchema = TableSchema::new(&[
+pub(crate) static CLUSTER: TableSchema = TableSchema::new(&[
     required_key_unless(
         "place",
         &["target"],

@@ -26,6 +26,7 @@ mod secret;
 mod server;
 mod zone;
 
+pub(crate) use clusters::CLUSTER;
 pub(crate) use file::{CLUSTERS, EXPECTATIONS, EXPECTATIONS_SUFFIX, SERVER, ZONE};
 pub use file::{FILES, FileSchema, schema_for_file_name};
 pub use json_schema::{all_json_schemas, file_json_schema};

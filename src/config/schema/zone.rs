@@ -413,7 +413,8 @@ static SERVICE: TableSchema = TableSchema {
 static FALLBACK: TableSchema = TableSchema::new(&[required_key(
     "fallback",
     CLUSTER,
-    "Cluster to send clients to when all other clusters of the service are down.",
+    "Cluster to send clients to when all other clusters of the service are down. To use it only then, \
+     set `clusters` for every service, and omit this cluster.",
 )]);
 
 static EXPOSE: TableSchema = TableSchema::new(&[

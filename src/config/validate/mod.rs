@@ -73,6 +73,7 @@ mod eviction;
 mod expectations;
 mod expose;
 mod external_targets;
+mod fallbacks;
 mod https_ports;
 mod ids;
 mod locations;
@@ -161,6 +162,7 @@ pub(crate) fn validate_config(
         diagnostics,
     );
     external_targets::check_external_targets(&config, &inventory, &policies, &services, diagnostics);
+    fallbacks::check_fallbacks(&inventory, &policies, &services, diagnostics);
     unused::check_unused(&config, &policies, &services, diagnostics);
     expectations::check_expectations(
         &config,

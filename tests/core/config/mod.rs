@@ -8,6 +8,7 @@ mod init_inputs;
 mod lint_location;
 mod master_files;
 mod no_effect;
+mod routine_edits;
 pub(crate) mod short_ttl;
 mod wrong_file_kinds;
 mod zonefile_typos;

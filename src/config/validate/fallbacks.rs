@@ -1,0 +1,72 @@
+//! Reports a fallback cluster that also gets clients while the other clusters are healthy. That is right for an ordinary
+//! site, but not for an outage page.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::policies::{PolicyTable, ResolvedPolicy};
+use super::services::{ResolvedService, format_service_name};
+use crate::clusters::shares::OWN_GROUP;
+use crate::diagnostic::Diagnostic;
+use steerdns_core::base::text::format_and_more;
+use steerdns_core::steering::rules::{ClientMatch, Policy, RuleOrder};
+use steerdns_core::topology::cluster::{ClusterId, Inventory};
+
+pub(super) fn check_fallbacks(
+    inventory: &Inventory,
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    let fallbacks: HashSet<ClusterId> = services.iter().filter_map(ResolvedService::fallback).collect();
+    if fallbacks.is_empty() {
+        return;
+    }
+
+    let mut ordinary_sites = HashSet::new();
+    let mut implicit_users: BTreeMap<ClusterId, Vec<&ResolvedService<'_>>> = BTreeMap::new();
+    for service in services.iter().filter(|service| !service.raw.is_exposed) {
+        let Some(index) = service.policy_index else { continue };
+        let ResolvedPolicy { raw, policy, .. } = &policies.all[index];
+        for &id in policy.clusters.iter().filter(|id| fallbacks.contains(id)) {
+            if raw.clusters.is_some() || service.raw.clusters.is_some() || is_named(policy, id) {
+                ordinary_sites.insert(id);
+            } else if policy.clusters.len() > 1 && has_unrestricted_clients(policy) {
+                implicit_users.entry(id).or_default().push(service);
+            }
+        }
+    }
+
+    for (id, mut users) in implicit_users {
+        users.retain(|service| service.fallback() == Some(id) || !ordinary_sites.contains(&id));
+        let Some(first) = users.first() else { continue };
+        let key = &inventory.cluster(id).key;
+        let message = format!(
+            "fallback cluster `{key}` also gets the nearby clients of service {}{} while the other clusters are healthy",
+            format_service_name(first.raw),
+            format_and_more(users.len() - 1)
+        );
+        let hint = format!("set `clusters` for each service, and omit `{key}` if it is only for outages");
+        diagnostics.push(Diagnostic::note(first.raw.owner.span.clone(), message).with_hint(hint));
+    }
+}
+
+fn is_named(policy: &Policy, id: ClusterId) -> bool {
+    let is_in_rule = policy.rules.iter().any(|rule| {
+        let (RuleOrder::Prefer(named) | RuleOrder::Only(named)) = &rule.order;
+        named.contains(&id)
+    });
+    let mut groups = policy.shares.iter().flat_map(|share| &share.groups);
+    is_in_rule || groups.any(|group| &*group.name != OWN_GROUP && group.clusters.contains(&id))
+}
+
+/// Returns whether some clients match no `only` rule.
+fn has_unrestricted_clients(policy: &Policy) -> bool {
+    for rule in &policy.rules {
+        match rule.order {
+            RuleOrder::Prefer(_) => return true,
+            RuleOrder::Only(_) if rule.clients == ClientMatch::default() => return false,
+            RuleOrder::Only(_) => {}
+        }
+    }
+    true
+}
