@@ -14,3 +14,4 @@ mod path_quality;
 mod rerank;
 mod scenarios;
 mod spread_answers;
+mod viewers;

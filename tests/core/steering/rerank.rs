@@ -3,6 +3,7 @@
 
 mod live_event;
 mod load_reports;
+mod platform;
 mod surges;
 
 use std::collections::BTreeMap;

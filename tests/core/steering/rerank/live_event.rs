@@ -6,167 +6,68 @@ use steerdns_core::authority::content_steering::{
 };
 use steerdns_core::dns::wire::name::Name;
 
+use super::platform::{Nameserver, Platform};
 use super::*;
+use crate::steering::viewers::{Conditions, NO_LAG};
 
-const KEYS: [&str; 4] = ["sin", "jkt", "bkk", "fra"];
 const SIN_NODES: u8 = 8;
 const NETWORKS: u32 = 512;
 
-#[derive(Clone, Copy, Debug)]
-struct Conditions {
-    connection_secs: f64,
-    report_secs: u32,
-    /// The highest load that a node can report.
-    ceiling: f64,
-}
-
-/// All arrays are in the order of [`KEYS`], and loads are fractions of one cluster's capacity.
-struct LiveEvent {
-    conditions: Conditions,
-    sim: SimServer,
-    reranker: Reranker,
-    now_secs: u32,
-    audience: [f64; 4],
-    /// By region and cluster, the share of the answers, and the connected viewers.
-    answers: [[f64; 4]; 4],
-    viewers: [[f64; 4]; 4],
-    /// The share of a region whose answer changed, summed over regions and time.
-    moved: f64,
-    reports: BTreeMap<String, ReportedLoad>,
-    /// What some nodes report instead of their load.
-    false_loads: BTreeMap<String, f64>,
-}
-
 /// Returns one calm event for each combination of conditions.
-fn all_events(extra_toml: &str) -> Vec<LiveEvent> {
+fn all_events(extra_toml: &str) -> Vec<Platform> {
     let mut events = Vec::new();
     for connection_secs in [3.0, 300.0] {
         for report_secs in [1, 5, 25] {
             for ceiling in [1.0, 10.0] {
-                events.push(LiveEvent::new(Conditions { connection_secs, report_secs, ceiling }, extra_toml));
+                events.push(start_event(connection_secs, report_secs, ceiling, extra_toml));
             }
         }
     }
     events
 }
 
-impl LiveEvent {
-    fn new(conditions: Conditions, extra_toml: &str) -> LiveEvent {
-        let mut files = config_with_sin_nodes("capacity = 100\nramp = \"30s\"", SIN_NODES);
-        files.append("zones/clusters.toml", extra_toml);
-        files.append("zones/x.test.toml", "[expose]\nnames = \"clusters\"\n");
-        let mut event = LiveEvent {
-            conditions,
-            sim: start_all_up(&files),
-            reranker: Reranker::default(),
-            now_secs: 0,
-            audience: [0.6, 0.2, 0.2, 0.2],
-            answers: [[0.0; 4]; 4],
-            viewers: [[0.0; 4]; 4],
-            moved: 0.0,
-            reports: BTreeMap::new(),
-            false_loads: BTreeMap::new(),
-        };
-        event.sim.advance(Duration::from_secs(30));
-        event.resolve();
-        event.moved = 0.0;
-        event.run(180);
-        event
-    }
+/// Singapore, Jakarta, Bangkok and Frankfurt each have an audience and a capacity of 1.
+fn start_event(connection_secs: f64, report_secs: u32, ceiling: f64, extra_toml: &str) -> Platform {
+    let mut files = config_with_sin_nodes("capacity = 100\nramp = \"30s\"", SIN_NODES);
+    files.append("zones/clusters.toml", extra_toml);
+    files.append("zones/x.test.toml", "[expose]\nnames = \"clusters\"\n");
+    let mut nameserver = Nameserver::start(&files, vec![16, 64, 128, 192], NETWORKS);
+    nameserver.sim.advance(Duration::from_secs(30));
 
-    fn load(&self, cluster: usize) -> f64 {
-        self.viewers.iter().map(|region| region[cluster]).sum()
-    }
+    let conditions = Conditions { connection_secs, report_secs, stagger_secs: 3, ceiling, ..NO_LAG };
+    let mut event = Platform::new(nameserver, conditions, vec![1.0; 4], vec![0.6, 0.2, 0.2, 0.2]);
+    event.resolve();
+    event.steering.moved = 0.0;
+    event.run(180);
+    event
+}
 
+impl Platform {
     fn is_reported_as_overloaded(&self) -> bool {
-        self.sim.snapshot.rank_adjustments.overloads.contains_key("sin")
+        self.steering.sim.snapshot.rank_adjustments.overloads.contains_key("sin")
     }
 
     fn falsify_singapore(&mut self, load: f64) {
-        self.false_loads.extend((1..=SIN_NODES).map(|node| (format!("sin-{node}"), load)));
-    }
-
-    /// Returns the smallest share of its region's answers that Singapore had.
-    fn run(&mut self, seconds: u32) -> f64 {
-        let mut smallest_share = self.answers[0][0];
-        for _ in 0..seconds {
-            self.now_secs += 1;
-            if self.now_secs.is_multiple_of(300) {
-                self.sim.bring_all_up(); // The health status would otherwise expire.
-            }
-            self.reconnect();
-            self.report();
-
-            let before = Arc::clone(&self.sim.snapshot.rank_adjustments);
-            let loads = self.reports.values().cloned().collect();
-            rerank_once(
-                &mut self.sim,
-                &mut self.reranker,
-                &RerankMeasurements { loads, ..Default::default() },
-            );
-            if before.groups != self.sim.snapshot.rank_adjustments.groups {
-                self.resolve();
-            }
-            smallest_share = smallest_share.min(self.answers[0][0]);
-        }
-        smallest_share
+        self.steering.false_loads.extend((1..=SIN_NODES).map(|node| (format!("sin-{node}"), load)));
     }
 
     /// Returns the share of Singapore's players in Jakarta that Content Steering sends home with their next manifest.
     fn share_steered_home(&self) -> f64 {
-        let inventory = &self.sim.snapshot.plan.inventory;
+        let inventory = &self.steering.sim.snapshot.plan.inventory;
         let service = Name::parse("s.x.test.", None).unwrap();
         let settings = PathwaySettings { mode: PathwayMode::Clusters, drain_time: Duration::from_secs(300) };
-        let now = QueryTime { instant: self.sim.now, unix_secs: 1_800_000_000 };
+        let now = QueryTime { instant: self.steering.sim.now, unix_secs: 1_800_000_000 };
         let current_pathway = Some((Pathway::parse(inventory, "jkt").unwrap(), now.unix_secs - 5));
 
         let mut count = 0;
         for network in 0..NETWORKS {
             let address = IpAddr::V4(Ipv4Addr::from(16 << 24 | network << 16));
             let player = SteeredPlayer { address, network: None, current_pathway };
-            let ranking = rank_pathways(&self.sim.snapshot, &service, player, settings, now).unwrap();
+            let ranking =
+                rank_pathways(&self.steering.sim.snapshot, &service, player, settings, now).unwrap();
             count += u32::from(ranking.available[0].0.id(inventory) == "sin");
         }
         f64::from(count) / f64::from(NETWORKS)
-    }
-
-    fn reconnect(&mut self) {
-        for ((viewers, answers), audience) in self.viewers.iter_mut().zip(self.answers).zip(self.audience) {
-            let connected: f64 = viewers.iter().sum();
-            let staying = (1.0 - 1.0 / self.conditions.connection_secs).min(audience / connected);
-            for (viewers, share) in viewers.iter_mut().zip(answers) {
-                *viewers = *viewers * staying + share * (audience - connected * staying);
-            }
-        }
-    }
-
-    /// Nodes report in turn.
-    fn report(&mut self) {
-        for (cluster, key) in KEYS.into_iter().enumerate() {
-            for number in 1..=if cluster == 0 { SIN_NODES } else { 1 } {
-                if !(self.now_secs + 3 * u32::from(number)).is_multiple_of(self.conditions.report_secs) {
-                    continue;
-                }
-                let node = format!("{key}-{number}");
-                let load = self.load(cluster).min(self.conditions.ceiling);
-                let used = self.false_loads.get(&node).copied().unwrap_or(load);
-                let reported_at = self.sim.now + Duration::from_millis(500);
-                self.reports.insert(
-                    node.clone(),
-                    ReportedLoad { cluster: key.into(), node: node.into(), check: None, used, reported_at },
-                );
-            }
-        }
-    }
-
-    fn resolve(&mut self) {
-        for (answers, first_byte) in self.answers.iter_mut().zip([16, 64, 128, 192]) {
-            let counts = count_networks(&self.sim, first_byte, NETWORKS);
-            let shares =
-                KEYS.map(|key| f64::from(counts.get(key).copied().unwrap_or(0)) / f64::from(NETWORKS));
-            self.moved += shares.iter().zip(*answers).map(|(new, old)| (new - old).max(0.0)).sum::<f64>();
-            *answers = shares;
-        }
     }
 }
 
@@ -201,11 +102,11 @@ fn full_cluster_soon_gets_almost_no_new_clients_and_all_return_after_the_event()
 
 #[test]
 fn clients_of_a_failed_neighbor_avoid_a_cluster_that_connected_viewers_fill() {
-    let mut event = LiveEvent::new(Conditions { connection_secs: 300.0, report_secs: 5, ceiling: 1.0 }, "");
+    let mut event = start_event(300.0, 5, 1.0, "");
     event.audience[0] = 1.3;
     event.run(45);
-    for target in event.sim.select_targets("jkt", None) {
-        event.sim.bring_down(&target);
+    for target in event.steering.sim.select_targets("jkt", None) {
+        event.steering.sim.bring_down(&target);
     }
     event.run(1);
     assert!(event.load(0) > 1.0 && event.answers[1][0] == 0.0, "{:?}", event.answers);
@@ -215,10 +116,10 @@ fn clients_of_a_failed_neighbor_avoid_a_cluster_that_connected_viewers_fill() {
 fn single_false_report_sets_off_no_halving() {
     for mut event in all_events("") {
         let conditions = event.conditions;
-        event.false_loads.insert("sin-1".into(), 9.0);
-        event.false_loads.insert("jkt-1".into(), 9.0);
+        event.steering.false_loads.insert("sin-1".into(), 9.0);
+        event.steering.false_loads.insert("jkt-1".into(), 9.0);
         let during = event.run(conditions.report_secs);
-        event.false_loads.clear();
+        event.steering.false_loads.clear();
         assert!(during.min(event.run(60)) > 0.65, "{conditions:?}");
         assert_eq!(event.answers[1][1], 1.0, "{conditions:?}");
     }
@@ -227,7 +128,7 @@ fn single_false_report_sets_off_no_halving() {
 #[test]
 fn one_node_with_a_wrong_unit_sets_off_no_halving() {
     for mut event in all_events("") {
-        event.false_loads.insert("sin-1".into(), 9.0);
+        event.steering.false_loads.insert("sin-1".into(), 9.0);
         assert!(event.run(60) > 0.6 && event.run(500) > 0.2, "{:?}", event.conditions);
     }
 }
@@ -245,11 +146,11 @@ fn cluster_below_the_high_watermark_sheds_only_its_excess() {
 #[test]
 fn clients_are_not_passed_around_if_all_clusters_are_nearly_full() {
     for mut event in all_events("") {
-        event.audience = [0.82; 4];
+        event.audience = vec![0.82; 4];
         event.run(200);
-        event.audience = [0.99, 0.92, 0.96, 0.92];
+        event.audience = vec![0.99, 0.92, 0.96, 0.92];
         event.run(600);
-        assert!(event.moved < 0.4, "{:?}: {}", event.conditions, event.moved);
+        assert!(event.steering.moved < 0.4, "{:?}: {}", event.conditions, event.steering.moved);
     }
 }
 
@@ -264,12 +165,12 @@ fn equal_watermarks_settle() {
 
 #[test]
 fn recovered_cluster_gets_a_slow_start_despite_the_hold() {
-    let mut event = LiveEvent::new(Conditions { connection_secs: 3.0, report_secs: 1, ceiling: 1.0 }, "");
-    let targets = event.sim.select_targets("sin", None);
-    targets.iter().for_each(|target| event.sim.bring_down(target));
+    let mut event = start_event(3.0, 1, 1.0, "");
+    let targets = event.steering.sim.select_targets("sin", None);
+    targets.iter().for_each(|target| event.steering.sim.bring_down(target));
     assert_eq!(event.run(10), 0.0);
 
-    targets.iter().for_each(|target| event.sim.bring_up(target));
+    targets.iter().for_each(|target| event.steering.sim.bring_up(target));
     let mut shares = vec![0.0];
     for _ in 0..12 {
         event.run(3);
@@ -282,13 +183,13 @@ fn recovered_cluster_gets_a_slow_start_despite_the_hold() {
 #[test]
 fn steered_players_return_gradually_after_an_outage_unless_their_cluster_is_busy() {
     for (jakarta_load, expected) in [(0.5, 0.0..0.05), (0.85, 0.99..1.01)] {
-        let mut event = LiveEvent::new(Conditions { connection_secs: 3.0, report_secs: 1, ceiling: 1.0 }, "");
-        let targets = event.sim.select_targets("sin", None);
-        targets.iter().for_each(|target| event.sim.bring_down(target));
+        let mut event = start_event(3.0, 1, 1.0, "");
+        let targets = event.steering.sim.select_targets("sin", None);
+        targets.iter().for_each(|target| event.steering.sim.bring_down(target));
         event.run(90);
 
-        event.false_loads.insert("jkt-1".into(), jakarta_load);
-        targets.iter().for_each(|target| event.sim.bring_up(target));
+        event.steering.false_loads.insert("jkt-1".into(), jakarta_load);
+        targets.iter().for_each(|target| event.steering.sim.bring_up(target));
         for second in 1..=60 {
             event.run(1);
             let share = event.share_steered_home();
@@ -301,11 +202,11 @@ fn steered_players_return_gradually_after_an_outage_unless_their_cluster_is_busy
 
 #[test]
 fn steered_players_return_with_dns_after_a_peak_down_to_the_last_one() {
-    let mut event = LiveEvent::new(Conditions { connection_secs: 3.0, report_secs: 1, ceiling: 1.0 }, "");
+    let mut event = start_event(3.0, 1, 1.0, "");
     event.falsify_singapore(1.0);
     assert!(event.run(10) < 0.1);
 
-    event.false_loads.clear();
+    event.steering.false_loads.clear();
     for _ in 0..180 {
         event.run(1);
         if event.answers[0][0] == 1.0 {
