@@ -75,7 +75,7 @@ fn suggest_full_node_fix(plan: &Plan, cluster: ClusterId) -> &'static str {
     if groups.flat_map(|group| &group.services).any(|id| plan.services[id.0 as usize].sticky) {
         "check whether `sticky` sends it all clients of a large resolver"
     } else {
-        "drain it, or raise the `weight` of the other nodes"
+        "drain it until its load has fallen"
     }
 }
 
