@@ -5,11 +5,11 @@ use crate::support::ports::{free_port, shut_down_listener};
 use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, TIMEOUT_SLACK, timeout_for_result};
 use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::stall_detector::Deadline;
-use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::support::web::spawn_tcp_server;
 use rcgen::{CertificateParams, CertifiedKey, KeyPair, date_time_ymd, generate_simple_self_signed};
 use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck,
@@ -103,21 +103,6 @@ async fn probe_to_text_within(kind: CheckKind, addr: SocketAddr, timeout: Durati
         ProbeResult::Failed(cause) => cause.to_string(),
         other => format!("{other:?}"),
     }
-}
-
-/// Starts a TCP server that passes each connection to `serve`, and returns its address.
-async fn spawn_tcp_server<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> SocketAddr
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream));
-        }
-    });
-    addr
 }
 
 /// Starts a server that sends `bytes` and closes its half of the connection.

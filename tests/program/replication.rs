@@ -20,7 +20,9 @@ use crate::support::fixture::{ServerFixture, fetch_status};
 use crate::support::packet_server::RawResponse;
 use crate::support::ports::free_port;
 use crate::support::server_process::{ServerProcess, connect_udp, run_steerdns, udp_exchange, wait_until};
-use crate::support::updates::{K8S_ORIGIN, K8S_ZONE, encode_update, keys_toml, qualify_name, sign_message};
+use crate::support::updates::{
+    K8S_ORIGIN, K8S_ZONE, encode_update, keys_toml, qualify_name, query_serial, sign_message,
+};
 
 const DYNAMIC: &str = "[dynamic]\nkeys = [\"ci\"]\n";
 
@@ -123,15 +125,6 @@ fn query_rdata(server: &ServerProcess, owner: &str, rtype: &str) -> Vec<String> 
 
 fn is_denied(server: &ServerProcess, owner: &str) -> bool {
     server.query(&TestQuery::new(&qualify_name(owner), "A")).status().starts_with("NXDOMAIN")
-}
-
-fn query_serial(server: &ServerProcess) -> u32 {
-    server.query(&TestQuery::new(&qualify_name("@"), "SOA")).answers()[0]
-        .split(' ')
-        .nth(5)
-        .unwrap()
-        .parse()
-        .unwrap()
 }
 
 /// Starts a TCP relay to `target` that forwards at most 16 KiB from `target` per `pause_ms`. Returns the

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_core::health::check::{CheckKind, DnsCheck, DnsCheckTransport, ExecCheck, HealthCheck};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::{ProbeSpec, TargetKey};
 use steerdns_core::health::verdict::ProbeResult;
@@ -78,4 +79,25 @@ pub async fn probe_with_state(
 /// Runs one probe, and returns `succeeded` or a description of the failure.
 pub async fn probe_once(kind: CheckKind, probe_addr: SocketAddr, timeout: Duration) -> String {
     probe_with_details(kind, probe_addr, timeout).await.0
+}
+
+/// Returns a DNS check that expects an authoritative A record for `name` over UDP.
+pub(crate) fn dns_check(name: &str) -> DnsCheck {
+    let name = Name::parse(name, Some(&Name::root())).unwrap();
+    DnsCheck {
+        name,
+        rtype: 1,
+        transport: DnsCheckTransport::Udp,
+        rcode: 0,
+        min_answers: 1,
+        authoritative: true,
+    }
+}
+
+pub(crate) fn exec_check(args: &[&str]) -> CheckKind {
+    CheckKind::Exec(ExecCheck {
+        command: args.iter().map(|arg| (*arg).to_owned()).collect(),
+        load_label: "load".into(),
+        unknown_is_failure: false,
+    })
 }

@@ -6,8 +6,9 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey, TsigSigner};
 use steerdns_core::dns::zone::record::Record;
 
-use super::dns_client::type_number;
+use super::dns_client::{TestQuery, type_number};
 use super::packet_server::{TSIG_SECRET, default_opt, encode_header, encode_name, encode_question};
+use super::server_process::ServerProcess;
 
 /// The apex of the dynamic zone.
 pub const K8S_ORIGIN: &str = "k8s.example.com.";
@@ -77,4 +78,13 @@ pub fn sign_message(key: &str, message: &[u8], unix_secs: u64) -> Vec<u8> {
     let len = TsigSigner::for_query(key, [message[0], message[1]]).sign(&mut buf, message.len(), unix_secs);
     buf.truncate(len);
     buf
+}
+
+pub(crate) fn query_serial(server: &ServerProcess) -> u32 {
+    server.query(&TestQuery::new(&qualify_name("@"), "SOA")).answers()[0]
+        .split(' ')
+        .nth(5)
+        .unwrap()
+        .parse()
+        .unwrap()
 }

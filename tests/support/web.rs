@@ -23,7 +23,7 @@ use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_io::probe::check_state::SharedCheckState;
 use steerdns_io::probe::{TargetProbeState, run_probe};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::probing::{LONG_TIMEOUT, TIMEOUT_SLACK};
@@ -234,4 +234,23 @@ pub(crate) fn ok_response(body: impl Into<Bytes>) -> Response<Full<Bytes>> {
 /// Builds a response with this status code.
 pub(crate) fn status_response(code: u16, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     Response::builder().status(code).body(Full::new(body.into())).unwrap()
+}
+
+/// Starts a TCP server that passes each connection to `serve`, and returns its address.
+pub(crate) async fn spawn_tcp_server<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> SocketAddr
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve(stream));
+        }
+    });
+    addr
+}
+
+pub(crate) fn alive_http_check(path: &str) -> HttpCheck {
+    HttpCheck { path: path.into(), body: Some("alive".into()), ..default_http_check() }
 }

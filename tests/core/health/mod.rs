@@ -8,5 +8,5 @@ mod keyframes;
 mod partial_failure_sim;
 mod partly_failing;
 mod probe_grid;
-mod probe_properties;
+pub(crate) mod probe_properties;
 mod segment_mismatch;

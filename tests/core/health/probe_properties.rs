@@ -9,7 +9,7 @@ use proptest::prelude::{any, prop_assert_eq, proptest};
 use steerdns_core::health::check::HealthCheck;
 use steerdns_core::health::detection_bound::{DetectionBound, MAX_PUBLICATION_DELAY};
 
-fn lossy_path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> SimPath {
+pub(crate) fn lossy_path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> SimPath {
     SimPath {
         loss: LossModel::Uniform(loss),
         rtt: Duration::from_millis(rtt_ms),

@@ -8,7 +8,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::probing::{FailureMode, HTTP_SEGMENTS, LossModel, SimPath, SimRng, TCP_SEGMENTS, tcp_check};
+use crate::health::probe_properties::lossy_path;
+use crate::probing::{FailureMode, HTTP_SEGMENTS, SimPath, SimRng, TCP_SEGMENTS, tcp_check};
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
@@ -18,15 +19,6 @@ use steerdns_core::health::scheduler::TargetResult;
 use steerdns_core::health::target::{ProbeTarget, TargetKey};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
 use steerdns_core::steering::rerank::{PENALTY_HOLD, PENALTY_RELEASE};
-
-fn lossy_path(loss: f64, rtt_ms: u64, answers: &'static [u32]) -> SimPath {
-    SimPath {
-        loss: LossModel::Uniform(loss),
-        rtt: Duration::from_millis(rtt_ms),
-        jitter: 0.3,
-        response_segments: answers,
-    }
-}
 
 /// Returns one cluster of `servers` servers after 15 minutes of real probe scheduling, at one probe per
 /// second.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::generate_simple_self_signed;
-use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, DnsCheck, DnsCheckTransport, ExecCheck, HttpCheck, RtmpCheck, SrtCheck,
     SrtRejectPolicy,
@@ -23,7 +22,9 @@ use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 use crate::support::nginx;
 use crate::support::peers::{PeerKind, PeerServer, ZoneText};
 use crate::support::ports::free_port;
-use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once, probe_with_details};
+use crate::support::probing::{
+    LONG_TIMEOUT, SHORT_TIMEOUT, dns_check, exec_check, probe_once, probe_with_details,
+};
 use crate::support::programs::{ChildProcess, are_installed};
 use crate::support::web::default_http_check;
 
@@ -33,19 +34,6 @@ const ZONE: &str = "$TTL 60\n@ SOA ns1 host 1 3600 600 86400 60\n NS ns1\nns1 A 
 const FFMPEG: &str = "/usr/bin/ffmpeg";
 const SRT_LIVE_TRANSMIT: &str = "/usr/bin/srt-live-transmit";
 const TURNSERVER: &str = "/usr/bin/turnserver";
-
-/// Returns a DNS check that expects an authoritative A record for `name` over UDP.
-fn dns_check(name: &str) -> DnsCheck {
-    let name = Name::parse(name, Some(&Name::root())).unwrap();
-    DnsCheck {
-        name,
-        rtype: 1,
-        transport: DnsCheckTransport::Udp,
-        rcode: 0,
-        min_answers: 1,
-        authoritative: true,
-    }
-}
 
 #[tokio::test]
 async fn dns_probe_classifies_all_nsd_responses() {
@@ -300,14 +288,6 @@ async fn stun_probe_succeeds_until_coturn_exits() {
     }
     drop(server);
     assert_eq!(probe_once(CheckKind::Stun, addr, LONG_TIMEOUT).await, "connect: refused");
-}
-
-fn exec_check(args: &[&str]) -> CheckKind {
-    CheckKind::Exec(ExecCheck {
-        command: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        load_label: "load".into(),
-        unknown_is_failure: false,
-    })
 }
 
 #[tokio::test]

@@ -3,12 +3,11 @@
 use hyper::{Response, Version};
 use steerdns_core::health::check::{CheckKind, HttpCheck, HttpVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::probing::EXPIRING_TIMEOUT;
 use crate::support::web::{
     BufferedRequest, TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
-    start_web_server, status_response, tls_acceptor, tls_settings,
+    spawn_tcp_server, start_web_server, status_response, tls_acceptor, tls_settings,
 };
 
 /// Responds with the HTTP version of the request: `one` or `two`.
@@ -129,19 +128,4 @@ async fn ping_flood_does_not_block_the_probe() {
     let result = TestProber::new(kind, addr).with_timeout(EXPIRING_TIMEOUT).probe_result().await;
     assert!(result.starts_with("request: "), "{result}");
     closed_rx.recv().await.unwrap();
-}
-
-/// Starts a TCP server that passes each connection to `serve`, and returns its address.
-async fn spawn_tcp_server<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> std::net::SocketAddr
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream));
-        }
-    });
-    addr
 }

@@ -1,23 +1,9 @@
 //! Tests DNS probes against mock servers that send mismatched responses or drop queries.
 
-use steerdns_core::dns::wire::name::Name;
-use steerdns_core::health::check::{CheckKind, DnsCheck, DnsCheckTransport};
+use steerdns_core::health::check::{CheckKind, DnsCheck};
 
 use super::mock_udp::{closed_udp_addr, spawn_udp_server};
-use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
-
-/// Returns settings that query the A record of `name` over UDP and expect one authoritative answer.
-fn dns_check_config(name: &str) -> DnsCheck {
-    let name = Name::parse(name, Some(&Name::root())).unwrap();
-    DnsCheck {
-        name,
-        rtype: 1,
-        transport: DnsCheckTransport::Udp,
-        rcode: 0,
-        min_answers: 1,
-        authoritative: true,
-    }
-}
+use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, dns_check, probe_once};
 
 #[tokio::test]
 async fn responses_to_other_queries_are_ignored() {
@@ -32,12 +18,10 @@ async fn responses_to_other_queries_are_ignored() {
         vec![vec![], response(1, b'w'), response(0, b'v'), query.to_vec()]
     })
     .await;
-    let result =
-        probe_once(CheckKind::Dns(dns_check_config("www.example.com")), server.addr, SHORT_TIMEOUT).await;
+    let result = probe_once(CheckKind::Dns(dns_check("www.example.com")), server.addr, SHORT_TIMEOUT).await;
     assert_eq!(result, "query: no response within 400 ms");
     assert_eq!(
-        probe_once(CheckKind::Dns(dns_check_config("a.example")), closed_udp_addr().await, LONG_TIMEOUT)
-            .await,
+        probe_once(CheckKind::Dns(dns_check("a.example")), closed_udp_addr().await, LONG_TIMEOUT).await,
         "connect: refused"
     );
 }
@@ -50,6 +34,6 @@ async fn one_lost_query_does_not_fail_the_probe() {
         if number == 0 { vec![] } else { vec![bytes] }
     })
     .await;
-    let config = DnsCheck { min_answers: 0, ..dns_check_config("www.example.com") };
+    let config = DnsCheck { min_answers: 0, ..dns_check("www.example.com") };
     assert_eq!(probe_once(CheckKind::Dns(config), server.addr, LONG_TIMEOUT / 4).await, "succeeded");
 }

@@ -5,21 +5,13 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use steerdns_core::health::check::{CheckKind, ExecCheck};
+use steerdns_core::health::check::CheckKind;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_io::probe::check_state::SharedCheckState;
 use steerdns_io::probe::{TargetProbeState, run_probe};
 use tempfile::TempDir;
 
-use crate::support::probing::{LONG_TIMEOUT, probe_spec, probe_with_details};
-
-fn exec_check(args: &[&str]) -> CheckKind {
-    CheckKind::Exec(ExecCheck {
-        command: args.iter().map(|arg| (*arg).to_owned()).collect(),
-        load_label: "load".into(),
-        unknown_is_failure: false,
-    })
-}
+use crate::support::probing::{LONG_TIMEOUT, exec_check, probe_spec, probe_with_details};
 
 fn shell_check(script: &str) -> CheckKind {
     exec_check(&["/bin/sh", "-c", script])

@@ -11,7 +11,7 @@ use crate::support::fixture::{
 };
 use crate::support::packet_server::RawResponse;
 use crate::support::server_process::{ServerProcess, connect_udp, run_steerdns, udp_exchange, wait_until};
-use crate::support::updates::{K8S_ZONE, encode_update, keys_toml, qualify_name, sign_message};
+use crate::support::updates::{K8S_ZONE, encode_update, keys_toml, qualify_name, query_serial, sign_message};
 
 const DYNAMIC: &str = "[dynamic]\nkeys = [\"ci\"]\nnetworks = [\"127.0.0.0/8\"]\n[dynamic.from]\nsin = \"sin\"\nams = \"ams\"\n\
     [dynamic.service]\ncheck = \"ingress\"\nttl = \"5s\"\n";
@@ -45,15 +45,6 @@ fn send_update(server: &ServerProcess, key: &str, lines: &[&str]) -> u16 {
 fn query_rdata(server: &ServerProcess, owner: &str, rtype: &str, network: &str) -> Vec<String> {
     let answers = server.query(&TestQuery::new(&qualify_name(owner), rtype).with_subnet(network)).answers();
     answers.iter().map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect()
-}
-
-fn query_serial(server: &ServerProcess) -> u32 {
-    server.query(&TestQuery::new(&qualify_name("@"), "SOA")).answers()[0]
-        .split(' ')
-        .nth(5)
-        .unwrap()
-        .parse()
-        .unwrap()
 }
 
 #[test]

@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use steerdns_core::health::check::{
-    CheckKind, HttpCheck, HttpMethod, HttpVersion, RtmpCheck, SrtCheck, SrtRejectPolicy,
-};
+use steerdns_core::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
 use steerdns_core::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 
 use super::backends::{ListenAddrs, MediaProcess};
 use super::relay::RelayTransport;
+use crate::support::web::alive_http_check;
 
 /// The check's `max_age`.
 const MAX_AGE: Duration = Duration::from_secs(4);
@@ -118,7 +117,7 @@ pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
     vec![
         case(
             "http",
-            CheckKind::Http(alive_http_check()),
+            CheckKind::Http(alive_http_check("/alive")),
             addrs.http,
             MediaProcess::Nginx,
             false,
@@ -180,22 +179,6 @@ pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
             stun_401_response,
         ),
     ]
-}
-
-/// Returns an HTTP check of a file that contains `alive`.
-fn alive_http_check() -> HttpCheck {
-    HttpCheck {
-        version: HttpVersion::Http1,
-        method: HttpMethod::Get,
-        path: "/alive".into(),
-        host: None,
-        headers: Vec::new(),
-        status: vec![(200, 299)],
-        body: Some("alive".into()),
-        expect_headers: Vec::new(),
-        json: Vec::new(),
-        load: None,
-    }
 }
 
 fn http_resource(path: &str) -> HttpResource {

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use steerdns_core::health::check::{CheckKind, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck};
+use steerdns_core::health::check::{CheckKind, HealthCheck, RtmpCheck};
 
 use super::observer::{ProberObserver, default_check};
 use crate::support::netns::{NetNamespace, command_in};
 use crate::support::nginx;
 use crate::support::ports::free_port;
 use crate::support::programs::ChildProcess;
+use crate::support::web::alive_http_check;
 
 /// The packet loss of each link in each direction, in percent.
 const LOSS_PERCENTAGES: [u8; 3] = [1, 5, 10];
@@ -52,7 +53,7 @@ pub(crate) fn measure_false_positives(long: bool) {
         .collect();
     let checks = [
         (default_check("tcp", CheckKind::Tcp), http),
-        (default_check("http", CheckKind::Http(alive_http_check())), http),
+        (default_check("http", CheckKind::Http(alive_http_check("/"))), http),
         (
             default_check(
                 "rtmp",
@@ -125,20 +126,5 @@ impl LossyServer {
         let mut server = command_in(Some(&netns), &nginx::command_line(dir.path()));
         server.stderr(Stdio::null());
         LossyServer { loss_percent, netns, addresses, _dir: dir, _server: ChildProcess::spawn(server) }
-    }
-}
-
-fn alive_http_check() -> HttpCheck {
-    HttpCheck {
-        version: HttpVersion::Http1,
-        method: HttpMethod::Get,
-        path: "/".into(),
-        host: None,
-        headers: Vec::new(),
-        status: vec![(200, 299)],
-        body: Some("alive".into()),
-        expect_headers: Vec::new(),
-        json: Vec::new(),
-        load: None,
     }
 }
