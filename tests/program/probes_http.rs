@@ -5,6 +5,7 @@ mod certificates;
 mod grpc;
 mod hls_viewer;
 mod identities;
+mod key_files;
 mod media;
 mod tls;
 mod versions;

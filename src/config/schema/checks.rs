@@ -234,7 +234,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "",
         "File containing the secret that replaces `${KEY}` in `path` and in header values.",
     )
-    .for_kinds(HTTP_KINDS),
+    .for_kinds(&["http", "https", "hls", "flv", "whip"]),
     optional_key(
         "live",
         Boolean,

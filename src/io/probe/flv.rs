@@ -7,6 +7,7 @@ use super::ProbeContext;
 use super::error::ProbeError;
 use super::flv_tags::FlvTagCounter;
 use super::http::client::{HttpOrigin, ProbeRequest, convert_hyper_error};
+use super::secret_key::{headers_with_key, path_with_key};
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::FlvCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -24,8 +25,9 @@ pub(super) async fn probe_flv(
     let mut connection = origin.connect(&probe.deadline, details).await?;
 
     let deadline = probe.deadline.restart();
-    let request =
-        ProbeRequest { headers: &check.resource.headers, ..ProbeRequest::get(&check.resource.path) };
+    let path = path_with_key(&check.resource.path, probe.secrets());
+    let headers = headers_with_key(&check.resource.headers, probe.secrets());
+    let request = ProbeRequest { headers: &headers, ..ProbeRequest::get(&path) };
     let response = connection.send_request(request, &deadline).await?;
     let status = response.status();
     if !status.is_success() {

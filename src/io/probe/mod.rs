@@ -47,6 +47,7 @@ mod perfdata;
 pub(crate) mod resolve;
 mod rtmp;
 pub mod runner;
+mod secret_key;
 mod srt;
 mod stall_clock;
 mod stderr;
@@ -72,7 +73,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::health::check::{CheckKind, RtmpCheck};
+use steerdns_core::health::check::{CheckKind, CheckSecrets, RtmpCheck};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::stalls::LONG_STALL;
 use steerdns_core::health::target::ProbeSpec;
@@ -95,6 +96,10 @@ struct ProbeOutput {
 }
 
 impl ProbeContext<'_> {
+    fn secrets(&self) -> &CheckSecrets {
+        &self.spec.check.secrets
+    }
+
     /// Opens a TCP connection to the probed address, and sends the PROXY protocol header if the health check
     /// uses one.
     async fn connect(&self) -> Result<TcpStream, ProbeError> {

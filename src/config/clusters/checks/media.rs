@@ -6,7 +6,7 @@ use super::http::parse_tls_settings;
 use super::request::{parse_request_headers, parse_request_host, parse_request_path};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
-use steerdns_core::health::check::STREAM_PLACEHOLDER;
+use steerdns_core::health::check::{KEY_PLACEHOLDER, STREAM_PLACEHOLDER};
 use steerdns_core::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
 
 /// The keys that have no effect without TLS.
@@ -84,7 +84,13 @@ fn parse_http_resource(table: &mut TableReader<'_>, path: String, roots: &mut Ro
 fn parse_bearer_token(value: &ConfigValue<'_>) -> Option<String> {
     let text = value.parse_non_empty_string()?;
     if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte)) {
-        value.report(value.invalid_value_error("a bearer token (letters, digits and `-._~+/=`)"));
+        let mut diagnostic = value.invalid_value_error("a bearer token (letters, digits and `-._~+/=`)");
+        if text.contains(KEY_PLACEHOLDER) {
+            diagnostic = diagnostic.with_hint(
+                "to send the secret from `key_file`, use `${KEY}` in an `Authorization` entry of `headers`",
+            );
+        }
+        value.report(diagnostic);
         return None;
     }
     Some(text.into())

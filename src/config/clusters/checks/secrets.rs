@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use super::connection::{ClientIdentityFiles, parse_client_identity};
 use crate::diagnostic::Diagnostic;
 use crate::document::{SpannedValue, TableReader};
-use steerdns_core::health::check::{CheckKind, KEY_PLACEHOLDER};
+use steerdns_core::health::check::{CheckKind, HttpCheck, KEY_PLACEHOLDER};
+use steerdns_core::health::http_resource::{FlvCheck, HlsCheck, HttpResource, WhipCheck};
 
 #[derive(Clone, Debug, Default)]
 pub struct CheckSecretFiles {
@@ -25,9 +26,13 @@ impl CheckSecretFiles {
 pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) -> CheckSecretFiles {
     let client_identity = parse_client_identity(table, kind);
     let (settings, allowed_keys): (Vec<&String>, _) = match kind {
-        CheckKind::Http(http) | CheckKind::Https(http, _) => {
-            let values = http.headers.iter().map(|(_, value)| value);
-            (values.chain([&http.path]).collect(), "`path` or a `headers` value")
+        CheckKind::Http(HttpCheck { path, headers, .. })
+        | CheckKind::Https(HttpCheck { path, headers, .. }, _)
+        | CheckKind::Hls(HlsCheck { resource: HttpResource { path, headers, .. }, .. })
+        | CheckKind::Flv(FlvCheck { resource: HttpResource { path, headers, .. }, .. })
+        | CheckKind::Whip(WhipCheck { resource: HttpResource { path, headers, .. }, .. }) => {
+            let values = headers.iter().map(|(_, value)| value);
+            (values.chain([path]).collect(), "`path` or a `headers` value")
         }
         CheckKind::Rtmp(rtmp) | CheckKind::Rtmps(rtmp, _) => {
             (rtmp.publish.iter().chain(&rtmp.play).chain([&rtmp.app]).collect(), "`publish`, `play` or `app`")
@@ -35,9 +40,6 @@ pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) 
         CheckKind::Srt(srt) => (srt.publish.iter().chain(&srt.streamid).collect(), "`publish` or `streamid`"),
         CheckKind::Tcp
         | CheckKind::Tls(..)
-        | CheckKind::Hls(_)
-        | CheckKind::Flv(_)
-        | CheckKind::Whip(_)
         | CheckKind::Grpc(_)
         | CheckKind::Stun
         | CheckKind::Dns(_)
@@ -57,7 +59,9 @@ pub(super) fn parse_secret_files(table: &mut TableReader<'_>, kind: &CheckKind) 
                 Diagnostic::error(value.key_span.clone(), "`key_file` is set, but its secret is never used");
             table.report(diagnostic.with_hint(format!("use `{KEY_PLACEHOLDER}` in {allowed_keys}")));
         }
-        None if is_used && kind.publishes_stream() => table.report_missing("key_file"),
+        None if is_used && kind.publishes_stream() && !matches!(kind, CheckKind::Whip(_)) => {
+            table.report_missing("key_file")
+        }
         // Only a note: the server may expect this literal text.
         None if is_used => {
             let diagnostic = Diagnostic::note(

@@ -9,6 +9,7 @@ use crate::probe::error::ProbeError;
 use crate::probe::http::body::{BodyReader, MAX_BODY_BYTES};
 use crate::probe::http::client::HttpConnection;
 use crate::probe::http::keep_alive::KeepAliveClient;
+use crate::probe::secret_key::display_uri;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::http_resource::HlsCheck;
 
@@ -152,11 +153,12 @@ async fn request_segment(
     else {
         return Ok(SegmentOutcome::Skipped(OTHER_HOST_WARNING));
     };
-    received.require_success()?;
+    received.require_success(probe)?;
     let HlsResponse { response, path, connection } = received;
     let mut body = BodyReader::new(response.into_body(), MAX_BODY_BYTES);
     let start = probe.deadline.run_step("media", body.read_start()).await?.to_ascii_lowercase();
     let is_html = [&b"<html"[..], b"<!doctype"].iter().any(|tag| start.trim_ascii_start().starts_with(tag));
+    let path = display_uri(&path, probe.secrets());
     match (start.is_empty(), is_html) {
         (true, _) => Err(ProbeError::at_layer("media", format!("segment `{path}` is empty"))),
         (_, true) => Err(ProbeError::at_layer("media", format!("segment `{path}` is an HTML page"))),

@@ -20,8 +20,8 @@ use super::error::ProbeError;
 use super::http::body::BodyReader;
 use super::http::client::HttpOrigin;
 use super::http::keep_alive::KeepAliveClient;
+use super::secret_key::{display_uri, path_with_key};
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::base::uri;
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::HlsCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -97,7 +97,8 @@ async fn play(
     details: &mut Vec<ProbeDetail>,
 ) -> Result<(), (HlsFailure, ProbeError)> {
     let rejected = |error: ProbeError| (HlsFailure::Rejected, error);
-    let path = session.playlist_path(&check.resource.path).to_owned();
+    let configured_path = path_with_key(&check.resource.path, probe.secrets());
+    let path = session.playlist_path(&configured_path).to_owned();
     let mut fetched = fetch_playlist(probe, check, client, session, path, details).await?;
     let media = match parse_or_fail(&fetched.text).map_err(rejected)? {
         HlsPlaylist::Media(media) => media,
@@ -107,7 +108,7 @@ async fn play(
                 return Ok(());
             };
             let path = client.origin.resolve_uri(&expanded, &fetched.path).map_err(|reason| {
-                let variant = uri::encode_target(variant);
+                let variant = display_uri(variant, probe.secrets());
                 rejected(ProbeError::at_layer(
                     LAYER,
                     format!("cannot fetch the first variant `{variant}`: {reason}"),
@@ -125,7 +126,7 @@ async fn play(
             }
         }
     };
-    session.record_media_path(&fetched.path, &check.resource.path);
+    session.record_media_path(&fetched.path, &configured_path);
 
     let unplayable = |error: ProbeError| (HlsFailure::Stream, error.after_response());
     {
@@ -169,7 +170,7 @@ async fn fetch_playlist(
         };
     let kind =
         if received.response.status().is_server_error() { HlsFailure::Node } else { HlsFailure::Rejected };
-    received.require_success().map_err(|error| (kind, error))?;
+    received.require_success(probe).map_err(|error| (kind, error))?;
     let HlsResponse { response, path, connection } = received;
     let age = playlist_age(response.headers());
     let mut body = BodyReader::from_response(response, MAX_PLAYLIST_BYTES);

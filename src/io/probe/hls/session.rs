@@ -12,7 +12,7 @@ use crate::probe::error::ProbeError;
 use crate::probe::http::body::{BodyReader, MAX_BODY_BYTES};
 use crate::probe::http::client::HttpConnection;
 use crate::probe::http::keep_alive::KeepAliveClient;
-use steerdns_core::base::uri;
+use crate::probe::secret_key::{display_uri, headers_with_key};
 use steerdns_core::health::probe_details::ProbeDetail;
 
 /// A session is replaced after this time, to test that new viewers can join.
@@ -87,7 +87,7 @@ impl HlsSession {
         details: &mut Vec<ProbeDetail>,
     ) -> Result<FetchOutcome, ProbeError> {
         for _ in 0..=MAX_REDIRECTS {
-            let headers = self.add_cookies(headers);
+            let headers = self.add_cookies(headers_with_key(headers, probe.secrets()));
             let (response, connection) = client.get(&path, headers, &probe.deadline, details).await?;
             self.store_cookies(response.headers());
             let status = response.status();
@@ -100,7 +100,8 @@ impl HlsSession {
                 Ok(path) => path,
                 Err(reason) => {
                     let code = status.as_u16();
-                    let location = uri::encode_target(location);
+                    let path = display_uri(&path, probe.secrets());
+                    let location = display_uri(location, probe.secrets());
                     let message =
                         format!("cannot follow {code} redirect from `{path}` to `{location}`: {reason}");
                     return Ok(FetchOutcome::Elsewhere(ProbeError::at_layer("status", message)));
@@ -111,13 +112,15 @@ impl HlsSession {
         }
         Err(ProbeError::at_layer(
             "status",
-            format!("more than {MAX_REDIRECTS} redirects (last target: `{path}`)"),
+            format!(
+                "more than {MAX_REDIRECTS} redirects (last target: `{}`)",
+                display_uri(&path, probe.secrets())
+            ),
         ))
     }
 
     /// A `Cookie` header in the configuration takes precedence over the server's cookies.
-    fn add_cookies(&self, headers: &[(String, String)]) -> Vec<(String, String)> {
-        let mut headers = headers.to_vec();
+    fn add_cookies(&self, mut headers: Vec<(String, String)>) -> Vec<(String, String)> {
         if !self.cookies.is_empty() && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("cookie")) {
             let pairs: Vec<String> =
                 self.cookies.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -142,11 +145,14 @@ impl HlsSession {
 }
 
 impl HlsResponse {
-    pub(super) fn require_success(&self) -> Result<(), ProbeError> {
+    pub(super) fn require_success(&self, probe: &ProbeContext<'_>) -> Result<(), ProbeError> {
         let status = self.response.status();
         match status.is_success() {
             true => Ok(()),
-            false => Err(ProbeError::http_status(status, format!("for `{}`", self.path))),
+            false => Err(ProbeError::http_status(
+                status,
+                format!("for `{}`", display_uri(&self.path, probe.secrets())),
+            )),
         }
     }
 }

@@ -17,10 +17,11 @@ use serde_json::Value;
 use self::body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes};
 use self::client::{HttpOrigin, ProbeRequest};
 use super::error::ProbeError;
+use super::secret_key::{headers_with_key, path_with_key};
 use super::{ProbeContext, TargetProbeState};
 use crate::clock::unix_now;
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::health::check::{CheckSecrets, ExpectedJsonValue, HttpCheck, HttpMethod, KEY_PLACEHOLDER};
+use steerdns_core::health::check::{ExpectedJsonValue, HttpCheck, HttpMethod};
 use steerdns_core::health::load_source::LoadMetric;
 use steerdns_core::health::probe_details::ProbeDetail;
 
@@ -54,7 +55,8 @@ async fn probe_with_hyper(
         HttpMethod::Get => Method::GET,
         HttpMethod::Head => Method::HEAD,
     };
-    let (path, headers) = insert_secret_key(check, &probe.spec.check.secrets);
+    let path = path_with_key(&check.path, probe.secrets());
+    let headers = headers_with_key(&check.headers, probe.secrets());
     let request = ProbeRequest { method, headers: &headers, ..ProbeRequest::get(&path) };
     let response = connection.send_request(request, &probe.deadline).await?;
     evaluate_head(probe, check, response.status(), response.headers(), details)?;
@@ -86,17 +88,6 @@ fn evaluate_head(
     details.extend(load::load_from_headers(headers).map(|used| ProbeDetail::Load { used }));
     details.extend(measure_clock_skew(headers, probe.target_state));
     validate_status_and_headers(status, headers, check)
-}
-
-/// Returns the path and headers with `${KEY}` replaced by the secret from `key_file`. In the path, the secret
-/// is percent-encoded to preserve `&`, `+` and `#`.
-fn insert_secret_key(check: &HttpCheck, secrets: &CheckSecrets) -> (String, Vec<(String, String)>) {
-    let encode = |key: &str| form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>();
-    let path = secrets
-        .key
-        .as_ref()
-        .map_or_else(|| check.path.clone(), |key| check.path.replace(KEY_PLACEHOLDER, &encode(key)));
-    (path, check.headers.iter().map(|(name, value)| (name.clone(), secrets.substitute_key(value))).collect())
 }
 
 /// Returns how far the probed server's clock, from its `Date` header, is ahead of ours. Returns `None` for a

@@ -19,9 +19,9 @@ use crate::probe::deadline::ProbeDeadline;
 use crate::probe::error::ProbeError;
 use crate::probe::http::body::{BodyReader, MAX_BODY_BYTES};
 use crate::probe::http::client::{HttpOrigin, ProbeRequest};
+use crate::probe::secret_key::{display_uri, headers_with_key, path_with_key};
 use crate::probe::{ProbeContext, random_bytes};
 use steerdns_core::base::text::encode_hex;
-use steerdns_core::base::uri;
 use steerdns_core::health::check::{HttpVersion, STREAM_PLACEHOLDER};
 use steerdns_core::health::http_resource::WhipCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -41,10 +41,11 @@ pub(crate) async fn probe_whip(
 ) -> Result<(), ProbeError> {
     let origin = HttpOrigin::from_probe(probe, check.resource.host.as_deref(), HttpVersion::Http1)?;
     let bearer = check.token.iter().map(|token| ("Authorization".to_owned(), format!("Bearer {token}")));
-    let headers: Vec<_> = check.resource.headers.iter().cloned().chain(bearer).collect();
+    let mut headers = headers_with_key(&check.resource.headers, probe.secrets());
+    headers.extend(bearer);
     // Errors quote the configured path, so that the cause of a failure is the same for every probe.
     let stream = probe.target_state.next_stream_suffix()?.stream_name(STREAM_PREFIX);
-    let endpoint = check.resource.path.replace(STREAM_PLACEHOLDER, &stream);
+    let endpoint = path_with_key(&check.resource.path.replace(STREAM_PLACEHOLDER, &stream), probe.secrets());
     if check.post {
         return probe_session(probe, check, &origin, &endpoint, headers, details).await;
     }
@@ -95,7 +96,7 @@ async fn probe_session(
     let path = origin.resolve_uri(location.as_bytes(), endpoint).map_err(|reason| {
         ProbeError::at_layer(
             "header",
-            format!("cannot use `Location` value `{}`: {reason}", uri::encode_target(location)),
+            format!("cannot use `Location` value `{}`: {reason}", display_uri(location, probe.secrets())),
         )
     })?;
 
