@@ -27,7 +27,7 @@ pub const EXPIRING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns the timeout for a probe whose result should be `expected`. It is long unless the probe must time out.
 pub fn timeout_for_result(expected: &str) -> Duration {
     let expiry = format!("within {} ms", EXPIRING_TIMEOUT.as_millis());
-    if expected.ends_with(&expiry) { EXPIRING_TIMEOUT } else { LONG_TIMEOUT }
+    if expected.contains(&expiry) { EXPIRING_TIMEOUT } else { LONG_TIMEOUT }
 }
 
 /// Builds the spec for a check of `kind` on the node `sin-1` (192.0.2.11), probed at `probe_addr`.

@@ -12,8 +12,6 @@
 //!
 //! A timeout after connecting is either a hung worker, which is an error, or repeated packet loss. Loss delays
 //! many more probes than it fails, whereas a hung worker delays none, so delayed probes excuse timeouts.
-//! They do not excuse a long gap in the media of a playback check, because a stream that arrives too slowly delays the
-//! other probes too.
 
 use std::time::{Duration, Instant};
 
@@ -38,9 +36,6 @@ const TIMEOUTS_PER_DELAY: u32 = 2;
 /// If two retransmissions exceed the timeout, this many of the last 64 probes must time out unexcused before
 /// any counts as an error. A few timeouts can precede the first delayed probe.
 const DISTANT_TIMEOUT_THRESHOLD: u32 = 10;
-/// The length of a gap in the media that counts as an error, as a multiple of `timeout`. A shorter one may be a long
-/// keyframe interval.
-const MEDIA_GAP_TIMEOUTS: f64 = 1.5;
 /// The shortest delay that a retransmission causes, which is Linux's minimum retransmission timeout.
 const MIN_RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// A partial failure that began within this time before this server became isolated may not be the target's
@@ -56,10 +51,6 @@ pub(crate) struct PartialFailureTracker {
     error_bits: u32,
     /// One bit for each of the last 64 probes, set if it timed out after connecting.
     timeout_bits: u64,
-    /// One bit for each of the last 64 probes, set if it ended a gap of [`MEDIA_GAP_TIMEOUTS`].
-    media_gap_bits: u64,
-    /// When media last arrived, if a playback probe has waited in vain since.
-    media_gap_start: Option<Instant>,
     /// One bit for each of the last 64 probes, set if it could not connect or succeeded late.
     delay_bits: u64,
     /// Whether two retransmissions, each about as long as a typical probe, exceed the timeout.
@@ -187,7 +178,6 @@ impl PartialFailureTracker {
         self.failure_bits = push_bit(self.failure_bits, cause.is_some());
         self.error_bits = push_bit(self.error_bits, outcome == ProbeOutcome::Error);
         self.timeout_bits = self.timeout_bits << 1 | u64::from(outcome == ProbeOutcome::TimedOut);
-        self.record_media_gap(probe, last_success, check);
         self.is_distant = probe.typical_duration.is_some_and(|typical| typical * 3 > check.timeout);
         let is_delayed = matches!(outcome, ProbeOutcome::Lost | ProbeOutcome::Delayed);
         self.delay_bits = self.delay_bits << 1 | u64::from(is_delayed);
@@ -206,38 +196,14 @@ impl PartialFailureTracker {
         }
     }
 
-    fn record_media_gap(
-        &mut self,
-        probe: RegularProbe<'_>,
-        last_success: Option<Instant>,
-        check: &HealthCheck,
-    ) {
-        self.media_gap_bits <<= 1;
-        if let ProbeResult::Failed(cause) = probe.result {
-            if check.kind.plays_stream()
-                && cause.layer == "media"
-                && probe.classify(check) == ProbeOutcome::TimedOut
-            {
-                self.media_gap_start = self.media_gap_start.or(last_success);
-            }
-        } else if let Some(start) = self.media_gap_start.take() {
-            self.media_gap_bits |= u64::from(probe.ended > start + check.timeout.mul_f64(MEDIA_GAP_TIMEOUTS));
-        }
-    }
-
     /// Returns the number of recent timeouts that packet loss does not explain.
     fn hung_count(&self) -> u32 {
-        if self.is_distant && self.count_unexcused(u64::MAX) < DISTANT_TIMEOUT_THRESHOLD {
-            return 0;
+        let unexcused =
+            |bits: u64| bits.count_ones().saturating_sub(TIMEOUTS_PER_DELAY * self.delay_bits.count_ones());
+        match self.is_distant && unexcused(self.timeout_bits) < DISTANT_TIMEOUT_THRESHOLD {
+            true => 0,
+            false => unexcused(self.timeout_bits & ((1 << WINDOW_LEN) - 1)),
         }
-        self.count_unexcused((1 << WINDOW_LEN) - 1)
-    }
-
-    /// `window` has a bit for each probe to consider.
-    fn count_unexcused(&self, window: u64) -> u32 {
-        let excused = TIMEOUTS_PER_DELAY * self.delay_bits.count_ones();
-        let timeouts = (self.timeout_bits & window).count_ones();
-        timeouts.saturating_sub(excused).max((self.media_gap_bits & window).count_ones())
     }
 
     /// `hold_down` delays the recovery if the failure returned soon after the previous one.

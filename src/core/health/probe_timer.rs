@@ -38,7 +38,7 @@ use super::reprobe_budget::ReprobeBudget;
 use super::stalls::LONG_STALL;
 use super::state_machine::{VerdictTracker, VerdictTransition};
 use super::target::TargetKey;
-use super::verdict::{FailureCause, ProbeResult, TimedProbeResult, Verdict};
+use super::verdict::{FailureCause, MEDIA_TIMEOUT_HINT, ProbeResult, TimedProbeResult, Verdict};
 
 /// A target's first probe starts within this time, regardless of its interval.
 pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
@@ -344,7 +344,7 @@ impl ProbeTimer {
             Some(cause) if has_failed => cause.clone(),
             _ => FailureCause::new(
                 "media",
-                format!("no response within {} ms", self.check.timeout.as_millis()),
+                format!("no response within {} ms; {MEDIA_TIMEOUT_HINT}", self.check.timeout.as_millis()),
             ),
         };
         self.handle_result(ProbeResult::Failed(cause), overdue.started, now, budget, actions);

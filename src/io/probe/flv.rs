@@ -11,6 +11,7 @@ use super::secret_key::{headers_with_key, path_with_key};
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::FlvCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::verdict::MEDIA_TIMEOUT_HINT;
 
 const LAYER: &str = "media";
 
@@ -47,7 +48,7 @@ pub(super) async fn probe_flv(
             ProbeError::at_layer(LAYER, format!("received {received} {when}"))
         };
         let frame = match deadline.wait(body.frame()).await {
-            None => return Err(missing_media_error(&deadline.to_string())),
+            None => return Err(missing_media_error(&format!("{deadline}; {MEDIA_TIMEOUT_HINT}"))),
             Some(None) => return Err(missing_media_error("before the stream ended")),
             Some(Some(frame)) => frame.map_err(|error| convert_hyper_error(LAYER, &error))?,
         };

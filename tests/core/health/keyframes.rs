@@ -34,8 +34,6 @@ enum Fault {
     Frozen,
     /// Once, 4 seconds pass between two keyframes.
     Gap,
-    /// A keyframe arrives every 4.4 seconds, as in a stream with one every 2 seconds at 45% of its speed.
-    Starved,
     /// The probes of 2 seconds each lose their first SYN.
     LostSyns,
 }
@@ -101,7 +99,6 @@ impl Edge {
         let last = since - (since + phase) % self.keyframe_ms;
         match fault {
             Fault::Gap if usual > last => usual.max(last + 4000),
-            Fault::Starved if usual > last => last + (now_ms + 1 - last).next_multiple_of(4440),
             _ => usual,
         }
     }
@@ -151,21 +148,18 @@ fn find_down_time(changes: &[(u64, Verdict)]) -> Option<u64> {
 }
 
 #[test]
-fn only_starved_and_frozen_edges_leave_rotation_on_any_path() {
+fn only_frozen_edges_leave_rotation_on_any_path() {
     const FAULT_MS: u64 = 30_000;
     // Each condition, and how soon the edge must be down, if at all.
     let conditions = [
         (None, None),
         (Some(Fault::LostSyns), None),
         (Some(Fault::Gap), None),
-        (Some(Fault::Starved), Some(60_000)),
         (Some(Fault::NoMedia), Some(6800)),
         (Some(Fault::Frozen), Some(6800)),
     ];
 
     let mut wrong = Vec::new();
-    // If a probe loses the last keyframe before a gap, the gap looks longer. That must be rare.
-    let mut lengthened_gaps = Vec::new();
     // With five round trips at 300 ms, a lost SYN makes the probe time out before its request.
     for (check_keys, round_trips) in [(RTMP, 5), CHECKS[2]] {
         let server = start_server(check_keys);
@@ -180,15 +174,12 @@ fn only_starved_and_frozen_edges_leave_rotation_on_any_path() {
                     Some(_) => down_ms > Some(FAULT_MS) && changes.last().unwrap().1 == Verdict::Down,
                     None => down_ms.is_none(),
                 };
-                if !is_right && matches!((fault, edge.loss_percent), (Some(Fault::Gap), 1)) {
-                    lengthened_gaps.push(edge);
-                } else if !is_right {
+                if !is_right {
                     wrong.push(format!("{edge:?}: down at {down_ms:?}"));
                 }
             }
         }
     }
-    assert!(lengthened_gaps.len() <= quick_or_full(0, 1), "{lengthened_gaps:?}");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -271,12 +262,17 @@ fn frozen_edge_whose_stream_starts_at_once_is_suspect_early() {
 }
 
 #[test]
-fn keyframe_interval_slightly_above_the_timeout_removes_no_edge() {
+fn keyframe_interval_above_the_timeout_removes_no_edge() {
     let server = start_server(RTMP);
     for edge in all_edges(4).into_iter().filter(|edge| (edge.loss_percent, edge.keyframe_ms) == (0, 2000)) {
-        let changes = run_edge(&server, Edge { keyframe_ms: 3000, ..edge }, 120_000);
-        let first_up =
-            changes.iter().position(|(_, verdict)| *verdict == Verdict::Up).unwrap_or(changes.len());
-        assert_eq!(find_down_time(&changes[first_up..]), None, "{edge:?}");
+        // x264's default of 250 frames takes 4.17 seconds at 60 frames per second.
+        let intervals_ms: &[u64] = if edge.rtt_ms == 2 { &[3000, 3900, 4170] } else { &[3000] };
+        for &keyframe_ms in intervals_ms {
+            let edge = Edge { keyframe_ms, ..edge };
+            let changes = run_edge(&server, edge, 120_000);
+            let first_up =
+                changes.iter().position(|(_, verdict)| *verdict == Verdict::Up).unwrap_or(changes.len());
+            assert_eq!(find_down_time(&changes[first_up..]), None, "{edge:?}");
+        }
     }
 }

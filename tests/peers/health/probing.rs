@@ -28,6 +28,8 @@ use crate::support::probing::{
 use crate::support::programs::{ChildProcess, are_installed};
 use crate::support::web::default_http_check;
 
+const MEDIA_TIMEOUT: &str = "media: no response within 400 ms; the stream has stopped, or its keyframes are further apart than `timeout`";
+
 const ZONE: &str = "$TTL 60\n@ SOA ns1 host 1 3600 600 86400 60\n NS ns1\nns1 A 192.0.2.1\nwww A 192.0.2.1\n\
                     www A 192.0.2.2\nalias CNAME www\n";
 
@@ -151,7 +153,7 @@ pub(crate) async fn start_tls_proxy(upstream: SocketAddr) -> (SocketAddr, Arc<[u
 async fn rtmp_probe_fails_when_nginx_plays_an_unpublished_stream() {
     let Some(nginx) = nginx::start_nginx().await else { return };
     let result = probe_once(CheckKind::Rtmp(rtmp_play_check("show")), nginx.rtmp, SHORT_TIMEOUT).await;
-    assert_eq!(result, "media: no response within 400 ms");
+    assert_eq!(result, MEDIA_TIMEOUT);
 }
 
 #[tokio::test]
@@ -189,7 +191,7 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     );
     let other =
         probe_once(CheckKind::Rtmps(rtmp_play_check("other"), tls.clone()), tls_addr, SHORT_TIMEOUT).await;
-    assert_eq!(other, "media: no response within 400 ms");
+    assert_eq!(other, MEDIA_TIMEOUT);
     let untrusted = CheckTlsConfig { roots: None, ..tls };
     let result =
         probe_once(CheckKind::Rtmps(rtmp_play_check("show"), untrusted), tls_addr, LONG_TIMEOUT).await;

@@ -137,7 +137,10 @@ async fn flv_probe_fails_when_node_media_server_returns_200_without_a_stream() {
     };
     let one_tag = flv(1, 1);
     let result = probe_until(&one_tag, |result| !result.starts_with("connect: ")).await;
-    assert!(result.starts_with("media: ") && result.ends_with(" within 1000 ms"), "{result}");
+    assert!(
+        result.starts_with("media: ") && result.contains(" within 1000 ms; the stream has stopped"),
+        "{result}"
+    );
     println!("node-media-server without a stream: {result}");
 
     let publisher = start_publisher(rtmp, "show");

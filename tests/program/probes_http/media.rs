@@ -285,7 +285,8 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
         (
             spawn_streaming_server(&[], false).await,
             1,
-            "media: received status 200 but no body within 2000 ms",
+            "media: received status 200 but no body within 2000 ms; the stream has stopped, or its \
+             keyframes are further apart than `timeout`",
         ),
         (
             spawn_streaming_server(&[], true).await,
@@ -295,17 +296,20 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
         (
             spawn_streaming_server(&FLV_HEADER[..5], false).await,
             1,
-            "media: received only part of the FLV header within 2000 ms",
+            "media: received only part of the FLV header within 2000 ms; the stream has stopped, or its \
+             keyframes are further apart than `timeout`",
         ),
         (
             spawn_streaming_server(&[FLV_HEADER, AVC_CONFIG_TAG].concat(), false).await,
             1,
-            "media: received an FLV header but no audio or video within 2000 ms",
+            "media: received an FLV header but no audio or video within 2000 ms; the stream has stopped, or its \
+             keyframes are further apart than `timeout`",
         ),
         (
             spawn_streaming_server(&one_frame, false).await,
             3,
-            "media: received only 1 of 3 audio or video tags within 2000 ms",
+            "media: received only 1 of 3 audio or video tags within 2000 ms; the stream has stopped, or its \
+             keyframes are further apart than `timeout`",
         ),
         (
             spawn_streaming_server(b"<html>", true).await,

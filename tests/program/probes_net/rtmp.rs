@@ -9,6 +9,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
 
+const MEDIA_TIMEOUT: &str = "media: no response within 2000 ms; the stream has stopped, or its keyframes are further apart than `timeout`";
+
 /// Returns an RTMP check that plays `stream` from the app `live`.
 fn play_check(stream: &str) -> RtmpCheck {
     RtmpCheck { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
@@ -113,8 +115,8 @@ async fn a_stream_without_media_fails() {
     let codec_config = [encode_message(9, &[0x17, 0, 0, 0, 0]), encode_message(8, &[0xAF, 0, 0x12])].concat();
     let error = encode_on_status("error", "NetStream.Play.StreamNotFound");
     let cases = [
-        (start.clone(), true, "media: no response within 2000 ms"),
-        ([start.clone(), metadata.clone(), codec_config].concat(), true, "media: no response within 2000 ms"),
+        (start.clone(), true, MEDIA_TIMEOUT),
+        ([start.clone(), metadata.clone(), codec_config].concat(), true, MEDIA_TIMEOUT),
         (error, true, "media: `play` rejected: NetStream.Play.StreamNotFound"),
         (start, false, "media: connection closed after `play`"),
         (metadata.repeat(5000), true, "media: no audio or video after reading 64 KiB"),
@@ -138,6 +140,6 @@ async fn slow_handshake_does_not_shorten_the_wait_for_media() {
 
     let started = Instant::now();
     let result = probe_once(CheckKind::Rtmp(play_check("a")), address, EXPIRING_TIMEOUT).await;
-    assert_eq!(result, "media: no response within 2000 ms");
+    assert_eq!(result, MEDIA_TIMEOUT);
     assert!(started.elapsed() >= SHORT_TIMEOUT + EXPIRING_TIMEOUT);
 }

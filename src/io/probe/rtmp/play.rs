@@ -11,6 +11,7 @@ use super::chunk::{AGGREGATE, AUDIO, VIDEO, encode_message};
 use super::{COMMAND_AMF0, MAX_RESPONSE_BYTES, RtmpSession};
 use crate::probe::deadline::ProbeDeadline;
 use crate::probe::error::ProbeError;
+use steerdns_core::health::verdict::MEDIA_TIMEOUT_HINT;
 
 const LAYER: &str = "media";
 /// Length of a sub-message header in an aggregate message, in bytes (§7.1.6).
@@ -24,7 +25,12 @@ pub(crate) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin>(
     deadline: &ProbeDeadline,
 ) -> Result<(), ProbeError> {
     let stream_id = session.create_stream(&[], 2.0, deadline).await?;
-    deadline.restart().run_step(LAYER, request_and_await_media(&mut session, stream_name, stream_id)).await
+
+    let deadline = deadline.restart();
+    match deadline.wait(request_and_await_media(&mut session, stream_name, stream_id)).await {
+        Some(result) => result,
+        None => Err(ProbeError::at_layer(LAYER, format!("no response {deadline}; {MEDIA_TIMEOUT_HINT}"))),
+    }
 }
 
 /// Sends `play` on the message stream `stream_id`, and waits for the first audio or video message.
