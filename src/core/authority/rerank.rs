@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::capacity::{CapacityTracker, ClusterAvailability};
+pub use self::missing_loads::LoadSourceKind;
 use self::missing_loads::MissingLoadTracker;
 use self::overloads::OverloadTracker;
 use self::remap::PlanRemap;
@@ -102,9 +103,10 @@ impl Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
     }
 
-    /// Continues the alert of an earlier run about the missing load of `cluster`.
-    pub fn restore_missing_load(&mut self, cluster: Arc<str>) {
-        self.missing_load_tracker.restore(cluster);
+    /// Continues the alert of an earlier run about the missing load of `cluster`. An alert about a check continues only if
+    /// the configuration still has a `load`.
+    pub fn restore_missing_load(&mut self, cluster: Arc<str>, source: LoadSourceKind) {
+        self.missing_load_tracker.restore(cluster, source);
     }
 
     /// Stops expecting the load reports that no `load` key requires, until they have been steady again.

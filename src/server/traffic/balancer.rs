@@ -14,17 +14,18 @@ use crate::state_writer::StateWriter;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::rerank::shedding::SheddingTracker;
-use steerdns_core::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
+use steerdns_core::authority::rerank::{
+    LoadSourceKind, RerankMeasurements, Reranker, collect_learned_demand,
+};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
-use steerdns_core::observability::alert::condition::AlertKey;
 use steerdns_core::observability::event::EventPayload;
 use steerdns_core::steering::balance::balancer::LearnedDemand;
 use steerdns_core::steering::balance::output::ClusterBalance;
 use steerdns_io::clock::unix_now;
-use steerdns_io::state::{demand, path_baselines};
+use steerdns_io::state::{demand, path_baselines, read_alerts};
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// When baseline latencies are first persisted. The interval then doubles, because a baseline changes less the
@@ -60,8 +61,12 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         Vec::new()
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
-    for cluster in stats.state.alerts.stages().keys().filter_map(AlertKey::cluster_without_load) {
-        reranker.restore_missing_load(Arc::clone(cluster));
+    for alert in read_alerts(&state_dir).unwrap_or_default().reported {
+        if let Some(cluster) = alert.condition.identity.cluster_without_load() {
+            let source =
+                if alert.condition.is_check_load { LoadSourceKind::Check } else { LoadSourceKind::Push };
+            reranker.restore_missing_load(Arc::clone(cluster), source);
+        }
     }
     let mut shedding = SheddingTracker::default();
 

@@ -81,15 +81,19 @@ fn checks_that_fail_in_different_families_are_not_merged() {
     );
 }
 
-/// Returns the chat message of the next notification.
 fn next_message(sim: &mut SimServer, manager: &mut AlertManager) -> String {
+    next_message_of_kind(sim, manager, AlertKind::ClusterDown)
+}
+
+/// Returns the chat message of the next notification.
+fn next_message_of_kind(sim: &mut SimServer, manager: &mut AlertManager, kind: AlertKind) -> String {
     let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
     let notification = (0..200).find_map(|_| {
         sim.advance(Duration::from_secs(1));
         let now = Duration::from_secs(1_800_000_000) + sim.uptime();
         manager.update_conditions(health_conditions(&sim.snapshot, sim.now, now).unwrap(), now);
         manager.check_recoveries(|key| has_recovered(&sim.snapshot, key));
-        manager.tick(now).into_iter().find(|notification| notification.kind.name() == "ClusterDown")
+        manager.tick(now).into_iter().find(|notification| notification.kind == kind)
     });
     placeholder_value("message", &notification.unwrap(), context, None).unwrap()
 }
@@ -189,5 +193,29 @@ fn drill_is_recognized_by_its_field_or_by_the_summary_of_an_earlier_release() {
         assert_eq!(AlertSubject::from_alert(&fired.alerts[0]).is_drill, expected);
         let message = placeholder_value("message", &fired, context, None).unwrap();
         assert_eq!((message == summary, reminder.is_some()), (expected, expected), "{summary} {is_drill:?}");
+    }
+}
+
+#[test]
+fn intermittently_failing_node_that_dies_is_not_announced_as_recovered() {
+    for dies in [true, false] {
+        let mut sim = start_with_failures(|_, _| false);
+        let mut manager = AlertManager::default();
+        let targets = sim.select_targets("sin", Some("play"));
+        targets.iter().for_each(|target| sim.simulate_partial_failure(target, 1));
+        next_message_of_kind(&mut sim, &mut manager, AlertKind::NodePartlyFailing);
+
+        for target in &targets {
+            if dies {
+                sim.bring_down(target);
+            } else {
+                sim.simulate_partial_failure(target, 0);
+            }
+        }
+        let message = next_message_of_kind(&mut sim, &mut manager, AlertKind::NodePartlyFailing);
+        assert!(
+            message.starts_with("resolved: ") && message.contains("1 node recovered") != dies,
+            "{message}"
+        );
     }
 }

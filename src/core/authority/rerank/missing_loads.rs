@@ -3,7 +3,7 @@
 //! A check with a `load` key must always report. Any other source must once it has reported steadily, until an operator
 //! reloads or its check changes. One node's report is enough.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,13 @@ pub(super) struct MissingLoadTracker {
     /// By cluster key and source.
     histories: HashMap<(Arc<str>, SourceKey), SourceHistory>,
     /// The clusters that had the alert before a restart, and no load since.
-    restored: HashSet<Arc<str>>,
+    restored: HashMap<Arc<str>, LoadSourceKind>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadSourceKind {
+    Check,
+    Push,
 }
 
 /// One source of a cluster in the current step.
@@ -50,8 +56,8 @@ struct SourceHistory {
 }
 
 impl MissingLoadTracker {
-    pub(super) fn restore(&mut self, cluster: Arc<str>) {
-        self.restored.insert(cluster);
+    pub(super) fn restore(&mut self, cluster: Arc<str>, source: LoadSourceKind) {
+        self.restored.insert(cluster, source);
     }
 
     pub(super) fn forget_past_reports(&mut self) {
@@ -75,10 +81,10 @@ impl MissingLoadTracker {
             let is_watched =
                 cluster.target.is_none() && snapshot.isolated_since.is_none() && pools.has_node_in_rotation();
             let has_other_source = reports.cluster_load(cluster, pools).is_some();
-            let is_restored = is_watched && self.restored.contains(&cluster.key);
+            let is_restored = is_watched && self.restored.contains_key(&cluster.key);
             if has_other_source {
                 self.restored.remove(&cluster.key);
-            } else if is_restored {
+            } else if is_restored && self.restored[&cluster.key] == LoadSourceKind::Push {
                 missing.insert(Arc::clone(&cluster.key), MissingLoad { check: None, has_other_source });
             }
 

@@ -131,7 +131,7 @@ impl AlertManager {
             (alert.condition.facts.is_some()
                 || matches!(
                     alert.condition.identity.kind,
-                    AlertKind::NodeDown | AlertKind::ClusterOverloaded
+                    AlertKind::NodeDown | AlertKind::NodePartlyFailing | AlertKind::ClusterOverloaded
                 ))
                 && matches!(alert.phase, AlertPhase::Reported { cleared_at: Some(_), .. })
         });

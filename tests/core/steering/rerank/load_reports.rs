@@ -2,6 +2,7 @@
 
 mod signals;
 
+use steerdns_core::authority::rerank::LoadSourceKind;
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::rerank::shedding::{SheddingEvent, SheddingTracker};
 use steerdns_core::health::quality::QualityMonitor;
@@ -272,13 +273,24 @@ fn pushed_load_is_missed_only_after_steady_reports_and_until_an_operator_reloads
     assert_eq!(server.problems(), ["CheckBlind sin"]);
 
     server.reranker = Reranker::default();
-    server.reranker.restore_missing_load("sin".into());
+    server.reranker.restore_missing_load("sin".into(), LoadSourceKind::Push);
     server.run(1);
     assert_eq!(server.problems(), ["CheckBlind sin"]);
 
     server.reranker.forget_past_reports();
     server.run_minutes(2);
     assert_eq!(server.problems(), NO_PROBLEMS);
+}
+
+#[test]
+fn alert_for_an_unreadable_load_survives_a_restart_only_with_its_load_key() {
+    for (check, expected) in [(LOAD_CHECKS, &[true][..]), (TCP_CHECK, &[])] {
+        let mut server = ReportingServer::start(&config_with_check(check, ""));
+        server.probed.clear();
+        server.reranker.restore_missing_load("sin".into(), LoadSourceKind::Check);
+        server.run(1);
+        assert_eq!(Vec::from_iter(server.conditions().iter().map(|alert| alert.is_check_load)), expected);
+    }
 }
 
 #[test]

@@ -16,9 +16,19 @@ pub type ConditionBatch = Arc<[AlertCondition]>;
 /// which many conditions recompute at each evaluation. A shared batch compares in constant time.
 pub(crate) fn are_batches_equivalent(old: &[ConditionBatch], new: &[ConditionBatch]) -> bool {
     let is_same_condition = |(old, new): (&AlertCondition, &AlertCondition)| {
-        let AlertCondition { identity, summary, facts, since: _, place, is_inhibited, is_drill } = old;
+        let AlertCondition {
+            identity,
+            summary,
+            facts,
+            since: _,
+            place,
+            is_inhibited,
+            is_drill,
+            is_check_load,
+        } = old;
         (identity, summary, facts, place, is_inhibited, is_drill)
             == (&new.identity, &new.summary, &new.facts, &new.place, &new.is_inhibited, &new.is_drill)
+            && *is_check_load == new.is_check_load
     };
     let is_same_batch = |(old, new): (&ConditionBatch, &ConditionBatch)| {
         Arc::ptr_eq(old, new) || old.len() == new.len() && old.iter().zip(new.iter()).all(is_same_condition)

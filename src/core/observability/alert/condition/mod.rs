@@ -392,12 +392,24 @@ pub struct AlertCondition {
     pub is_inhibited: bool,
     /// Whether a drill is the only cause. Earlier releases omit it.
     pub is_drill: Option<bool>,
+    /// Whether a missing load is that of a health check, as opposed to pushed reports.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_check_load: bool,
 }
 
 impl AlertCondition {
     pub fn new(identity: AlertKey, summary: String, since: Duration) -> AlertCondition {
         let is_drill = Some(false);
-        AlertCondition { identity, summary, facts: None, since, place: None, is_inhibited: false, is_drill }
+        AlertCondition {
+            identity,
+            summary,
+            facts: None,
+            since,
+            place: None,
+            is_inhibited: false,
+            is_drill,
+            is_check_load: false,
+        }
     }
 
     /// Creates a condition without labels. `since` is Unix time.

@@ -101,6 +101,7 @@ pub(super) fn missing_load_conditions(
         };
         let summary = format!("cluster {cluster} {state} go undetected{cause}");
         conditions.push(AlertCondition {
+            is_check_load: check.is_some(),
             place: Some(all_clusters[usize::from(id.0)].clone()),
             ..AlertCondition::new(identity, sanitize_line(&summary), unix_time)
         });

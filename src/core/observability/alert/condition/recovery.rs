@@ -1,4 +1,5 @@
-//! Distinguishes a recovery from an alert that resolves because its nodes were overridden or removed.
+//! Distinguishes a recovery from an alert that resolves because its nodes were overridden or removed, or now fail
+//! in another way.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
 
 /// Returns whether the pool or service of an [outage alert](crate::observability::alert::text::outage) has enough healthy nodes in
-/// rotation, the node of a `NodeDown` alert is healthy, or an overload has ended. The alert's condition must have cleared.
+/// rotation, the alert's node is healthy, or an overload has ended. The alert's condition must have cleared.
 pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
     let plan = &*snapshot.plan;
     let label = |label| key.label(label).map_or("", |value| &**value);
@@ -43,14 +44,18 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             && balance.is_none_or(|balance| balance.reported > 0.0 && balance.reported <= balance.capacity);
     }
 
-    if key.kind == AlertKind::NodeDown {
+    if matches!(key.kind, AlertKind::NodeDown | AlertKind::NodePartlyFailing) {
         let node = label(AlertLabel::Node);
+        let Some(index) = cluster.nodes.iter().position(|other| *other.key == *node) else { return false };
         let mut targets = pools.targets.iter().filter(|state| *state.target.spec.key.node == *node);
-        return cluster.nodes.iter().position(|other| *other.key == *node).is_some_and(|index| {
-            // The alert of an overridden or stopping node can clear while the node is still down.
-            let is_muted = matches!(pools.overrides.get(index), Some(Some(_)))
-                || cluster.nodes[index].origin.is_expected_to_stop();
-            !is_muted || targets.all(|state| state.effective_verdict != Verdict::Down)
+
+        // Each of the two alerts clears when the other starts, and when the node is overridden or stopping.
+        let may_be_down = key.kind == AlertKind::NodePartlyFailing
+            || matches!(pools.overrides.get(index), Some(Some(_)))
+            || cluster.nodes[index].origin.is_expected_to_stop();
+        return !targets.any(|state| {
+            state.health.status.is_partially_failing()
+                || may_be_down && state.effective_verdict == Verdict::Down
         });
     }
 
