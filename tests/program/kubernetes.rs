@@ -26,7 +26,7 @@ const MALAYSIA: &str = "175.139.142.0/24";
 /// The address of the cluster `fra`. It replaces the example's documentation address, because destructive
 /// changes to the unmodified example are not held back.
 const FRANKFURT_NODE: [&str; 1] = ["198.18.0.11"];
-const SIGNED: &str = "[dnssec]\nsign = true\n";
+const SIGNED: &str = "[dnssec]\nsign = true\nparent = ['127.0.0.1:9']\n";
 
 /// The pods of the StatefulSet. Each has a directory that stands for the root of its file system.
 struct StatefulSetPods {

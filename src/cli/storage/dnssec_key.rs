@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -22,9 +23,12 @@ use steerdns_core::dns::dnssec::signer::{SigningPolicy, ZoneKey};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::load_without_geo_data;
-use steerdns_io::probe::parent_ds::lookup_parent_ds;
+use steerdns_io::probe::parent_ds::{ParentDiscovery, lookup_parent_ds};
 use steerdns_io::state::{KEYS_DIR, read_zone_keys, write_key};
 use steerdns_server::dnssec::key_manager::generate_zone_keys;
+
+/// How much longer `key list` may wait for the parents' nameservers with each further zone. A firewall may block them all.
+const DISCOVERY_TIME_PER_ZONE: Duration = Duration::from_millis(300);
 
 /// Manage DNSSEC keys.
 ///
@@ -220,8 +224,10 @@ impl ManagedZone {
     }
 
     /// Looks up the DS records in the parent zone. Returns `None` if the lookup fails.
-    fn query_parent_ds(&self) -> Option<ParentDs> {
-        block_on(lookup_parent_ds(&self.origin, &self.policy.parent_servers, &self.resolvers)).ok()?.ok()
+    fn query_parent_ds(&self, discovery: ParentDiscovery) -> Option<ParentDs> {
+        block_on(lookup_parent_ds(&self.origin, &self.policy.parent_servers, &self.resolvers, discovery))
+            .ok()?
+            .ok()
     }
 }
 
@@ -229,8 +235,9 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
     let now = unix_now().as_secs();
     let mut rows =
         vec![["zone", "key tag", "algorithm", "role", "next step", "state"].map(String::from).to_vec()];
+    let mut discovery = ParentDiscovery::start();
     for zone in zones {
-        let keys = match zone.load_keys() {
+        let mut keys = match zone.load_keys() {
             Ok(keys) => keys,
             Err(message) => {
                 rows.push(
@@ -240,9 +247,15 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
             }
         };
 
-        let parent = zone.query_parent_ds();
+        let parent = zone.query_parent_ds(discovery);
+        discovery.deadline += DISCOVERY_TIME_PER_ZONE;
+        rollover::delay_first_cds(&mut keys, parent.as_ref(), zone.max_ttl_secs);
+        if let Some(parent) = &parent {
+            rollover::keep_trusted_keys(&mut keys, &zone.origin, parent, now);
+        }
+
         let is_split = keys.iter().any(|held| !held.key.public_key().is_ksk() && held.times.is_active(now));
-        for ZoneKey { key, times } in &keys {
+        for (index, ZoneKey { key, times }) in keys.iter().enumerate() {
             let public = key.public_key();
             let role = match (public.is_ksk(), is_split) {
                 (true, false) => "CSK",
@@ -251,8 +264,8 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
             };
             let rollover_state = rollover::describe_key_state(
                 &zone.origin,
-                public,
-                times,
+                &keys,
+                index,
                 parent.as_ref(),
                 zone.policy.withdraw_ds,
                 now,
@@ -314,8 +327,8 @@ fn generate_keys(zone: &ManagedZone, access: &mut StateDirAccess<'_>) -> Result<
     let ksk = keys.iter().map(|held| held.key.public_key()).find(|key| key.is_ksk());
     let ds = ksk.map(|key| format_ds_record(&zone.origin, key, DsDigest::Sha256)).unwrap_or_default();
     let output = format!(
-        "generated keys for {}; once all nameservers serve the signed zone, add this DS record to the \
-         parent zone:\n{ds}\n",
+        "generated keys for {}; once all nameservers have signed the zone for its longest TTL, add this DS \
+         record to the parent zone:\n{ds}\n",
         zone.origin
     );
     let tags: Vec<String> = keys.iter().map(|held| held.key.key_tag().to_string()).collect();
@@ -377,9 +390,14 @@ fn import_keys(
 
         let policy = index.and_then(|zone| plan.served_zones[zone as usize].dnssec.as_ref());
         let parent_servers = policy.map_or(&[][..], |policy| &policy.parent_servers);
-        let parent = block_on(lookup_parent_ds(&origin, parent_servers, &plan.settings.resolvers))
-            .ok()
-            .and_then(Result::ok);
+        let parent = block_on(lookup_parent_ds(
+            &origin,
+            parent_servers,
+            &plan.settings.resolvers,
+            ParentDiscovery::start(),
+        ))
+        .ok()
+        .and_then(Result::ok);
         let is_split = new.iter().any(|held| !held.key.public_key().is_ksk());
         if is_split && policy.is_some_and(|policy| !policy.has_separate_zsk) {
             let _ = writeln!(
@@ -450,15 +468,10 @@ fn start_rollover(
     let mut output = format!("{summary}; run `steerdns key list` to follow its progress\n");
     if !roll_zsk {
         let ds = format_ds_record(&zone.origin, new.public_key(), DsDigest::Sha256);
-        // With the double-DS method, the new key is published only after the parent has both DS records.
-        let instruction = match times.is_published(now) {
-            true => {
-                "wait until `steerdns key ds` lists the following DS record, then replace the old DS \
-                     record with it"
-            }
-            false => {
-                "add this DS record now, and keep the old record until `steerdns key ds` no longer lists it"
-            }
+        let instruction = if times.is_cds_published(now) {
+            "add this DS record now, and keep the old record until `steerdns key ds` no longer lists it"
+        } else {
+            "wait until `steerdns key ds` lists the following DS record, then replace the old DS record with it"
         };
         let _ = writeln!(output, "If the parent zone does not support CDS records, {instruction}:\n{ds}");
     }

@@ -258,8 +258,8 @@ static DNSSEC: TableSchema = TableSchema::new(&[
         NonEmptyList(&Text("address", "192.0.2.1")),
         "",
         "Addresses of the parent zone's nameservers, which are queried for DS records during key \
-         rollovers. By default, the queries go to the `resolvers` in `[health]`, or to the system \
-         resolvers if none are configured.",
+         rollovers. By default, they are found through the `resolvers` in `[health]` or the system \
+         resolvers. If none of the nameservers responds, the resolver's answer is used.",
     )
     .compared_in_fleet(FleetComparison::Never),
     optional_key(

@@ -43,11 +43,8 @@ pub async fn survey_delegation(
 ) -> Result<DelegationSurvey, String> {
     let resolver =
         build_resolver(resolvers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
-    let mut parents = find_parent_nameservers(&resolver, origin).await?;
-    resolve_missing_addresses(&resolver, &mut parents).await;
-    let parents =
-        query_each(list_addresses(&parents), |ip| query_parent(SocketAddr::new(ip, port), origin.clone()))
-            .await;
+    let parents = find_parent_addresses(&resolver, origin).await?;
+    let parents = query_each(parents, |ip| query_parent(SocketAddr::new(ip, port), origin.clone())).await;
     let unix_secs = crate::clock::unix_now().as_secs() as u32;
     let mut survey = DelegationSurvey { parents, unix_secs, ..DelegationSurvey::default() };
 
@@ -87,6 +84,15 @@ fn list_authoritative_servers(survey: &DelegationSurvey) -> BTreeSet<IpAddr> {
     let parents =
         survey.parents.iter().filter(|(_, result)| result.as_ref().is_ok_and(|parent| parent.serves_child));
     own.map(|(ip, _)| *ip).chain(parents.map(|(ip, _)| *ip)).collect()
+}
+
+pub(super) async fn find_parent_addresses(
+    resolver: &OrderedResolver,
+    origin: &Name,
+) -> Result<BTreeSet<IpAddr>, String> {
+    let mut parents = find_parent_nameservers(resolver, origin).await?;
+    resolve_missing_addresses(resolver, &mut parents).await;
+    Ok(list_addresses(&parents))
 }
 
 /// The parent zone is the closest ancestor that has NS records.
@@ -130,7 +136,7 @@ fn list_addresses(hosts: &NameserverSet) -> BTreeSet<IpAddr> {
     hosts.values().flatten().copied().collect()
 }
 
-async fn query_each<K, V, F>(targets: BTreeSet<K>, query: impl Fn(K) -> F) -> BTreeMap<K, V>
+pub(super) async fn query_each<K, V, F>(targets: BTreeSet<K>, query: impl Fn(K) -> F) -> BTreeMap<K, V>
 where
     K: Clone + Ord + Send + 'static,
     V: Send + 'static,
@@ -203,7 +209,7 @@ async fn query_answers(server: SocketAddr, queries: Vec<SurveyQuery>) -> Vec<Sur
 }
 
 /// Bypasses hickory's resolver, which requests recursion and turns a referral into an error.
-async fn send_query(
+pub(super) async fn send_query(
     server: SocketAddr,
     name: &Name,
     rtype: RecordType,

@@ -1,15 +1,16 @@
 //! Stores the DNSSEC keys of signed zones as BIND key files in `keys/` in the state directory.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use super::{preserve_corrupt_file, read_text, write_atomically};
+use super::{preserve_corrupt_file, read_text, write_atomically, write_atomically_with_mtime};
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dnssec::key::{DnssecKey, PublicKey};
 use steerdns_core::dns::dnssec::key_file::{
@@ -21,6 +22,17 @@ use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::dns::wire::name::Name;
 
 pub const KEYS_DIR: &str = "keys";
+
+/// Keeps a rollover step from overwriting a copy of the key that has just arrived from another server.
+static KEY_UPDATE_LOCK: Mutex<()> = Mutex::new(());
+
+/// When the cause of a key's new timing occurred. In a fleet, the latest change to a key wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeTime {
+    Now,
+    /// At any time since the key was last written, so other servers may have reacted long ago.
+    Unknown,
+}
 
 /// A private key file, and when its contents or metadata last changed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,6 +138,48 @@ pub fn revoke_group_access_to_keys(state_dir: &Path) {
 }
 
 pub fn write_key(state_dir: &Path, origin: &Name, key: &DnssecKey, times: &KeyTiming) -> io::Result<()> {
+    write_key_files(state_dir, origin, key, times, None)
+}
+
+/// Stores the timing of `updated`, unless the stored timing is no longer `expected`.
+pub fn update_key_timing(
+    state_dir: &Path,
+    origin: &Name,
+    updated: &ZoneKey,
+    expected: KeyTiming,
+    change_time: ChangeTime,
+) -> io::Result<()> {
+    let _guard = lock_ignore_poison(&KEY_UPDATE_LOCK);
+    let path = private_key_path(state_dir, origin, &updated.key);
+    if read_timing(&path, &updated.key).is_some_and(|stored| stored != expected) {
+        return Ok(());
+    }
+
+    let changed_ms = match change_time {
+        ChangeTime::Now => None,
+        // Some file systems store only whole seconds.
+        ChangeTime::Unknown => mtime_ms(&path).map(|previous_ms| previous_ms + 1000),
+    };
+    write_key_files(state_dir, origin, &updated.key, &updated.times, changed_ms)
+}
+
+fn private_key_path(state_dir: &Path, origin: &Name, key: &DnssecKey) -> PathBuf {
+    state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(origin, key.public_key())))
+}
+
+fn read_timing(path: &Path, key: &DnssecKey) -> Option<KeyTiming> {
+    let (_, times) = parse_private_key_file(&read_key_file(path).ok()?, key.public_key().clone()).ok()?;
+    Some(times)
+}
+
+/// `changed_ms` is the modification time for the private file, if it is not the current time.
+fn write_key_files(
+    state_dir: &Path,
+    origin: &Name,
+    key: &DnssecKey,
+    times: &KeyTiming,
+    changed_ms: Option<u64>,
+) -> io::Result<()> {
     let directory = state_dir.join(KEYS_DIR);
     let stem = file_stem(origin, key.public_key());
     // Write the private file last, because a key takes effect once that file exists.
@@ -134,7 +188,14 @@ pub fn write_key(state_dir: &Path, origin: &Name, key: &DnssecKey, times: &KeyTi
         &format!("{stem}.key"),
         format_public_key_file(origin, key.public_key()).as_bytes(),
     )?;
-    write_atomically(&directory, &format!("{stem}.private"), format_private_key_file(key, times).as_bytes())
+
+    let mtime = changed_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
+    write_atomically_with_mtime(
+        &directory,
+        &format!("{stem}.private"),
+        format_private_key_file(key, times).as_bytes(),
+        mtime,
+    )
 }
 
 /// A DNSSEC key in the form that fleet members exchange.
@@ -197,10 +258,19 @@ fn mtime_ms(path: &Path) -> Option<u64> {
 /// Writes a key from another server, unless the local copy is at least as new. Returns whether it was
 /// written.
 pub fn import_key_if_newer(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<bool, String> {
-    let (origin, key, _) = bundle.parse().map_err(|reason| format!("the key file {reason}"))?;
+    let (origin, key, times) = bundle.parse().map_err(|reason| format!("the key file {reason}"))?;
+    let _guard = lock_ignore_poison(&KEY_UPDATE_LOCK);
     // Derive the path from the key itself, because the sender's name could point outside the directory.
-    let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
-    if mtime_ms(&path).is_some_and(|local_ms| local_ms >= bundle.changed_ms) {
+    let path = private_key_path(state_dir, &origin, &key);
+
+    let is_newer = match mtime_ms(&path) {
+        // If two servers took the same step at an unknown time, the one that took it first wins.
+        Some(local_ms) if local_ms == bundle.changed_ms => {
+            read_timing(&path, &key).is_some_and(|local| times.delete < local.delete)
+        }
+        local_ms => local_ms < Some(bundle.changed_ms),
+    };
+    if !is_newer {
         return Ok(false);
     }
     write_key_bundle(state_dir, bundle)?;
@@ -225,14 +295,8 @@ pub fn repair_key(state_dir: &Path, corrupt_name: &str, bundle: &DnssecKeyBundle
 /// Sets the private file's modification time to [`DnssecKeyBundle::changed_ms`].
 fn write_key_bundle(state_dir: &Path, bundle: &DnssecKeyBundle) -> Result<(), String> {
     let (origin, key, times) = bundle.parse()?;
-    let path = state_dir.join(KEYS_DIR).join(format!("{}.private", file_stem(&origin, key.public_key())));
-    let result = write_key(state_dir, &origin, &key, &times).and_then(|()| {
-        File::options()
-            .write(true)
-            .open(&path)?
-            .set_modified(UNIX_EPOCH + Duration::from_millis(bundle.changed_ms))
-    });
-    result.map_err(|error| error.to_string())
+    write_key_files(state_dir, &origin, &key, &times, Some(bundle.changed_ms))
+        .map_err(|error| error.to_string())
 }
 
 pub fn is_key_path(path: &str) -> bool {
@@ -252,6 +316,34 @@ pub fn remove_key(state_dir: &Path, origin: &Name, key: &PublicKey) -> io::Resul
 mod tests {
     use super::*;
     use steerdns_core::dns::dnssec::key::{DnssecAlgorithm, KSK};
+
+    #[test]
+    fn step_that_a_returning_member_repeats_does_not_replace_the_timing_of_its_fleet() {
+        let origin = Name::parse("live.example.com.", None).unwrap();
+        let key = Arc::new(DnssecKey::generate(DnssecAlgorithm::EcdsaP256, KSK, &[]).unwrap());
+        let waiting = KeyTiming::default();
+        // A restored file has the time of its backup. Without `Delete`, the fleet has canceled the removal.
+        for (member_ms, fleet_change, fleet_delete) in [
+            (1000, ChangeTime::Now, Some(100)),
+            (90_000, ChangeTime::Now, Some(100)),
+            (1000, ChangeTime::Unknown, Some(100)),
+            (1000, ChangeTime::Now, None),
+        ] {
+            let steps = [(1000, fleet_change, fleet_delete), (member_ms, ChangeTime::Unknown, Some(900))];
+            let servers = steps.map(|(written_ms, change_time, delete)| {
+                let state = tempfile::tempdir().unwrap();
+                write_key_files(state.path(), &origin, &key, &waiting, Some(written_ms)).unwrap();
+                let updated = ZoneKey { key: Arc::clone(&key), times: KeyTiming { delete, ..waiting } };
+                update_key_timing(state.path(), &origin, &updated, waiting, change_time).unwrap();
+                (read_key_bundles(state.path()).remove(0), state)
+            });
+
+            for ((_, state), (bundle, _)) in servers.iter().zip(servers.iter().rev()) {
+                import_key_if_newer(state.path(), bundle).unwrap();
+                assert_eq!(read_zone_keys(state.path(), &origin).unwrap()[0].times.delete, fleet_delete);
+            }
+        }
+    }
 
     #[test]
     fn keys_round_trip_and_are_rejected_if_readable_by_others() {

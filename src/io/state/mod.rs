@@ -45,9 +45,9 @@ pub use commits::{
     write_commits,
 };
 pub use dnssec_keys::{
-    DnssecKeyBundle, KEYS_DIR, PrivateKeyFile, import_key_if_newer, is_key_path, list_key_files,
+    ChangeTime, DnssecKeyBundle, KEYS_DIR, PrivateKeyFile, import_key_if_newer, is_key_path, list_key_files,
     read_key_bundles, read_listed_zone_keys, read_zone_keys, remove_key, repair_key,
-    revoke_group_access_to_keys, write_key,
+    revoke_group_access_to_keys, update_key_timing, write_key,
 };
 pub use evictions::{
     EVICTION_MACHINES_FILE, EVICTIONS_FILE, read_eviction_machines, read_evictions, write_eviction_machines,
@@ -177,11 +177,23 @@ pub fn write_cookie_secret(directory: &Path, secret: &[u8; COOKIE_SECRET_LEN]) -
 
 /// Atomically replaces the state file `name` and syncs it to disk. Only the server's user can read the file.
 fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    write_atomically_with_mtime(directory, name, bytes, None)
+}
+
+fn write_atomically_with_mtime(
+    directory: &Path,
+    name: &str,
+    bytes: &[u8],
+    mtime: Option<SystemTime>,
+) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
     let path = directory.join(name);
     let temp_path = directory.join(format!("{name}.new"));
     let mut file = create_private_file(&temp_path)?;
     file.write_all(bytes)?;
+    if let Some(mtime) = mtime {
+        file.set_modified(mtime)?;
+    }
     file.sync_all()?;
     drop(file);
     fs::rename(&temp_path, &path)?;

@@ -28,7 +28,8 @@ use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::signing::SigningFault;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{
-    KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key, write_key,
+    ChangeTime, KEYS_DIR, PrivateKeyFile, list_key_files, read_listed_zone_keys, remove_key,
+    update_key_timing, write_key,
 };
 
 /// How often the state directory is checked for changed keys and rollovers are advanced.
@@ -37,6 +38,8 @@ const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEY_DELETION_DELAY: Duration = Duration::from_secs(86_400);
 /// How long a signed zone may wait for its fleet to generate keys before that is reported.
 const KEY_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// After a longer time between two responses of a parent, this server may have missed a step of its fleet.
+const MAX_RESPONSE_GAP: Duration = Duration::from_secs(600);
 
 /// Loads and rolls DNSSEC keys, and retains signatures and parent DS responses across reloads.
 #[derive(Clone, Debug)]
@@ -49,6 +52,8 @@ pub(crate) struct KeyManager {
     cache: Arc<Mutex<KeyFileCache>>,
     /// When each key was first found to be expired, by zone and key tag.
     expired_since: Arc<Mutex<HashMap<(Name, u16), Instant>>>,
+    /// The query time of the last parent response that was applied to each zone's keys.
+    applied_responses: Arc<Mutex<HashMap<Name, Instant>>>,
 }
 
 /// The keys as last read from disk.
@@ -71,6 +76,7 @@ impl KeyManager {
             is_in_fleet,
             cache: Arc::default(),
             expired_since: Arc::default(),
+            applied_responses: Arc::default(),
         }
     }
 
@@ -168,11 +174,12 @@ impl KeyManager {
         });
         self.parent_ds.query_parents_blocking(&unchecked.collect::<Vec<_>>(), &plan.settings.resolvers);
 
-        let zones = plan.served_zones.iter().map(|zone| {
+        let zones = (0..).zip(&plan.served_zones).map(|(zone_index, zone)| {
             let old_signer = previous_signer(zone);
             let message = match self.build_signer(
                 &zone.origin,
                 zone.dnssec.as_ref()?,
+                plan.zones.denial_chain(zone_index).map_or(0, |chain| chain.max_ttl_secs),
                 new_zones.contains(&zone.origin),
             ) {
                 Ok(None) if old_signer.is_some() => {
@@ -201,6 +208,7 @@ impl KeyManager {
         &self,
         origin: &Name,
         policy: &SigningPolicy,
+        max_ttl_secs: u32,
         may_generate: bool,
     ) -> Result<Option<ZoneSigner>, String> {
         let now = unix_now().as_secs();
@@ -221,11 +229,18 @@ impl KeyManager {
             if let Some(ds) =
                 ksk.map(|keys| format_ds_record(origin, keys.key.public_key(), DsDigest::Sha256))
             {
-                tracing::info!(target: "steerdns::server::signing", zone = %origin, "generated a DNSSEC key for {origin}; to enable validation, add this record to the parent zone: {ds}");
+                tracing::info!(target: "steerdns::server::signing", zone = %origin, "generated a DNSSEC key for {origin}; once all nameservers have signed the zone for its longest TTL ({max_ttl_secs}s), add this record to the parent zone: {ds}");
             }
         }
         if keys.is_empty() {
             return Ok(None);
+        }
+
+        let parent = self.parent_ds.last_response(origin);
+        rollover::delay_first_cds(&mut keys, parent.as_deref(), max_ttl_secs);
+        if let Some(parent) = &parent {
+            // The disk may be full, or a peer may have replaced the stored timing since this response.
+            rollover::keep_trusted_keys(&mut keys, origin, parent, now);
         }
 
         let behind_secs = self.signatures.clock_lag_secs();
@@ -290,19 +305,36 @@ impl KeyManager {
         let now = unix_now().as_secs();
         let mut keys = self.zone_keys(origin)?;
         let before: Vec<KeyTiming> = keys.iter().map(|keys| keys.times).collect();
-        if let Some(parent) = self.parent_ds.last_response(origin) {
-            rollover::advance_rollovers(&mut keys, origin, &parent, now);
+
+        // A response is applied only once, because repeating it would undo what a peer did with a newer one.
+        let applied_at = lock_ignore_poison(&self.applied_responses).get(origin).copied();
+        let response = self.parent_ds.response_after(origin, applied_at);
+        if let Some((_, parent)) = &response {
+            rollover::advance_rollovers(&mut keys, origin, parent, now);
         }
-        for (ZoneKey { key, times }, before) in keys.iter().zip(before) {
+
+        let was_watching = applied_at.is_some_and(|time| time.elapsed() < MAX_RESPONSE_GAP);
+        for (entry, before) in keys.iter().zip(before) {
+            let ZoneKey { key, times } = entry;
+            let is_kept = before.delete.is_some() && times.delete.is_none();
             let result = match self.can_delete_key(origin, key, rollover::is_purgeable(times, now)) {
                 true => remove_key(&self.state_dir, origin, key.public_key()),
                 false if *times == before => continue,
+                false if is_kept => {
+                    tracing::warn!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "canceled the removal of key {} of {origin}, because the parent zone has no DS record for a newer key", key.key_tag());
+                    update_key_timing(&self.state_dir, origin, entry, before, ChangeTime::Now)
+                }
                 false => {
                     tracing::info!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "key {} of {origin} advanced to the next rollover stage", key.key_tag());
-                    write_key(&self.state_dir, origin, key, times)
+                    let change_time = if was_watching { ChangeTime::Now } else { ChangeTime::Unknown };
+                    update_key_timing(&self.state_dir, origin, entry, before, change_time)
                 }
             };
             result.map_err(|error| format!("cannot update the files for key {}: {error}", key.key_tag()))?;
+        }
+
+        if let Some((queried_at, _)) = response {
+            lock_ignore_poison(&self.applied_responses).insert(origin.clone(), queried_at);
         }
         Ok(())
     }
@@ -384,6 +416,8 @@ pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerCont
         let job_fleet = fleet.clone();
         let check_keys = move || {
             job_manager.parent_ds.persist_if_changed();
+            // `build_signers` reports a failure.
+            let _ = job_manager.refresh_cache();
             let plan = &job_snapshot.plan;
             let signed =
                 || plan.served_zones.iter().filter(|zone| zone.dnssec.is_some()).map(|zone| &zone.origin);
@@ -472,9 +506,10 @@ mod tests {
                 is_in_fleet: false,
                 cache: Arc::default(),
                 expired_since: Arc::default(),
+                applied_responses: Arc::default(),
             };
             manager.refresh_cache().unwrap();
-            assert!(manager.build_signer(&zone, &policy, false).unwrap().is_some());
+            assert!(manager.build_signer(&zone, &policy, 3600, false).unwrap().is_some());
             manager.advance_rollovers(&zone).unwrap();
             lock_ignore_poison(&manager.expired_since).values_mut().for_each(|since| *since -= uptime);
             manager.advance_rollovers(&zone).unwrap();

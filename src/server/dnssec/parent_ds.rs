@@ -22,7 +22,7 @@ use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::signing::SigningFault;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
-use steerdns_io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, lookup_parent_ds};
+use steerdns_io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, ParentDiscovery, lookup_parent_ds};
 use steerdns_io::state::{ParentDsExpiry, read_parent_ds, write_parent_ds};
 
 /// Polling interval for a parent that a rollover is waiting on, or that is not responding.
@@ -94,6 +94,18 @@ impl ParentDsTracker {
         lock_ignore_poison(&self.responses).get(origin).map(|(_, parent)| Arc::clone(parent))
     }
 
+    /// Returns the latest response and the time of its query, if that is later than `time`.
+    pub(crate) fn response_after(
+        &self,
+        origin: &Name,
+        time: Option<Instant>,
+    ) -> Option<(Instant, Arc<ParentDs>)> {
+        lock_ignore_poison(&self.responses)
+            .get(origin)
+            .filter(|(queried_at, _)| Some(*queried_at) > time)
+            .cloned()
+    }
+
     /// Returns whether the parent publishes DS records for `origin`, or removed ones may still be cached.
     pub(crate) fn may_have_ds(&self, origin: &Name) -> bool {
         let is_published = lock_ignore_poison(&self.responses)
@@ -157,6 +169,8 @@ impl ParentDsTracker {
         }
         let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
         runtime.block_on(async {
+            // All zones share one deadline, so that blocked queries to their parents leave time for the resolver.
+            let discovery = Some(ParentDiscovery::start());
             let mut queries = JoinSet::new();
             for zone in zones {
                 let tracker = Arc::clone(self);
@@ -165,7 +179,7 @@ impl ParentDsTracker {
                 let policy = zone.dnssec.clone().unwrap_or_default();
                 queries.spawn(async move {
                     // Right after boot, the network and the resolver may need a few seconds.
-                    while !tracker.query_parent(&origin, &policy, &resolvers).await {
+                    while !tracker.query_parent(&origin, &policy, &resolvers, discovery).await {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
                 });
@@ -178,10 +192,17 @@ impl ParentDsTracker {
     }
 
     /// Queries a zone's parent for DS records and stores the result. Returns whether the parent responded.
-    async fn query_parent(&self, origin: &Name, policy: &SigningPolicy, resolvers: &[SocketAddr]) -> bool {
+    async fn query_parent(
+        &self,
+        origin: &Name,
+        policy: &SigningPolicy,
+        resolvers: &[SocketAddr],
+        shared_discovery: Option<ParentDiscovery>,
+    ) -> bool {
         let _permit = self.query_permits.acquire().await;
         let queried_at = Instant::now();
-        match lookup_parent_ds(origin, &policy.parent_servers, resolvers).await {
+        let discovery = shared_discovery.unwrap_or_else(ParentDiscovery::start);
+        match lookup_parent_ds(origin, &policy.parent_servers, resolvers, discovery).await {
             Ok(parent) => {
                 if lock_ignore_poison(&self.unresponsive).remove(origin) {
                     tracing::info!(target: "steerdns::server::parents", zone = %origin, "the parent zone of {origin} is responding again");
@@ -241,7 +262,9 @@ impl ParentDsTracker {
                 let has_untrusted_key = |parent: &ParentDs| {
                     signer.cds_keys().iter().any(|key| !parent.has_ds_on_all_servers(&zone.origin, key))
                 };
-                parent.is_some_and(|parent| policy.withdraw_ds || has_untrusted_key(&parent))
+                parent.is_some_and(|parent| {
+                    policy.withdraw_ds || signer.has_several_ksks() || has_untrusted_key(&parent)
+                })
             });
             let is_unresponsive = lock_ignore_poison(&self.unresponsive).contains(&zone.origin);
             let interval =
@@ -258,7 +281,7 @@ impl ParentDsTracker {
             let tracker = Arc::clone(self);
             let origin = zone.origin.clone();
             let policy = policy.clone();
-            tokio::spawn(async move { tracker.query_parent(&origin, &policy, &resolvers).await });
+            tokio::spawn(async move { tracker.query_parent(&origin, &policy, &resolvers, None).await });
         }
     }
 

@@ -464,15 +464,20 @@ fn signed_snapshot_with_ipv6_down(plan: Plan) -> (Snapshot, Vec<PublicKey>) {
 
 /// Returns whether the type bitmap of an NSEC or NSEC3 record lists A, and whether it lists AAAA.
 fn listed_address_types(proof: &Record) -> (bool, bool) {
+    (lists_type(proof, rtype::A), lists_type(proof, rtype::AAAA))
+}
+
+/// `rtype` is below 256.
+fn lists_type(proof: &Record, rtype: u16) -> bool {
     let offset = if proof.rtype == rtype::NSEC3 {
         26
     } else {
         Name::from_message(&proof.rdata, &mut 0).unwrap().as_wire().len()
     };
-    let has = |rtype: usize| {
-        proof.rdata.get(offset + 2 + rtype / 8).is_some_and(|byte| byte & 0x80 >> (rtype % 8) != 0)
-    };
-    (has(1), has(28))
+    let [0, len, bitmap @ ..] = &proof.rdata[offset..] else { return false };
+    bitmap[..usize::from(*len)]
+        .get(usize::from(rtype / 8))
+        .is_some_and(|byte| byte & 0x80 >> (rtype % 8) != 0)
 }
 
 #[test]
@@ -515,6 +520,35 @@ fn a_family_that_is_down_gets_a_signed_short_lived_proof_without_its_type() {
             let records = parse_records(&answer);
             let ttls = records.iter().filter(|record| record.rtype != 41).map(|record| record.ttl_secs);
             assert_eq!(ttls.max(), Some(5), "{dnssec}: {name}");
+        }
+    }
+}
+
+#[test]
+fn proofs_list_cds_records_only_while_the_zone_has_them() {
+    for proof in ["nsec", "nsec3"] {
+        let (mut snapshot, _) = signed_snapshot(&format!("sign = true\nproof = '{proof}'"));
+        let zone = snapshot.plan.served_zones[0].clone();
+        let policy = zone.dnssec.unwrap();
+        let key = Arc::new(DnssecKey::generate(policy.algorithm, KSK, &[]).unwrap());
+        let keys = [ZoneKey {
+            key,
+            times: KeyTiming { sync_publish: Some(START_SECS + 1), ..KeyTiming::default() },
+        }];
+
+        for (now, qtype, has_cds) in
+            [(START_SECS, "TYPE59", false), (START_SECS, "SRV", false), (START_SECS + 1, "SRV", true)]
+        {
+            let signer = ZoneSigner::new(&zone.origin, &keys, &policy, now).map(Arc::new);
+            snapshot.signing = Arc::new(SigningState { zones: vec![signer], ..SigningState::default() });
+            let response =
+                send_query(&snapshot, &mut signing_worker(), &dnssec_query("", qtype), now).unwrap();
+            verify_signatures(&response, &[keys[0].key.public_key().clone()], now);
+
+            let records = parse_records(&response);
+            let listed =
+                [rtype::DNSKEY, rtype::CDS, rtype::CDNSKEY].map(|rtype| lists_type(&records[2], rtype));
+            assert_eq!((records[0].rtype, listed), (rtype::SOA, [true, has_cds, has_cds]), "{proof} {qtype}");
         }
     }
 }

@@ -1,14 +1,16 @@
 //! Tests the queries of `check --delegation`. The parent zone's server also acts as the resolver.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Instant;
 
 use steerdns_core::dns::delegation::{DelegationFinding, NameserverSet};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_io::probe::delegation::survey_delegation;
+use steerdns_io::probe::parent_ds::{ParentDiscovery, lookup_parent_ds};
 
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
 use crate::support::ports::free_port;
-use crate::support::server_process::{ServerProcess, run_steerdns};
+use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, run_steerdns};
 
 /// The parent is two labels above, so that the search for it passes a name without NS records.
 const CHILD: &str = "child.sub.example.net.";
@@ -81,4 +83,33 @@ fn only_the_flag_sends_queries_and_a_silent_resolver_fails_the_check() {
     };
     assert_eq!(check(&["check"]), (Some(0), false));
     assert_eq!(check(&["check", "--delegation"]), (Some(1), true));
+}
+
+/// A server with an outdated copy of the parent zone acts as the resolver. The second nameserver is down.
+#[tokio::test]
+async fn ds_records_come_from_the_parents_nameservers_or_else_from_the_resolver() {
+    let (resolver, parent, resolver_address) = (ServerFixture::new(), ServerFixture::new(), free_port());
+    let parent_address = SocketAddr::from(([127, 0, 0, 2], resolver_address.port()));
+    let records = "@ NS ns2\nns2 A 127.0.0.3\nchild.sub NS ns\n";
+    write_zone(&resolver, "example.net.", parent_address, records);
+    write_zone(
+        &parent,
+        "example.net.",
+        parent_address,
+        &format!("{records}child.sub 60 DS 1 13 2 {}\n", "ab".repeat(32)),
+    );
+    let _resolver_server = start_at(&resolver, resolver_address);
+    let mut parent_server = Some(start_at(&parent, parent_address));
+
+    let zone = Name::parse(CHILD, None).unwrap();
+    for expected in [(1, 60), (0, 86_400)] {
+        let discovery =
+            ParentDiscovery { deadline: Instant::now() + TEST_TIMEOUT, port: parent_address.port() };
+        let found = lookup_parent_ds(&zone, &[], &[resolver_address], discovery).await.unwrap();
+        assert_eq!((found.on_all_servers.len(), found.ttl_secs), expected);
+
+        let configured = lookup_parent_ds(&zone, &[resolver_address], &[resolver_address], discovery).await;
+        assert!(configured.unwrap().on_any_server.is_empty());
+        drop(parent_server.take());
+    }
 }

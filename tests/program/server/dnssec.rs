@@ -4,6 +4,11 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use steerdns_core::dns::dnssec::key::{DnssecAlgorithm, DnssecKey, DsDigest, KSK, ZSK};
+use steerdns_core::dns::dnssec::key_file::{KeyTiming, format_ds_record};
+use steerdns_core::dns::wire::name::Name;
+use steerdns_io::state::{read_zone_keys, write_key};
+
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
 use crate::support::message::ParsedMessage;
@@ -42,6 +47,7 @@ fn a_zone_stays_signed_while_its_parent_has_a_ds_record_even_after_a_restart() {
     write_dnssec_config(&signing_config);
     let server = ServerProcess::start(&fixture.config_path());
     let ds = server.cli_stdout(&["key", "ds"]);
+    assert!(server.query(&TestQuery::new(ORIGIN, "TYPE59")).answers().is_empty(), "the CDS record waits");
     update_parent(2, ds.lines().next().unwrap());
     parent_server.cli_stdout(&["reload"]);
     wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
@@ -200,4 +206,54 @@ fn a_clock_behind_the_state_directory_alerts_and_signatures_are_valid_at_both_ti
     wait_until("the alert is raised again", || {
         server.admin_get("/status").contains("clock is 15 days behind the timestamp")
     });
+}
+
+/// The key files have the times that 9494e0b stores for a KSK rollover.
+#[test]
+fn stored_rollover_follows_the_parent_forward_and_back() {
+    let (fixture, parent_fixture) = (ServerFixture::new(), ServerFixture::new());
+    write_parent_zone(&parent_fixture, 1, "");
+    let parent_server = parent_fixture.start_server();
+    let dnssec = format!("sign = true\nkeys = 'two'\nparent = ['{}']\n", parent_server.addresses[0]);
+    fixture.write_file("zones/live.example.com.toml", &zone_toml(&dnssec));
+
+    let (origin, state) = (Name::parse(ORIGIN, None).unwrap(), fixture.path("state"));
+    let first = KeyTiming { created: Some(1_700_000_000), ..KeyTiming::default() };
+    let (started, awaiting_ds) = (Some(1_710_000_000), Some(4_102_444_800));
+    let new = KeyTiming {
+        created: started,
+        sync_publish: started,
+        publish: awaiting_ds,
+        activate: awaiting_ds,
+        ..first
+    };
+    let [old, _, new] = [(KSK, first), (ZSK, first), (KSK, new)].map(|(flags, times)| {
+        let existing = read_zone_keys(&state, &origin).unwrap();
+        let key = DnssecKey::generate(DnssecAlgorithm::EcdsaP256, flags, &existing).unwrap();
+        write_key(&state, &origin, &key, &times).unwrap();
+        key
+    });
+
+    for (serial, trusted, removals, text) in
+        [(2, &new, 1, "scheduled for replacement"), (3, &old, 0, "does not trust the new key")]
+    {
+        write_parent_zone(
+            &parent_fixture,
+            serial,
+            &format_ds_record(&origin, trusted.public_key(), DsDigest::Sha256),
+        );
+        parent_server.cli_stdout(&["reload"]);
+        let server = fixture.start_server();
+        wait_until("all keys are published, and the removal is decided", || {
+            let keys = read_zone_keys(&state, &origin).unwrap();
+            server.query(&TestQuery::new(ORIGIN, "DNSKEY")).answers().len() == 3
+                && keys.iter().filter(|key| key.times.delete.is_some()).count() == removals
+        });
+        let listing = server.cli_stdout(&["key", "list"]);
+        assert!(listing.contains(text), "{listing}");
+
+        // The time of the removal passes while the server is stopped.
+        assert!(server.stop().success());
+        write_key(&state, &origin, &old, &KeyTiming { inactive: started, delete: started, ..first }).unwrap();
+    }
 }

@@ -21,21 +21,38 @@ const SOA_NUMBERS_LEN: usize = 20;
 pub(super) fn answer_outage(
     snapshot: &Snapshot,
     query: &Query,
-    mut out: RecordWriter<'_>,
+    out: RecordWriter<'_>,
     cursor: AnswerCursor,
     route: &ServiceRoute,
     cause: NoClusterReason,
 ) -> ResponseBody {
-    let zone = &snapshot.plan.served_zones[route.zone as usize];
-    let (NoClusterReason::FamilyDown, Some(soa)) = (cause, &zone.soa) else {
-        return ResponseBody { zone: route.zone, ..all_down_response(query) };
+    match cause {
+        NoClusterReason::FamilyDown => {
+            answer_nodata(snapshot, query, out, cursor, route.zone).with_error(&ede::FAMILY_DOWN)
+        }
+        NoClusterReason::AllDown => ResponseBody { zone: route.zone, ..all_down_response(query) },
+    }
+}
+
+/// Builds the response for a type that the name normally has.
+pub(super) fn answer_nodata(
+    snapshot: &Snapshot,
+    query: &Query,
+    mut out: RecordWriter<'_>,
+    cursor: AnswerCursor,
+    zone: u32,
+) -> ResponseBody {
+    let served = &snapshot.plan.served_zones[zone as usize];
+    let Some(soa) = &served.soa else {
+        return ResponseBody { zone, ..ResponseBody::from_rcode(query, rcode::SERVFAIL) };
     };
+
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let body = match write_soa(&mut out, soa, snapshot.serial(route.zone), zone.negative_ttl_secs) {
+    let body = match write_soa(&mut out, soa, snapshot.serial(zone), served.negative_ttl_secs) {
         Some(()) => ResponseBody::new_unsteered(out.offset, header.with_counts(cursor.answer_count, 1, 0)),
         None => ResponseBody::new_unsteered(query.question_end, header.with_truncated()),
     };
-    ResponseBody { zone: route.zone, ..body }.with_error(&ede::FAMILY_DOWN)
+    ResponseBody { zone, ..body }
 }
 
 /// Returns the SERVFAIL response for when all nodes are down and none may be served.

@@ -54,9 +54,11 @@ impl<'s> ExportSigner<'s> {
     /// `needs_signature`.
     pub(super) fn sign_records(
         &self,
-        mut records: Vec<Record>,
+        records: Vec<Record>,
         needs_signature: impl Fn(&Record) -> bool,
     ) -> WireRecordList {
+        let mut records: Vec<Record> =
+            records.into_iter().map(|record| self.signer.omit_absent_cds(record)).collect();
         records.sort_by(|a, b| (&a.owner, a.rtype).cmp(&(&b.owner, b.rtype)));
         let rrsets = records.chunk_by(|a, b| a.owner == b.owner && a.rtype == b.rtype);
         let rrsigs: Vec<Record> = rrsets

@@ -9,8 +9,8 @@ use super::rrset::{RrsetFingerprint, RrsetHasher, build_signed_data};
 use super::signature_cache::{RrsetSignature, SignatureCache};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
-use crate::dns::zone::denial::DenialMethod;
-use crate::dns::zone::record::rtype;
+use crate::dns::zone::denial::{DenialMethod, remove_type};
+use crate::dns::zone::record::{Record, rtype};
 
 /// How long signatures are valid.
 const VALIDITY_SECS: u64 = 14 * 86_400;
@@ -42,7 +42,7 @@ pub struct SigningPolicy {
     pub has_separate_zsk: bool,
     /// The record type used for denial of existence.
     pub denial_method: DenialMethod,
-    /// The parent zone's nameservers to query for DS records. If empty, the system's resolvers are used.
+    /// The parent zone's nameservers to query for DS records. If empty, they are looked up.
     pub parent_servers: Vec<SocketAddr>,
     /// Whether to ask the parent to remove its DS records before the zone goes unsigned (RFC 8078 §4).
     pub withdraw_ds: bool,
@@ -86,8 +86,8 @@ pub struct ZoneSigner {
     dnskeys: Vec<Box<[u8]>>,
     cds_keys: Vec<PublicKey>,
     withdraw_ds: bool,
-    /// Identifies the keys that sign zone data, so that cached denial proofs signed by earlier keys are not
-    /// served.
+    /// Identifies the keys that sign zone data, and whether the zone has CDS records, so that outdated denial proofs are not
+    /// served from the cache.
     pub salt: u64,
 }
 
@@ -195,11 +195,14 @@ impl ZoneSigner {
         let dnskeys = published.into_iter().map(|key| key.public_key().to_rdata()).collect();
         let cds_keys =
             keys_where(&|entry| entry.key.public_key().is_ksk() && entry.times.is_cds_published(unix_secs));
-        let cds_keys = cds_keys.into_iter().map(|key| key.public_key().clone()).collect();
+        let cds_keys: Vec<PublicKey> = cds_keys.into_iter().map(|key| key.public_key().clone()).collect();
 
+        let has_cds = policy.withdraw_ds || !cds_keys.is_empty();
         let salt = data_signers
             .iter()
-            .fold(data_signers.len() as u64, |salt, signing_key| salt.rotate_left(1) ^ signing_key.salt);
+            .fold(2 * data_signers.len() as u64 + u64::from(has_cds), |salt, signing_key| {
+                salt.rotate_left(1) ^ signing_key.salt
+            });
         (!data_signers.is_empty()).then(|| ZoneSigner {
             salt,
             origin: origin.clone(),
@@ -214,6 +217,25 @@ impl ZoneSigner {
     /// Returns the keys that the parent's DS records should point to.
     pub fn cds_keys(&self) -> &[PublicKey] {
         &self.cds_keys
+    }
+
+    /// Removes CDS and CDNSKEY from the apex's NSEC or NSEC3 record while the zone has no such records. Returns any other
+    /// record unchanged.
+    pub(crate) fn omit_absent_cds(&self, record: Record) -> Record {
+        let method = match record.rtype {
+            _ if self.withdraw_ds || !self.cds_keys.is_empty() => return record,
+            rtype::NSEC => DenialMethod::Nsec,
+            rtype::NSEC3 => DenialMethod::Nsec3,
+            _ => return record,
+        };
+        if record.owner != method.record_owner(&self.origin, &self.origin) {
+            return record;
+        }
+        [rtype::CDS, rtype::CDNSKEY].into_iter().fold(record, remove_type)
+    }
+
+    pub fn has_several_ksks(&self) -> bool {
+        self.dnskey_signers.iter().filter(|key| key.public_key().is_ksk()).count() > 1
     }
 
     /// Returns whether any of the DS RDATA in `ds` refers to a key that signs the DNSKEY RRset.

@@ -1,7 +1,8 @@
 //! Authenticated denial of existence with NSEC and NSEC3 records (RFC 4035 §3.1.3, RFC 5155 §7.2).
 //!
 //! Names and their types depend on neither the client nor health, so these records are built at load time,
-//! even for steered names. The only exception is an address family that is down; see [`remove_type`].
+//! even for steered names. The exceptions are an address family that is down, and the CDS records of a newly signed zone;
+//! see [`remove_type`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -405,8 +406,7 @@ fn chain_name_for_delegation<'t>(
     ChainName { name, types, ds }
 }
 
-/// Removes one type from an NSEC or NSEC3 record, to prove that a name has no addresses of a family while
-/// that family is down.
+/// Removes one type from an NSEC or NSEC3 record, to prove that its records are absent for now.
 pub(crate) fn remove_type(record: Record, removed: u16) -> Record {
     let bitmaps_offset = match record.rtype {
         rtype::NSEC3 => nsec3::BITMAPS_OFFSET,

@@ -1,8 +1,11 @@
 //! Answers queries for the keys of a signed zone (DNSKEY, CDS, CDNSKEY), and for its NSEC3PARAM.
 
-use crate::authority::answer::body::{AnswerCursor, RECORD_HEADER_LEN, RecordHeader, ResponseBody};
+use crate::authority::answer::body::{
+    AnswerCursor, RECORD_HEADER_LEN, RecordHeader, RecordWriter, ResponseBody,
+};
 use crate::authority::answer::context::QueryContext;
 use crate::authority::answer::ede;
+use crate::authority::answer::outage::answer_nodata;
 use crate::dns::dnssec::signer::DNSKEY_TTL_SECS;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
@@ -23,10 +26,16 @@ pub(in crate::authority::answer) fn answer_dnskey(
             ..ResponseBody::from_rcode(query, rcode::SERVFAIL).with_error(&ede::NO_KEYS)
         };
     };
+    let rdatas = signer.apex_rdatas(query.qtype);
+    if rdatas.is_empty() {
+        let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
+        return answer_nodata(snapshot, query, out, cursor, zone);
+    }
+
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let mut offset = cursor.offset;
     let mut answers = cursor.answer_count;
-    for rdata in signer.apex_rdatas(query.qtype) {
+    for rdata in rdatas {
         let end = offset + RECORD_HEADER_LEN + rdata.len();
         if end > size_limit.records_end {
             return ResponseBody {

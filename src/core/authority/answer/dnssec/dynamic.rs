@@ -47,10 +47,8 @@ impl ResponseSigner<'_> {
         let has_records = entry.is_some_and(|entry| entry.has_records()) || name == *zone.origin();
 
         let mut sections = ResponseSections::default();
-        let family_down_nsec = body
-            .is_family_down()
-            .then(|| zone.nsec_record(source.as_wire(), signed_zone.denial.ttl_secs))
-            .flatten();
+        let family_down_nsec =
+            body.is_family_down().then(|| denial_record(signed_zone, zone, source.as_wire())).flatten();
         // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: a wildcard response must prove that the name itself does not
         // exist.
         let mut names_to_prove: Vec<&[u8]> =
@@ -81,9 +79,7 @@ impl ResponseSigner<'_> {
         if !self.is_dnssec_ok() {
             names_to_prove.clear();
         }
-        for nsec in
-            names_to_prove.into_iter().filter_map(|name| zone.nsec_record(name, signed_zone.denial.ttl_secs))
-        {
+        for nsec in names_to_prove.into_iter().filter_map(|name| denial_record(signed_zone, zone, name)) {
             let nsec = if family_down_nsec.as_ref() == Some(&nsec) { remove_type(nsec, qtype) } else { nsec };
             if !sections.authority.contains(&nsec) {
                 let owner = nsec.owner.clone();
@@ -135,9 +131,7 @@ fn record_for_dnssec_qtype(
     qtype: u16,
 ) -> Option<Record> {
     match (signed_zone.denial.rtype(), qtype) {
-        (rtype::NSEC, rtype::NSEC | rtype::RRSIG) => {
-            zone.nsec_record(name.as_wire(), signed_zone.denial.ttl_secs)
-        }
+        (rtype::NSEC, rtype::NSEC | rtype::RRSIG) => denial_record(signed_zone, zone, name.as_wire()),
         (_, rtype::RRSIG) => Some(Record {
             owner: name.clone(),
             rtype: rtype::HINFO,
@@ -146,4 +140,8 @@ fn record_for_dnssec_qtype(
         }),
         _ => None,
     }
+}
+
+fn denial_record(signed_zone: SignedZone<'_>, zone: &DynamicZone, name: &[u8]) -> Option<Record> {
+    Some(signed_zone.signer.omit_absent_cds(zone.nsec_record(name, signed_zone.denial.ttl_secs)?))
 }

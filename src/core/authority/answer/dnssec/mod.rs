@@ -93,6 +93,10 @@ struct SignedZone<'q> {
 }
 
 impl SignedZone<'_> {
+    fn denial_record(&self, link: NsecId) -> Record {
+        self.signer.omit_absent_cds(self.denial.record(link))
+    }
+
     /// Returns the NSEC or NSEC3 records that prove an NXDOMAIN or NODATA response for `name`.
     fn denial_proofs(&self, name: &[u8], response_code: u16) -> DenialProof {
         if response_code == rcode::NXDOMAIN {
@@ -300,7 +304,7 @@ impl<'q> ResponseSigner<'q> {
         out: &mut RecordWriter<'_>,
     ) -> Result<Option<u16>, MissingSignatureError> {
         let cached =
-            self.cached_signed_record(signed_zone, Some(link), 0, || Some(signed_zone.denial.record(link)))?;
+            self.cached_signed_record(signed_zone, Some(link), 0, || Some(signed_zone.denial_record(link)))?;
         let Some(cached) = cached.as_ref() else { return Err(MissingSignatureError) };
         let offset = out.offset;
         let can_compress_owner = !cached.owner_prefix.is_empty() && offset <= POINTER_OFFSET_MAX;

@@ -70,7 +70,7 @@ impl<'q> ResponseSigner<'q> {
 
         for (zone, link) in std::mem::take(&mut sections.proofs) {
             let Some(signed_zone) = self.signed_zone(zone) else { continue };
-            let mut proof = signed_zone.denial.record(link);
+            let mut proof = signed_zone.denial_record(link);
             if body.is_family_down() && zone == body.zone {
                 let source =
                     signed_zone.denial.find_wildcard_source(&final_name).map(|(wildcard, _)| wildcard);
@@ -200,7 +200,7 @@ impl<'q> ResponseSigner<'q> {
             return Ok(false);
         };
         let (rtype, ttl_secs, rdata) = match (denial.rtype(), self.query.qtype) {
-            (rtype::NSEC, _) => (rtype::NSEC, denial.ttl_secs, denial.rdata(link).into()),
+            (rtype::NSEC, _) => (rtype::NSEC, denial.ttl_secs, signed_zone.denial_record(link).rdata),
             // NSEC3 records have their own owner names, so use the HINFO record that represents a name in ANY
             // responses.
             (_, rtype::RRSIG) => (rtype::HINFO, ANY_TTL_SECS, ANY_RDATA.into()),
