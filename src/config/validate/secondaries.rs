@@ -17,7 +17,6 @@ use steerdns_core::base::text::format_list;
 use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::wire::tsig::{TsigAlgorithm, TsigKey};
-use steerdns_core::dns::zone::record::rtype;
 
 /// Returns the TSIG keys in file order. A key whose secret cannot be read is reported and gets an empty
 /// secret.
@@ -160,15 +159,6 @@ pub(super) fn resolve_zone_secondaries(
     }
 
     secondaries.follows_health = true;
-    let soa = zone.records.iter().position(|record| record.rtype == rtype::SOA);
-    if let Some(span) = soa.and_then(|soa| zone.record_spans.get(soa)) {
-        let message = "this SOA serial is ignored; with `export = \"health\"`, the serial is the time of the \
-                       last change";
-        diagnostics.push(
-            Diagnostic::warning(span.clone(), message)
-                .with_related(export.span.clone(), "`export` is set here"),
-        );
-    }
     secondaries
 }
 

@@ -22,6 +22,7 @@ mod parent_ds;
 pub mod path_baselines;
 mod quarantine;
 mod removal_baseline;
+mod secondaries;
 mod serials;
 mod series;
 mod verdicts;
@@ -74,6 +75,7 @@ pub use quarantine::{CorruptStateFile, preserve_corrupt_file, quarantine_corrupt
 pub use removal_baseline::{
     REMOVAL_BASELINE_FILE, StoredRemovalBaseline, read_removal_baseline, write_removal_baseline,
 };
+pub use secondaries::{SECONDARIES_FILE, read_secondaries, write_secondaries};
 pub use serials::{SERIALS_FILE, read_serials, write_serials};
 pub use series::{SERIES_FILE, SeriesFile};
 pub use verdicts::{VERDICTS_FILE, VerdictsSaver, VerdictsWrite, read_verdicts};

@@ -8,10 +8,10 @@ use std::time::SystemTime;
 use super::{
     ALERTS_FILE, COMMITS_FILE, COOKIE_SECRET_FILE, COOKIE_SECRET_LEN, EVICTION_MACHINES_FILE, EVICTIONS_FILE,
     FAILBACKS_FILE, FLEET_COMMANDS_FILE, FLEET_STATE_FILE, LEGACY_CHALLENGES_FILE, MEMBERSHIPS_FILE,
-    SERIALS_FILE, VERDICTS_FILE, demand, parent_ds, path_baselines, read_alerts, read_commits,
-    read_cookie_secret, read_eviction_machines, read_evictions, read_failbacks, read_fleet_commands,
-    read_fleet_state, read_legacy_challenges, read_memberships, read_parent_ds, read_serials, read_verdicts,
-    withdrawal,
+    SECONDARIES_FILE, SERIALS_FILE, VERDICTS_FILE, demand, parent_ds, path_baselines, read_alerts,
+    read_commits, read_cookie_secret, read_eviction_machines, read_evictions, read_failbacks,
+    read_fleet_commands, read_fleet_state, read_legacy_challenges, read_memberships, read_parent_ds,
+    read_secondaries, read_serials, read_verdicts, withdrawal,
 };
 
 /// A corrupt state file that was found at startup.
@@ -30,7 +30,7 @@ type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
 
 /// The files that are preserved in backups and checked at startup, each with its check and with the impact on
 /// operators if it is corrupt.
-pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 16] = [
+pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 17] = [
     (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
     (
         SERIALS_FILE,
@@ -68,6 +68,7 @@ pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 16] = [
         |state_dir, _| withdrawal::read_withdrawal(state_dir).map(drop),
         Some("if this nameserver was withdrawn, it reports ready again; repeat `steerdns withdraw`"),
     ),
+    (SECONDARIES_FILE, |state_dir, _| read_secondaries(state_dir).map(drop), None),
     (parent_ds::PARENT_DS_FILE, |state_dir, _| read_parent_ds(state_dir).map(drop), None),
     (demand::FILE, |state_dir, now| demand::read_demand(state_dir, now).map(drop), None),
     (

@@ -315,12 +315,7 @@ fn spawn_background_tasks(
         control.spawn(kubernetes::warn_about_unshared_state(Arc::clone(snapshot_cell)));
     }
     let sources = zone_export::source_addresses(addresses);
-    control.spawn(secondary_monitor::monitor_secondaries(
-        Arc::clone(snapshot_cell),
-        Arc::clone(stats),
-        sources,
-        config.fleet.is_some(),
-    ));
+    control.spawn(secondary_monitor::monitor_secondaries(context.clone(), sources, config.fleet.is_some()));
     control.spawn(supervise_inventories(context.clone()));
     let eviction =
         control.spawn(supervise_eviction(context.clone(), fleet.clone(), reloader.alert_inputs.subscribe()));

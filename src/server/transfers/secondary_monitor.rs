@@ -9,12 +9,14 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::zone_export::{send_notify, sources_for_destination, unix_secs};
+use crate::context::ServerContext;
 use crate::stats::ServerStats;
 use steerdns_core::authority::export::notify::{SecondaryRequest, SoaQueryResult};
 use steerdns_core::authority::plan::zones::NotifyTarget;
-use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
+use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_io::dns_notify::{QUERY_TIMEOUTS, send_until_answered};
+use steerdns_io::state::{SECONDARIES_FILE, read_secondaries, write_secondaries};
 
 /// How often [`monitor_secondaries`] checks which serials are current and which secondaries are lagging.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,14 +25,13 @@ const SOA_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of outstanding queries.
 const MAX_CONCURRENT_QUERIES: usize = 64;
 
-/// Periodically queries the secondaries for their SOA serials and records in `stats` which are out of date,
+/// Periodically queries the secondaries for their SOA serials and records which are out of date,
 /// until shutdown. `sources` are the addresses by which secondaries may know this server.
-pub(crate) async fn monitor_secondaries(
-    snapshot_cell: Arc<SnapshotCell>,
-    stats: Arc<ServerStats>,
-    sources: Vec<IpAddr>,
-    is_in_fleet: bool,
-) {
+pub(crate) async fn monitor_secondaries(context: ServerContext, sources: Vec<IpAddr>, is_in_fleet: bool) {
+    let ServerContext { snapshot_cell, stats, state_dir, state_writer, .. } = context;
+    let mut saved = read_secondaries(&state_dir).unwrap_or_default();
+    stats.state.secondaries().restore_own_secondaries(saved.clone());
+
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last_poll = Instant::now();
@@ -46,6 +47,16 @@ pub(crate) async fn monitor_secondaries(
             secondaries.collect_lagging(is_in_fleet, now)
         };
         stats.state.set_lagging_secondaries(lagging);
+
+        if is_in_fleet && *stats.state.secondaries().own_secondaries() != saved {
+            saved = stats.state.secondaries().own_secondaries().clone();
+            let own = saved.clone();
+            let state_dir = state_dir.clone();
+            state_writer.enqueue(SECONDARIES_FILE, move || {
+                write_secondaries(&state_dir, &own).map_err(|error| error.to_string())
+            });
+        }
+
         // A round takes longer than `SOA_POLL_INTERVAL` if many secondaries do not respond.
         if now.duration_since(last_poll) >= SOA_POLL_INTERVAL
             && poll_task.as_ref().is_none_or(JoinHandle::is_finished)

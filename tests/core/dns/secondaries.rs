@@ -17,6 +17,7 @@ use steerdns_core::observability::alert::condition::secondaries::{
 };
 use steerdns_core::observability::alert::manager::StoredAlert;
 use steerdns_core::observability::alert::notification::AlertGroup;
+use steerdns_io::state::{read_secondaries, write_secondaries};
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
@@ -247,6 +248,29 @@ fn secondary_of_another_fleet_member_causes_no_alert() {
     assert_eq!(primary.run_for(3600, reply_with_serial(1_700_000_000)), None);
     primary.record_transfer();
     assert!(primary.run_for(300, reply_with_serial(1_700_000_000)).is_some(), "this server is its primary");
+}
+
+#[test]
+fn stale_secondary_is_reported_after_a_restart_until_it_follows_another_member() {
+    let [mut before, mut after] = [(); 2]
+        .map(|()| PrimaryFixture { has_fleet_peers: true, ..PrimaryFixture::new("export = 'health'\n") });
+    before.record_transfer();
+    before.run_for(1, reply_with_serial(1_700_000_000));
+
+    let state = tempfile::tempdir().unwrap();
+    write_secondaries(state.path(), before.secondaries.own_secondaries()).unwrap();
+    after.secondaries.restore_own_secondaries(read_secondaries(state.path()).unwrap());
+    assert!(after.run_for(300, reply_with_serial(1_700_000_000)).is_some());
+
+    assert_eq!(after.run_for(3600, reply_with_serial(1_700_000_500)), None);
+    assert!(after.secondaries.own_secondaries().is_empty());
+}
+
+#[test]
+fn health_export_adds_no_diagnostic() {
+    let [plan, health] = ["", "export = 'health'\n"]
+        .map(|export| config_files(7, "a", export).load().unwrap().diagnostics.len());
+    assert_eq!(health, plan);
 }
 
 #[test]

@@ -9,7 +9,7 @@
 //! A serial is acceptable if it was current within the last few minutes, because zones that follow health may
 //! change every second.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,11 +34,16 @@ const NOTIFY_BACKOFF_MAX: u32 = 5;
 /// Lagging secondaries are detected within this time after startup.
 pub(crate) const LAG_DETECTION_TIME: Duration = Duration::from_secs(240);
 
+/// The zones and secondaries for which this server is the primary, among the zones with generated serials. A secondary
+/// joins with a transfer, and leaves when it gets a new serial from elsewhere.
+pub type OwnSecondaries = BTreeSet<(Name, SocketAddr)>;
+
 /// Tracks which serial each secondary has for each zone.
 #[derive(Debug, Default)]
 pub struct SecondaryMonitor {
     zones: HashMap<Name, SerialHistory>,
     secondaries: HashMap<(Name, SocketAddr), SecondaryState>,
+    own: OwnSecondaries,
 }
 
 /// The serials of a zone that were current within the last few minutes.
@@ -68,6 +73,8 @@ struct SecondaryState {
     last_result: Option<SoaQueryResult>,
     /// The last serial that the secondary reported, and when.
     reported_serial: Option<(u32, Instant)>,
+    /// When the secondary last reported a new serial that it had not transferred from this server.
+    foreign_serial_at: Option<Instant>,
     rejects_notify: bool,
     /// When the secondary was last notified because it lagged, and how many such NOTIFYs had no effect.
     last_renotify: Option<(Instant, u32)>,
@@ -101,6 +108,15 @@ pub struct LaggingSecondary {
 }
 
 impl SecondaryMonitor {
+    pub fn own_secondaries(&self) -> &OwnSecondaries {
+        &self.own
+    }
+
+    /// `own` is from before a restart.
+    pub fn restore_own_secondaries(&mut self, own: OwnSecondaries) {
+        self.own = own;
+    }
+
     /// Records the current zone versions, and tracks exactly the secondaries that are NOTIFY targets.
     pub fn sync_with_snapshot(&mut self, snapshot: &Snapshot, now: Instant) {
         let plan = &snapshot.plan;
@@ -121,9 +137,20 @@ impl SecondaryMonitor {
             for NotifyTarget { address, .. } in &served.secondaries.notify {
                 let key = (served.origin.clone(), *address);
                 let secondary_state = old_states.remove(&key).unwrap_or_else(|| SecondaryState::new(now));
+                let transferred_at = version.transfers().last_transfer(address.ip()).map(|(_, time)| time);
+                if served.has_generated_serials() && transferred_at > secondary_state.foreign_serial_at {
+                    self.own.insert(key.clone());
+                }
                 self.secondaries.insert(key, secondary_state);
             }
         }
+
+        self.own.retain(|(zone, address)| {
+            let served = plan.apexes.get(zone).map(|index| &plan.served_zones[*index as usize]);
+            served.is_some_and(|served| {
+                served.secondaries.notify.iter().any(|target| target.address == *address)
+            })
+        });
     }
 
     /// Records a secondary's response to a query for a zone's SOA record.
@@ -134,15 +161,23 @@ impl SecondaryMonitor {
         result: SoaQueryResult,
         now: Instant,
     ) {
-        if let Some(state) = self.secondaries.get_mut(&(zone.clone(), secondary)) {
-            state.last_result = Some(result);
-            match result {
-                SoaQueryResult::Serial(serial) => state.reported_serial = Some((serial, now)),
-                SoaQueryResult::NoZone => state.reported_serial = None,
-                SoaQueryResult::Undisclosed => {}
-                // Once the secondary is back, it gets a NOTIFY immediately.
-                SoaQueryResult::NoResponse => state.last_renotify = None,
+        let key = (zone.clone(), secondary);
+        let Some(state) = self.secondaries.get_mut(&key) else { return };
+        state.last_result = Some(result);
+        match result {
+            SoaQueryResult::Serial(serial) => {
+                let transfers = self.zones.get(zone).map(|zone| zone.current_version.transfers());
+                let fetched = transfers.and_then(|transfers| transfers.last_transfer(secondary.ip()));
+                if state.is_foreign_serial(serial, fetched) {
+                    state.foreign_serial_at = Some(now);
+                    self.own.remove(&key);
+                }
+                state.reported_serial = Some((serial, now));
             }
+            SoaQueryResult::NoZone => state.reported_serial = None,
+            SoaQueryResult::Undisclosed => {}
+            // Once the secondary is back, it gets a NOTIFY immediately.
+            SoaQueryResult::NoResponse => state.last_renotify = None,
         }
     }
 
@@ -156,9 +191,10 @@ impl SecondaryMonitor {
         has_other_primaries: bool,
         now: Instant,
     ) -> bool {
-        let state = self.secondaries.get_mut(&(zone.clone(), secondary));
+        let key = (zone.clone(), secondary);
+        let state = self.secondaries.get_mut(&key);
         let Some((state, zone)) = state.zip(self.zones.get(zone)) else { return false };
-        let problem = state.diagnose(zone, secondary, has_other_primaries, now);
+        let problem = state.diagnose(zone, secondary, has_other_primaries && !self.own.contains(&key), now);
         if !matches!(problem, Some(SecondaryProblem::Behind(_) | SecondaryProblem::NoZone))
             || state.last_result == Some(SoaQueryResult::NoResponse)
         {
@@ -196,9 +232,10 @@ impl SecondaryMonitor {
     /// serials.
     pub fn collect_lagging(&mut self, has_other_primaries: bool, now: Instant) -> Vec<LaggingSecondary> {
         let mut problems: BTreeMap<SocketAddr, Vec<(&Name, SecondaryProblem, Instant)>> = BTreeMap::new();
-        for ((name, address), state) in &mut self.secondaries {
+        for (key, state) in &mut self.secondaries {
+            let (name, address) = key;
             let Some(zone) = self.zones.get(name) else { continue };
-            let problem = state.diagnose(zone, *address, has_other_primaries, now);
+            let problem = state.diagnose(zone, *address, has_other_primaries && !self.own.contains(key), now);
             if problem.is_none() {
                 state.last_renotify = None;
             }
@@ -278,19 +315,28 @@ impl SecondaryState {
             tracked_since: now,
             last_result: None,
             reported_serial: None,
+            foreign_serial_at: None,
             rejects_notify: false,
             last_renotify: None,
             problem: None,
         }
     }
 
-    /// Returns `None` if the secondary is in sync or it is too early to tell. `has_other_primaries` means
-    /// that other primaries may serve the zone with their own serials.
+    /// Returns whether the secondary has advanced to `serial` without `fetched`, its last transfer from this server.
+    fn is_foreign_serial(&self, serial: u32, fetched: Option<(u32, Instant)>) -> bool {
+        let Some((previous, reported_at)) = self.reported_serial else { return false };
+        is_newer_serial(serial, previous)
+            && fetched.is_none_or(|(fetched_serial, time)| {
+                is_newer_serial(serial, fetched_serial) && time < reported_at
+            })
+    }
+
+    /// Returns `None` if the secondary is in sync or it is too early to tell.
     fn diagnose(
         &self,
         zone: &SerialHistory,
         address: SocketAddr,
-        has_other_primaries: bool,
+        may_have_other_primary: bool,
         now: Instant,
     ) -> Option<SecondaryProblem> {
         let is_old = |since: Instant| now.saturating_duration_since(since) >= TRANSFER_DEADLINE;
@@ -308,7 +354,7 @@ impl SecondaryState {
             };
         };
         // A secondary of another primary has serials that this server never issues.
-        let follows_another = zone.has_generated_serials && has_other_primaries && fetched.is_none();
+        let follows_another = zone.has_generated_serials && may_have_other_primary;
         if follows_another || zone.is_acceptable_serial(serial, fetched) {
             return None;
         }
