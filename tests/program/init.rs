@@ -335,3 +335,19 @@ fn invalid_flags_are_reported_with_a_hint_and_nothing_is_written() {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "{flags}");
     }
 }
+
+#[test]
+fn service_that_repeats_the_first_label_of_its_zone_gets_a_hint() {
+    for (zone, service, has_hint) in [
+        ("Play.example.com", "play", true),
+        ("play.example.com", "@", false),
+        ("live.example.com", "play", false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+        command.args(["init", "--zone", zone, "--service", service, "--cluster", "sin=192.0.2.11"]);
+        let output = command.current_dir(&directory).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && text.contains("`--service @`") == has_hint, "{text}");
+    }
+}

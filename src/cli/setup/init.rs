@@ -226,6 +226,17 @@ impl InitArgs {
             report.extend(format_table(&rows, false).iter().map(|line| format!("  {line}\n")));
         }
 
+        let zone = &starter.zone;
+        let first_label = zone.split('.').next().unwrap_or_default();
+        if let Some(service) =
+            starter.services.iter().find(|service| service.name.eq_ignore_ascii_case(first_label))
+            && starter.services.iter().all(|service| service.name != "@")
+        {
+            let name = starter.service_fqdn(service);
+            report += &format!(
+                "\nThe service is named {name}. To steer {zone} itself,\nrun this command again with `--service @` and `--force`.\n"
+            );
+        }
         for service in starter.services.iter().filter(|service| service.kind == "tcp") {
             let name = &service.name;
             let port = service.port;
