@@ -4,6 +4,7 @@
 mod acme;
 mod alerting;
 mod api;
+mod api_access;
 mod audit_coverage;
 mod backups;
 mod commits;

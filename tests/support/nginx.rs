@@ -78,6 +78,7 @@ pub(crate) fn write_config(
         http {{
             access_log off; client_body_temp_path body; proxy_temp_path proxy;
             fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+            include *.site;
             server {{ {http} location / {{ return 200 alive; }} location /broken {{ return 503; }} }}
             server {{
                 {https} ssl_certificate cert.pem; ssl_certificate_key key.pem;
@@ -92,12 +93,17 @@ pub(crate) fn write_config(
 
 /// Starts nginx on free loopback ports and waits until it listens. Returns `None` if it is not installed.
 pub(crate) async fn start_nginx() -> Option<NginxServer> {
+    start_nginx_with_site("").await
+}
+
+/// `site` is added to the `http` block.
+pub(crate) async fn start_nginx_with_site(site: &str) -> Option<NginxServer> {
     if !is_installed() {
         return None;
     }
     // Retry, because another program may take a port before nginx binds it.
     for _ in 0..5 {
-        let nginx = spawn_on_free_ports();
+        let nginx = spawn_on_free_ports(site);
         if let Some(nginx) = wait_until_listening(nginx).await {
             return Some(nginx);
         }
@@ -105,8 +111,9 @@ pub(crate) async fn start_nginx() -> Option<NginxServer> {
     panic!("failed to start nginx");
 }
 
-fn spawn_on_free_ports() -> NginxServer {
+fn spawn_on_free_ports(site: &str) -> NginxServer {
     let temp_dir = tempfile::tempdir().unwrap();
+    std::fs::write(temp_dir.path().join("extra.site"), site).unwrap();
     let [http, https, rtmp] = [(); 3].map(|()| free_port());
     let root_pem = write_config(temp_dir.path(), "127.0.0.1", &[http], &[https], &[rtmp]);
     let [binary, args @ ..] = command_line(temp_dir.path());

@@ -200,14 +200,17 @@ async fn authorize(
     let AdminPeer::Http(address, _) = &peer else { return Ok((peer, None)) };
     check_host(parts, backend.allowed_hosts())?;
     reject_cross_site(&parts.headers, request_authority(parts), backend.allowed_hosts())?;
-    // A browser sends the password with every request, so it only grants read access.
-    let password = (role == AdminRole::Read).then(|| basic_auth_password(&parts.headers)).flatten();
-    let token = backend.authenticator().authorize(
-        role,
-        bearer_token(&parts.headers).or(password.as_deref()),
-        address.ip(),
-    )?;
-    Ok((peer, token))
+    let token = presented_token(&parts.headers, role);
+    let token_name = backend.authenticator().authorize(role, token.as_deref(), address.ip())?;
+    Ok((peer, token_name))
+}
+
+/// A browser sends its password with every request, so that counts only for read access.
+pub(super) fn presented_token(headers: &HeaderMap, role: AdminRole) -> Option<String> {
+    match bearer_token(headers) {
+        None if role == AdminRole::Read => basic_auth_password(headers),
+        token => token.map(str::to_owned),
+    }
 }
 
 /// Returns the request's bearer token (RFC 6750).

@@ -276,9 +276,18 @@ where
     Ok(T::deserialize(Value::deserialize(deserializer)?).unwrap_or_default())
 }
 
-/// Deserializes a flag in a query string, which is set only by the value `true`.
+/// Parses a flag in a query string, in any letter case.
+pub(super) fn parse_flag(text: &str) -> Option<bool> {
+    match &*text.to_ascii_lowercase() {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+/// The routes reject invalid values first, because only they can name the parameter.
 fn query_flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Ok(String::deserialize(deserializer)? == "true")
+    Ok(parse_flag(&String::deserialize(deserializer)?) == Some(true))
 }
 
 /// Deserializes a number in a query string. Any other value counts as missing.

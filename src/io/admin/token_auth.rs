@@ -75,6 +75,13 @@ impl TokenAuthenticator {
         (self.access)().has_token_for(AdminRole::Operate)
     }
 
+    /// Unlike [`TokenAuthenticator::authorize`], does not count an invalid token as a failed attempt.
+    pub(crate) fn may_read(&self, token: Option<&str>) -> bool {
+        let access = (self.access)();
+        let granted = token.and_then(|token| access.authenticate(token));
+        !access.requires_read_token || granted.is_some_and(|granted| granted.role.permits(AdminRole::Read))
+    }
+
     /// Checks that `token` grants `required_role`. Returns the token's name, or `None` if the role requires
     /// no token.
     pub(crate) fn authorize(

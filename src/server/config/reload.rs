@@ -279,7 +279,11 @@ impl ConfigReloader {
         loaded.unusable_files =
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
 
-        let changes = ReloadChanges::new(publisher, &loaded.plan, &removed_services);
+        let mut changes = ReloadChanges::new(publisher, &loaded.plan, &removed_services);
+        if self.would_expose_old_admin_listener(&loaded) {
+            Arc::make_mut(&mut loaded.plan.settings.access).requires_read_token = true;
+            changes.remarks.push("the admin listener still requires a token at its old address".into());
+        }
         let report = report_reload(
             &loaded,
             changes,
@@ -312,6 +316,14 @@ impl ConfigReloader {
             self.context.requests.clone(),
             Arc::clone(&self.context.audit_log),
         );
+    }
+
+    /// A listener that `loaded` disables or moves stays open until the restart, and the new `read` was not meant for it.
+    fn would_expose_old_admin_listener(&self, loaded: &LoadedConfig) -> bool {
+        let Some(bound) = &self.startup_config.admin else { return false };
+        let is_same_address = loaded.server.admin.as_ref().is_some_and(|admin| admin.listen == bound.listen);
+        let is_protected = self.context.snapshot_cell.load().plan.settings.access.requires_read_token;
+        is_protected && !is_same_address && !loaded.plan.settings.access.requires_read_token
     }
 
     /// Tells the requester of the current reload that the new configuration is active, and starts the next

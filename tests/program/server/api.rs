@@ -520,3 +520,31 @@ fn in_a_terminal_status_prints_a_summary_and_top_restores_the_terminal() {
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8(output.stderr).unwrap().contains("`top` requires a terminal"));
 }
+
+#[test]
+fn dynamic_zone_and_empty_inventory_match_the_openapi_document() {
+    let fixture = ServerFixture::new();
+    let key = "[key.'ci.example.org']\nsecret = 'MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY='\n";
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{key}"));
+    fixture.write_file(
+        "zones/example.org.zone",
+        "$TTL 1h\n@ SOA ns h 1 1h 15m 2w 5m\n@ NS ns1.live.example.com.\n",
+    );
+    fixture.write_file("zones/example.org.toml", "[dynamic]\nkeys = ['ci.example.org']\n");
+    let clusters = std::fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
+    let empty = "[cluster.nrt]\nplace = 'Tokyo'\ninventory = { file = 'nrt.json', networks = ['192.0.2.64/28'], max = 5 }\n";
+    fixture.write_file("zones/clusters.toml", &(clusters + empty));
+    fixture.write_file("zones/nrt.json", "[]");
+
+    let server = fixture.start_warm_server();
+    let document = parse_json(&server.admin_get("/openapi.json"));
+    for (path, query, text) in
+        [("/plan", "", "\"dynamic\""), ("/explain", "?name=play.live.example.com", "\"absent\"")]
+    {
+        let (_, response) = admin_request(&server, "GET", &format!("{path}{query}"), None, "");
+        let schema =
+            &document["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"];
+        let violations = schema_violations(&document, schema, &parse_json(&response));
+        assert!(response.contains(text) && violations.is_empty(), "{violations:#?}\n{response}");
+    }
+}

@@ -8,19 +8,19 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use http_body_util::channel::{Channel, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{query_param, query_param_u64, read};
-use crate::admin::authorization::{AdminPeer, ReadAccess, StreamingGuard};
+use crate::admin::authorization::{AdminPeer, ReadAccess, StreamingGuard, presented_token};
 use crate::admin::backend::SharedBackend;
-use crate::admin::events::EventLog;
 use crate::admin::problem::ApiError;
+use steerdns_core::authority::plan::access::AdminRole;
 
 /// How many clients may stream events concurrently, per listener.
 const MAX_SUBSCRIBERS: usize = 24;
@@ -33,6 +33,10 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a client may take to read one batch before the connection is closed. A browser then reconnects
 /// and resumes where it left off.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How soon an idle stream ends after its token is revoked.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Without this header, nginx holds events back until its buffer is full.
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 pub(super) fn routes() -> Router<SharedBackend> {
     let subscriber_permits = Arc::new(Semaphore::new(MAX_SUBSCRIBERS));
@@ -83,25 +87,35 @@ async fn get_events(
         || recent_events().first().map_or_else(|| backend.events().newest_id(), |oldest| oldest.id - 1);
     let subscriber = EventSubscriber {
         last_id: after.unwrap_or_else(id_before_backlog),
+        peer,
+        token: presented_token(&headers, AdminRole::Read),
         _permit: permit,
         _streaming_guard: streaming_guard,
     };
     let (sender, body) = Channel::<Bytes, Infallible>::new(1);
-    tokio::spawn(subscriber.stream_events(Arc::clone(backend.events()), sender));
-    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
+    tokio::spawn(subscriber.stream_events(backend, sender));
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-store"),
+        (ACCEL_BUFFERING, "no"),
+    ];
     Ok((headers, Body::new(body)).into_response())
 }
 
 struct EventSubscriber {
     /// The ID of the last event sent to the client.
     last_id: u64,
+    peer: AdminPeer,
+    token: Option<String>,
     _permit: OwnedSemaphorePermit,
     _streaming_guard: Option<StreamingGuard>,
 }
 
 impl EventSubscriber {
-    /// Runs until the client disconnects or is too slow, or the server stops.
-    async fn stream_events(mut self, events: Arc<EventLog>, mut sender: Sender<Bytes>) {
+    /// Runs until the client disconnects, is too slow or loses its access, or the server stops.
+    async fn stream_events(mut self, backend: SharedBackend, mut sender: Sender<Bytes>) {
+        let events = backend.events();
+        let mut last_write = Instant::now();
         // Sent immediately, so that a browser knows that it is connected.
         let mut text = String::from("retry: 2000\n\n");
         loop {
@@ -109,14 +123,24 @@ impl EventSubscriber {
                 self.last_id = event.id;
                 text += &format!("id: {}\ndata: {}\n\n", event.id, event.json);
             }
-            let sent = timeout(SEND_TIMEOUT, sender.send_data(std::mem::take(&mut text).into())).await;
-            if !matches!(sent, Ok(Ok(()))) {
+            if matches!(self.peer, AdminPeer::Http(..))
+                && !backend.authenticator().may_read(self.token.as_deref())
+            {
                 return;
             }
-            match timeout(HEARTBEAT_INTERVAL, events.wait_for_newer(self.last_id)).await {
-                Ok(true) => {}
+
+            if !text.is_empty() {
+                let sent = timeout(SEND_TIMEOUT, sender.send_data(std::mem::take(&mut text).into())).await;
+                if !matches!(sent, Ok(Ok(()))) {
+                    return;
+                }
+                last_write = Instant::now();
+            }
+
+            match timeout(ACCESS_CHECK_INTERVAL, events.wait_for_newer(self.last_id)).await {
                 Ok(false) => return,
-                Err(_) => text += ":\n\n",
+                Err(_) if last_write.elapsed() >= HEARTBEAT_INTERVAL => text += ":\n\n",
+                Ok(true) | Err(_) => {}
             }
         }
     }

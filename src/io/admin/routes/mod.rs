@@ -14,6 +14,7 @@ mod actions;
 mod dashboard;
 mod events;
 mod load;
+mod parameters;
 mod read;
 mod series;
 mod write;

@@ -1,14 +1,15 @@
 //! Routes that change the server's state, which require operator access.
 
 use axum::Router;
-use axum::extract::{FromRequest, RawQuery, Request, State};
-use axum::http::StatusCode;
+use axum::extract::{FromRequest, Request, State};
+use axum::http::{StatusCode, Uri};
 use axum::response::Json;
 use axum::routing::{MethodRouter, delete, post};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::TextBody;
+use super::parameters::check_delete;
 use crate::admin::authorization::{OperatorAccess, ReadAccess};
 use crate::admin::backend::{AuditContext, SharedBackend};
 use crate::admin::error::AdminError;
@@ -31,13 +32,19 @@ pub(super) fn routes() -> Router<SharedBackend> {
     Router::new()
         .route("/reload", post_change(parse_reload))
         .route("/replace", post(post_replace).get(get_replace))
-        .route("/overrides", post_change(parse_override).merge(delete_change(parse_clear_override)))
-        .route("/challenges", post_change(parse_challenge).merge(delete_change(parse_remove_challenge)))
+        .route(
+            "/overrides",
+            post_change(parse_override).merge(delete_change("override", parse_clear_override)),
+        )
+        .route(
+            "/challenges",
+            post_change(parse_challenge).merge(delete_change("challenge", parse_remove_challenge)),
+        )
         .route("/rollback", post_change(parse_rollback))
-        .route("/withdrawal", post_change(parse_withdraw).merge(delete_change(parse_announce)))
-        .route("/records", delete_change(parse_delete_records))
+        .route("/withdrawal", post_change(parse_withdraw).merge(delete_change("announce", parse_announce)))
+        .route("/records", delete_change("records", parse_delete_records))
         .route("/fleet/remove", post_change(parse_remove_server))
-        .route("/drill", post_change(parse_start_drill).merge(delete_change(parse_stop_drill)))
+        .route("/drill", post_change(parse_start_drill).merge(delete_change("drill", parse_stop_drill)))
 }
 
 fn post_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
@@ -46,10 +53,28 @@ fn post_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
     })
 }
 
-fn delete_change(parse: RequestParser) -> MethodRouter<SharedBackend> {
-    delete(move |operator: OperatorAccess, backend, query| {
-        handle_change(parse, operator, backend, parse_query_params(query))
+fn delete_change(audit_action: &'static str, parse: RequestParser) -> MethodRouter<SharedBackend> {
+    delete(move |operator, backend, uri, body| {
+        handle_delete(audit_action, parse, operator, backend, uri, body)
     })
+}
+
+async fn handle_delete(
+    audit_action: &'static str,
+    parse: RequestParser,
+    operator: OperatorAccess,
+    backend: State<SharedBackend>,
+    uri: Uri,
+    TextBody(body): TextBody,
+) -> Result<Json<ChangeResponse>, ApiError> {
+    let query = uri.query().unwrap_or_default();
+    let params = parse_query_params(query);
+    if let Err(error) = check_delete(uri.path(), query, &body) {
+        let audit = build_audit_context(&operator, params);
+        backend.audit_malformed_change(audit_action, audit, &AdminError::invalid(&error.detail)).await;
+        return Err(error);
+    }
+    handle_change(parse, operator, backend, params).await
 }
 
 async fn handle_change(
@@ -71,16 +96,21 @@ pub(super) async fn execute_override_with_reason(
     execute_change(parse_override_with_reason, operator, backend, params).await
 }
 
-/// Applies and audits a change. Overwrites the `who` parameter with the operator's full identity.
+/// Overwrites the `who` parameter with the operator's full identity.
+fn build_audit_context(operator: &OperatorAccess, mut params: Map<String, Value>) -> AuditContext {
+    let actor = operator.actor(params.get("who").and_then(Value::as_str));
+    params.insert("who".into(), actor.name.clone().into());
+    AuditContext { actor, params: params.into() }
+}
+
+/// Applies and audits a change.
 async fn execute_change(
     parse: RequestParser,
     operator: OperatorAccess,
     backend: SharedBackend,
-    mut params: Map<String, Value>,
+    params: Map<String, Value>,
 ) -> Result<ChangeResponse, AdminError> {
-    let actor = operator.actor(params.get("who").and_then(Value::as_str));
-    params.insert("who".into(), actor.name.clone().into());
-    let mut audit = AuditContext { actor, params: params.into() };
+    let mut audit = build_audit_context(&operator, params);
     match parse(&mut audit.params) {
         Ok(request) => backend.apply_change(request, audit).await,
         Err(MalformedRequest { error, audit_action }) => {
@@ -194,8 +224,8 @@ fn deserialize<T: DeserializeOwned>(
     })
 }
 
-fn parse_query_params(RawQuery(query): RawQuery) -> Map<String, Value> {
-    let pairs = form_urlencoded::parse(query.as_deref().unwrap_or_default().as_bytes());
+fn parse_query_params(query: &str) -> Map<String, Value> {
+    let pairs = form_urlencoded::parse(query.as_bytes());
     pairs.map(|(key, value)| (key.into_owned(), value.into_owned().into())).collect()
 }
 
@@ -233,7 +263,7 @@ mod tests {
 
     #[test]
     fn cleared_override_is_audited_as_the_equivalent_post_body() {
-        let mut params = json!({ "target": "sin", "here": "true", "who": "ana", "ticket": "T-1" });
+        let mut params = json!({ "target": "sin", "here": "true", "who": "ana" });
         assert!(
             matches!(parse_clear_override(&mut params), Ok(ChangeRequest::Override(request)) if request.here)
         );
