@@ -34,13 +34,11 @@ pub(super) fn provider_name(name: &Name) -> String {
 /// Removes what cannot coexist with a service that answers with a CNAME, with a warning for each.
 pub(super) fn drop_cname_conflicts(zones: &mut [ImportedZone], diagnostics: &mut Vec<Diagnostic>) {
     let mut aliases: HashMap<Name, SourceSpan> = HashMap::new();
-    for service_span in zones
-        .iter_mut()
-        .flat_map(|zone| &mut zone.services)
-        .filter(|service_span| has_external_target(service_span))
+    for service in
+        zones.iter_mut().flat_map(|zone| &mut zone.services).filter(|service| has_external_target(service))
     {
-        drop_ipv6_only_sites(service_span, diagnostics);
-        aliases.insert(service_span.owner.clone(), service_span.span.clone());
+        drop_ipv6_only_sites(service, diagnostics);
+        aliases.insert(service.owner.clone(), service.span.clone());
     }
     for zone in zones {
         let first_alias = aliases.iter().find(|(owner, _)| owner.is_within(&zone.origin));

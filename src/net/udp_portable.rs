@@ -23,8 +23,7 @@ const RECV_ERROR_DELAY: Duration = Duration::from_millis(10);
 
 /// Answers UDP queries on `socket`, one at a time, until shutdown. Blocks, so run it on its own thread.
 ///
-/// The socket must come from [`listen::bind_listeners`](crate::listen::bind_listeners), whose read timeout
-/// bounds how long it takes to notice shutdown.
+/// The socket must have a read timeout, which bounds how long it takes to notice shutdown.
 pub fn serve(
     socket: &Arc<UdpSocket>,
     handler: &HandlerContext,

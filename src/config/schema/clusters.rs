@@ -259,7 +259,7 @@ static BALANCE: TableSchema = TableSchema::new(&[
         "memory",
         Duration("1s", "1d"),
         "10m",
-        "How long to keep using the last reported load after a cluster stops reporting. After this time, \
+        "How long to keep the estimate of a cluster's demand after it stops reporting. After this time, \
          the `assumed` utilization is used instead.",
     ),
 ]);

@@ -306,7 +306,7 @@ fn record_load_report(
     let (cluster, node) = find_reporting_node(&report.reporter, &plan.inventory)?;
     if plan.balance.is_none() {
         return Err(AdminError::conflict(
-            "load balancing is not enabled; configure `[balance]` and `capacity` in clusters.toml",
+            "load balancing is not enabled; set `capacity` on every cluster in clusters.toml",
         ));
     }
     lock_quality(quality).record_pushed_load(

@@ -69,7 +69,7 @@ fn average_costs_ms(topology: &TestTopology, balancer: &LoadBalancer, slot_deman
 }
 
 #[test]
-fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
+fn added_cost_is_near_optimal_and_overloads_are_rare() {
     let topology_count = if is_long_run() { 20_000 } else { 1_000 };
     let (mut gaps, mut added, mut outliers, mut unsettled) = (Vec::new(), Vec::new(), 0, 0);
     for seed in 0..topology_count {
@@ -100,7 +100,7 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
         let loads = topology.cluster_loads(balancer.table(), |list| slot_demand[list]);
         let largest = slot_demand.iter().copied().fold(0.0, f64::max);
         for (load, capacity) in loads.iter().zip(&capacities) {
-            // When the topology is almost full, a cluster may exceed its capacity by 2% plus two slots.
+            // Rounding to slots explains an excess of 2% plus two slots. A larger one counts as an outlier.
             let over = load - capacity;
             let tolerance = 2.0 * largest + 0.02 * capacity;
             let worst_case = tolerance + 0.25 * demands.iter().sum::<f64>();
@@ -129,6 +129,8 @@ fn added_cost_is_near_optimal_and_no_cluster_is_overloaded() {
     );
     // When the topology is full to the last slot, some slots may keep moving, once per hold period.
     assert!(unsettled * 1000 <= topology_count, "{unsettled} topologies do not converge");
+    // `run_until_stable` stops after two steps without a move, but the demand estimate may still be converging. In seed
+    // 5362, it attributes load to the wrong list, so a cluster at 106% seems to fit. Further steps correct that.
     assert!(outliers * 1000 < topology_count, "{outliers} clusters exceed their capacity");
     assert!(median < 0.5 && p95 < 8.0 && mean_gap < 0.25 * mean_added, "{median} {p95} {mean_gap}");
 }

@@ -14,6 +14,8 @@ use super::settings::BalanceConfig;
 use super::slot_state::SlotPlacement;
 use crate::steering::slots::SLOTS;
 
+// The volatilities and the values for slow clients were chosen in a model of viewers.
+
 /// The uncertainty of a count, relative to its size, for a list that [relief](super::relief) has moved, and for others.
 const SURGE_VOLATILITY: f64 = 0.5;
 const CALM_VOLATILITY: f64 = 0.05;
@@ -21,7 +23,7 @@ const CALM_VOLATILITY: f64 = 0.05;
 const SLOW_CLIENTS_RATIO: f64 = 2.0;
 /// Their pace, relative to the one that `follow` gives.
 const SLOW_CLIENTS_PACE: f64 = 0.1;
-/// A smaller fraction of a list's clients is dropped once its cluster has no slots.
+/// A smaller fraction of a list's clients is dropped once its cluster has no slots. This is far less than one slot's share.
 const MIN_FRACTION: f64 = 0.001;
 
 /// The clients of one list at one cluster.

@@ -8,9 +8,10 @@ use super::settings::BalanceConfig;
 use super::slot_state::{SlotPlacement, to_millis};
 use super::working_state::StepState;
 
-/// Clients count as returning for this long after one of their slots has.
+/// Clients count as returning for this long after one of their slots has, because a large slot needs several steps.
 const RETURN_PAUSE_MS: u64 = 10_000;
-/// They also do while the plan leaves this fraction of the capacity free below the low watermark.
+/// They also do while the plan leaves this fraction of the capacity free below the low watermark. A smaller gap may
+/// not fit a slot. Both values affect only what is reported.
 const RETURN_MARGIN: f64 = 0.1;
 
 /// Where a cluster's clients are after one step.

@@ -1,8 +1,11 @@
 //! Follows the load that a cluster reports over time, to distinguish a surge from a short peak or a small excess.
 //!
 //! The *excess* is the load above the full watermark. If that watermark is above 95%, the excess is measured from 95%,
-//! because many nodes cannot report more than 100%. The *severity* of an overload is from 0.0 to 1.0, at which
-//! [relief](super::relief) moves half of the cluster's slots.
+//! because many nodes cannot report more than 100%. The *severity* of an overload says how many of the cluster's slots
+//! [relief](super::relief) moves: none at 0.0, half at 1.0 and all at 2.0. One report gives at most 1.0, and only a
+//! restart gives more.
+//!
+//! The values of the constants were chosen in a model of viewers, to balance the time in overload against needless moves.
 
 use std::time::Duration;
 
