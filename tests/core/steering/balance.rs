@@ -584,6 +584,40 @@ fn failed_region_does_not_overload_its_neighbor() {
 }
 
 #[test]
+fn simultaneous_failovers_compete_only_for_a_common_neighbor() {
+    // Clusters 0 and 1 fail. The clients of 0 are near 2, and most of those of 1 are near `neighbor`.
+    for (neighbor, distant, expected_slots) in [(3, 2, 64..=64), (2, 3, 16..=56)] {
+        let orders = [[0, 2, 3, 1], [1, neighbor, distant, 0], [1, 2, 3, 0], [2, 0, 1, 3], [3, 1, 0, 2]];
+        let lists = orders.into_iter().zip([10.0, 238.0, 2.0, 20.0, 160.0]).map(|(order, weight)| TestList {
+            clusters: order.map(ClusterId).into(),
+            costs_ms: vec![5.0, 15.0, 150.0, 160.0],
+            weight,
+            kind: 0,
+        });
+        let clusters = [20.0, 400.0, 60.0, 800.0].map(|capacity| TestCluster {
+            capacity,
+            up_fraction: 1.0,
+            open_slots: vec![u64::MAX],
+            report: None,
+        });
+        let mut topology =
+            TestTopology { points: Vec::new(), lists: lists.collect(), clusters: clusters.into() };
+        let mut balancer = LoadBalancer::new(BalanceConfig::default());
+        for _ in 0..300 {
+            topology.report_loads(&[10.0, 240.0, 20.0, 160.0]);
+            topology.step_balancer(&mut balancer, SECOND);
+        }
+
+        topology.set_cluster_up(0, false);
+        topology.set_cluster_up(1, false);
+        let summary = topology.step_balancer(&mut balancer, SECOND);
+        let near_slots = (0..64).filter(|&slot| balancer.table().start_rank(0, slot) <= 1).count();
+        assert!(expected_slots.contains(&near_slots), "{neighbor}: {near_slots}");
+        assert!(summary.clusters[2].assigned <= 0.9 * 60.0, "{neighbor}");
+    }
+}
+
+#[test]
 fn capacity_shortage_is_spread_evenly_across_clusters() {
     let mut topology = TestTopology::random(&mut SeededRng::new(11), 60, 6, 0);
     let per_weight = 0.9 * topology.total_capacity() / topology.total_weight();
