@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::json;
 
@@ -27,8 +26,8 @@ use steerdns_io::probe::parent_ds::{ParentDiscovery, lookup_parent_ds};
 use steerdns_io::state::{KEYS_DIR, read_zone_keys, write_key};
 use steerdns_server::dnssec::key_manager::generate_zone_keys;
 
-/// How much longer `key list` may wait for the parents' nameservers with each further zone. A firewall may block them all.
-const DISCOVERY_TIME_PER_ZONE: Duration = Duration::from_millis(300);
+/// How many parents `key list` queries at once. Each needs a socket per nameserver address.
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
 /// Manage DNSSEC keys.
 ///
@@ -224,19 +223,31 @@ impl ManagedZone {
     }
 
     /// Looks up the DS records in the parent zone. Returns `None` if the lookup fails.
-    fn query_parent_ds(&self, discovery: ParentDiscovery) -> Option<ParentDs> {
+    fn query_parent_ds(&self) -> Option<ParentDs> {
+        let discovery = ParentDiscovery::start();
         block_on(lookup_parent_ds(&self.origin, &self.policy.parent_servers, &self.resolvers, discovery))
             .ok()?
             .ok()
     }
 }
 
+/// The lookups run concurrently, because a firewall may make each of them time out. Zones without keys are skipped.
+fn query_parents(zones: &[ManagedZone]) -> Vec<Option<ParentDs>> {
+    std::thread::scope(|scope| {
+        let mut lookups = Vec::new();
+        for zone in zones {
+            lookups.push(scope.spawn(|| zone.load_keys().ok().and_then(|_| zone.query_parent_ds())));
+        }
+        lookups.into_iter().map(|lookup| lookup.join().ok()?).collect()
+    })
+}
+
 fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
     let now = unix_now().as_secs();
     let mut rows =
         vec![["zone", "key tag", "algorithm", "role", "next step", "state"].map(String::from).to_vec()];
-    let mut discovery = ParentDiscovery::start();
-    for zone in zones {
+    let parents = zones.chunks(MAX_CONCURRENT_LOOKUPS).flat_map(query_parents);
+    for (zone, parent) in zones.iter().zip(parents) {
         let mut keys = match zone.load_keys() {
             Ok(keys) => keys,
             Err(message) => {
@@ -247,12 +258,7 @@ fn list_keys(zones: &[ManagedZone]) -> Result<String, String> {
             }
         };
 
-        let parent = zone.query_parent_ds(discovery);
-        discovery.deadline += DISCOVERY_TIME_PER_ZONE;
         rollover::delay_first_cds(&mut keys, parent.as_ref(), zone.max_ttl_secs);
-        if let Some(parent) = &parent {
-            rollover::keep_trusted_keys(&mut keys, &zone.origin, parent, now);
-        }
 
         let is_split = keys.iter().any(|held| !held.key.public_key().is_ksk() && held.times.is_active(now));
         for (index, ZoneKey { key, times }) in keys.iter().enumerate() {

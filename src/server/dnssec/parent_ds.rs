@@ -263,7 +263,7 @@ impl ParentDsTracker {
                     signer.cds_keys().iter().any(|key| !parent.has_ds_on_all_servers(&zone.origin, key))
                 };
                 parent.is_some_and(|parent| {
-                    policy.withdraw_ds || signer.has_several_ksks() || has_untrusted_key(&parent)
+                    policy.withdraw_ds || signer.has_recent_rollover || has_untrusted_key(&parent)
                 })
             });
             let is_unresponsive = lock_ignore_poison(&self.unresponsive).contains(&zone.origin);

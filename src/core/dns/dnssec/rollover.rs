@@ -378,6 +378,9 @@ pub fn describe_key_state(
 
     match (times.is_published(now), times.is_active(now)) {
         _ if times.publish == Some(AWAITING_DS) => "waiting for the parent to publish the DS record",
+        _ if is_deleted(times, now) && is_needed => {
+            "removed, but the parent trusts no newer key; correct the DS record or restart steerdns"
+        }
         _ if is_deleted(times, now) => "removed",
         (true, true) if is_withdrawing_ds && is_ds_served => "active until the parent removes the DS record",
         (true, true) if is_withdrawing_ds && key.is_ksk() && parent.is_some() => {

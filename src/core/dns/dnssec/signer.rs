@@ -28,6 +28,8 @@ const RENEWAL_PERIOD_SECS: u64 = 16;
 /// How far a signature's inception is backdated. This allows for validators whose clocks are behind, and for
 /// this machine's clock being hours ahead after boot if the hardware clock uses local time.
 const INCEPTION_BACKDATE_SECS: u64 = 86_400;
+/// For this long after a KSK's removal, an operator who edits the DS records may still keep the wrong one.
+const ROLLOVER_WATCH_SECS: u64 = 2 * 86_400;
 /// The TTL of DNSKEY, CDS and CDNSKEY records.
 pub(crate) const DNSKEY_TTL_SECS: u32 = 3600;
 /// Length in bytes of the RRSIG RDATA before the signer's name.
@@ -86,6 +88,8 @@ pub struct ZoneSigner {
     dnskeys: Vec<Box<[u8]>>,
     cds_keys: Vec<PublicKey>,
     withdraw_ds: bool,
+    /// Whether a KSK rollover is in progress or ended recently.
+    pub has_recent_rollover: bool,
     /// Identifies the keys that sign zone data, and whether the zone has CDS records, so that outdated denial proofs are not
     /// served from the cache.
     pub salt: u64,
@@ -197,6 +201,11 @@ impl ZoneSigner {
             keys_where(&|entry| entry.key.public_key().is_ksk() && entry.times.is_cds_published(unix_secs));
         let cds_keys: Vec<PublicKey> = cds_keys.into_iter().map(|key| key.public_key().clone()).collect();
 
+        let recent_ksks = keys_where(&|entry| {
+            entry.key.public_key().is_ksk()
+                && entry.times.delete.is_none_or(|time| unix_secs < time + ROLLOVER_WATCH_SECS)
+        });
+
         let has_cds = policy.withdraw_ds || !cds_keys.is_empty();
         let salt = data_signers
             .iter()
@@ -211,6 +220,7 @@ impl ZoneSigner {
             dnskeys,
             cds_keys,
             withdraw_ds: policy.withdraw_ds,
+            has_recent_rollover: recent_ksks.len() > 1,
         })
     }
 
@@ -232,10 +242,6 @@ impl ZoneSigner {
             return record;
         }
         [rtype::CDS, rtype::CDNSKEY].into_iter().fold(record, remove_type)
-    }
-
-    pub fn has_several_ksks(&self) -> bool {
-        self.dnskey_signers.iter().filter(|key| key.public_key().is_ksk()).count() > 1
     }
 
     /// Returns whether any of the DS RDATA in `ds` refers to a key that signs the DNSKEY RRset.

@@ -324,3 +324,20 @@ fn next_step_is_the_earliest_future_one() {
         None
     );
 }
+
+#[test]
+fn parent_that_goes_back_after_the_removal_is_watched_and_reported() {
+    let mut keys = first_keys(&[KSK, ZSK]);
+    roll(&mut keys, DnssecAlgorithm::EcdsaP256, KSK, DAY).unwrap();
+    let ds = [ds_of(&keys[0]), ds_of(&keys[2])];
+    advance_rollovers(&mut keys, &origin(), &parent_with(&ds), DAY);
+
+    let is_watched = [1, 2, 4].map(|day| {
+        ZoneSigner::new(&origin(), &keys, &SigningPolicy::default(), day * DAY).unwrap().has_recent_rollover
+    });
+    assert_eq!(is_watched, [true, true, false]);
+
+    let states = [&ds[..1], &ds[..]]
+        .map(|ds| describe_key_state(&origin(), &keys, 0, Some(&parent_with(ds)), false, 2 * DAY));
+    assert!(states[0].starts_with("removed, but") && states[1] == "removed", "{states:?}");
+}
