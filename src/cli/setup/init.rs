@@ -251,7 +251,7 @@ impl InitArgs {
             && (starter.clusters.iter().any(|cluster| cluster.nodes.len() > 1) || starter.has_partial_ipv6())
         {
             report += "\nAn HLS player can switch nodes at any time, so the nodes that it can get must share one packager.\n\
-                       See \"HLS caches\" in docs/media-servers.md, and packaging/mediamtx/hls-cache.conf.\n";
+                       See \"HLS caches\" in docs/media-servers.md, and mediamtx/hls-cache.conf in /usr/share/steerdns or packaging.\n";
         }
         if !notes.is_empty() {
             report += &format!("\n{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short));

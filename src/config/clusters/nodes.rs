@@ -66,7 +66,8 @@ pub(super) fn parse_node(
 /// A node may have the name of a cluster's key, so the value decides.
 fn is_cluster_setting(value: &ConfigValue<'_>) -> bool {
     let is_address = value.as_str().is_some_and(|text| text.parse::<IpAddr>().is_ok());
-    let is_node = value.is_list() || is_address || value.has_key("addresses");
+    let is_address_list = value.is_list() && !value.is_number_list();
+    let is_node = is_address_list || is_address || value.has_key("addresses");
     !is_node && value.key != "node" && schema::CLUSTER.all_keys().any(|key| key.name == value.key)
 }
 

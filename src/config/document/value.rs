@@ -135,6 +135,11 @@ impl<'d> ConfigValue<'d> {
         self.value.is_integer() || self.value.is_float()
     }
 
+    pub(crate) fn is_number_list(&self) -> bool {
+        let first = self.value.get(0).map(|element| element.get_ref());
+        first.is_some_and(|first| first.is_integer() || first.is_float())
+    }
+
     pub(crate) fn has_key(&self, name: &str) -> bool {
         self.value.get(name).is_some()
     }

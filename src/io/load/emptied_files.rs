@@ -61,7 +61,7 @@ impl FileEmptiness {
     pub(super) fn report_emptied_files(&self, had_content: impl Fn(&Path) -> bool) -> Vec<Diagnostic> {
         let emptied = self.0.iter().filter(|(path, has_content)| !**has_content && had_content(path));
         let emptied = emptied.map(|(path, _)| {
-            let message = format!("`{}` has become empty", format_file_path(&path));
+            let message = format!("`{}` has become empty", format_file_path(path));
             Diagnostic::global_error(message).with_hint(
                 "a failed copy may have truncated the file; if the change is intended, run `steerdns \
                  reload --accept-losses`",

@@ -37,9 +37,13 @@ fn fallback_that_gets_clients_without_being_named_has_a_note() {
 
 #[test]
 fn cluster_key_below_the_nodes_gets_one_error_that_says_where_it_belongs() {
-    for line in
-        ["capacity = 100", "min_nodes = 1", "region = 'eu'", "override = { verdict = 'drain', why = 'x' }"]
-    {
+    for line in [
+        "capacity = 100",
+        "min_nodes = 1",
+        "place = [1.0, 2.0]",
+        "region = 'eu'",
+        "override = { verdict = 'drain', why = 'x' }",
+    ] {
         let errors = config_files(line, "[service.play]\n").load().err().unwrap();
         assert!(errors.contains("`[cluster.sorry]`") && errors.matches("error:").count() == 1, "{errors}");
     }
