@@ -1,4 +1,4 @@
-//! Tests that the admin API grants and deletes no more than it was told to.
+//! Tests that the admin API grants and deletes no more than requested.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
