@@ -24,8 +24,8 @@
 //! If a client fails over to a limited cluster and no other accepts its slot, such slots are divided in
 //! proportion to the slots that each cluster accepts. Limited clusters that time out or return server errors
 //! share failover clients equally while failing open, and for 15 seconds afterward. One node that takes its
-//! cluster below `min_nodes` counts as a restart and sets no limit. Neither does a failure of all clusters
-//! within 4 seconds, or within 15 if their nodes still respond, but not with status 5xx or 429.
+//! cluster below `min_nodes` counts as a restart and sets no limit. Neither does a failure of all clusters,
+//! apart from CDNs, within 4 seconds, or within 15 if their nodes still respond, but not with status 5xx or 429.
 
 use std::time::{Duration, Instant};
 
@@ -125,6 +125,8 @@ pub(crate) struct PoolAdmission {
     /// Whether a [noticeable part](super::failover_load) of the pool's clients prefer a cluster that cannot serve them.
     is_failover_active: bool,
     limit: Option<ClientLimit>,
+    /// The slots of the limit that the pool had when it was last in rotation.
+    applied_limit: Option<u8>,
     /// The values of `flaps` and `limit` before `flapped_at`.
     before_flap: (u8, Option<ClientLimit>),
 }
@@ -146,7 +148,20 @@ impl PoolAdmission {
     pub(crate) fn from_slots(slots: u8, max_slots: u8, now: Instant) -> PoolAdmission {
         let limit = (max_slots < SLOTS).then(|| ClientLimit::new(max_slots, STEP_INTERVAL, now));
         let slots = slots.min(max_slots).min(SLOTS);
-        PoolAdmission { slots, last_slots: slots, limit, returned_at: Some(now), ..PoolAdmission::default() }
+        PoolAdmission {
+            slots,
+            last_slots: slots,
+            limit,
+            applied_limit: limit.map(|limit| limit.slots),
+            returned_at: Some(now),
+            ..PoolAdmission::default()
+        }
+    }
+
+    /// Returns the limit to report, or all slots. A limit that was set during a failure counts only from the pool's
+    /// return, because it may still be [reverted](PoolAdmission::revert_limit).
+    pub(crate) fn applied_limit(&self) -> u8 {
+        self.applied_limit.unwrap_or(SLOTS)
     }
 
     pub(crate) fn bounds(&self) -> SlotBounds {
@@ -211,6 +226,7 @@ impl PoolAdmission {
         self.raise_limit(hold_down, now);
         self.slots = pool.slots.max(self.slots).min(self.bounds().max);
         self.last_slots = self.slots;
+        self.applied_limit = self.limit.map(|limit| limit.slots);
         self
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::Publisher;
 use super::changes::AllDownEvent;
-use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::plan::{Plan, PoolKind, ServiceGroup};
 use crate::authority::snapshot::ClusterPools;
 use crate::dns::wire::name::Name;
 use crate::health::check::leaf_checks;
@@ -25,6 +25,8 @@ impl Publisher {
     /// change.
     pub(super) fn update_all_down(&mut self, now: Instant) {
         for index in 0..self.plan.groups.len() {
+            self.update_own_nodes_down(index, now);
+
             let group = &self.plan.groups[index];
             // Without saved state, nodes from an inventory are out of rotation until their first probes. That
             // neither starts an outage nor ends one.
@@ -43,7 +45,7 @@ impl Publisher {
                 _ => _ = self.recovery_deadlines.remove(&index),
             }
             if is_down {
-                self.revert_limits_after_shared_failure(index, now);
+                self.revert_limits_after_shared_failure(index, group.kind, now);
             }
 
             let group = &self.plan.groups[index];
@@ -53,6 +55,29 @@ impl Publisher {
                 family: self.plan.pool_kinds[usize::from(group.kind)].family,
                 is_down,
             });
+        }
+    }
+
+    /// A CDN that stays up does not show that the other clusters were overloaded. Its services have no group for IPv6,
+    /// so this covers both families.
+    fn update_own_nodes_down(&mut self, index: usize, now: Instant) {
+        let plan = Arc::clone(&self.plan);
+        let group = &plan.groups[index];
+        let is_own = |id: &&ClusterId| plan.inventory.cluster(**id).target.is_none();
+        if group.candidates.iter().all(|id| is_own(&id)) {
+            return;
+        }
+
+        for family in IpFamily::ALL {
+            let wanted = PoolKind { family, ..plan.pool_kinds[usize::from(group.kind)] };
+            let Some((_, kind)) = plan.pool_kinds.iter().zip(0..).find(|(kind, _)| **kind == wanted) else {
+                continue;
+            };
+            if group.candidates.iter().filter(is_own).any(|id| is_alive(&self.pools[*id], kind)) {
+                self.own_nodes_down.remove(&(index, kind));
+            } else if self.own_nodes_down.insert((index, kind)) {
+                self.revert_limits_after_shared_failure(index, kind, now);
+            }
         }
     }
 
@@ -96,6 +121,7 @@ impl Publisher {
         let down =
             self.remap_group_values(plan, |group| self.all_down.get(group).filter(|down| **down).map(|_| ()));
         self.all_down = down.iter().map(Option::is_some).collect();
+        self.own_nodes_down.clear();
     }
 
     /// For each group of the reloaded `plan`, returns the minimum `value` over the old groups of its
@@ -145,10 +171,6 @@ impl Publisher {
 /// Returns whether every candidate cluster is down or has no address that may be served. Services with IPv4
 /// addresses are not down for IPv6 just because their inventories list no IPv6 address.
 pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
-    let is_alive = |id: &ClusterId| {
-        let pool = &pools[*id].pool(group.kind).pool;
-        !matches!(pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
-    };
     let is_unused_ipv6 = || {
         plan.pool_kinds[usize::from(group.kind)].family == IpFamily::V6
             && !group.candidates.iter().any(|id| plan.inventory.cluster(*id).has_family(IpFamily::V6))
@@ -157,5 +179,9 @@ pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<Clus
                 .iter()
                 .any(|route| route.service == group.services[0] && route.family == IpFamily::V4)
     };
-    !group.candidates.iter().any(is_alive) && !is_unused_ipv6()
+    !group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind)) && !is_unused_ipv6()
+}
+
+fn is_alive(pools: &ClusterPools, kind: u16) -> bool {
+    !matches!(pools.pool(kind).pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
 }
