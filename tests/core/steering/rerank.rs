@@ -5,6 +5,7 @@ mod failover;
 mod live_event;
 mod load_reports;
 mod platform;
+mod recovery;
 mod surges;
 
 use std::collections::BTreeMap;

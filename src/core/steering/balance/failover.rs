@@ -1,41 +1,68 @@
 //! Divides the clients of closed clusters among the nearest spare capacity.
 //!
-//! A cluster's demand is attributed to its lists by address space, but its audience may be in any one of them. So each
-//! list is divided as if it had all of that demand, and any mix of lists then fits. Clusters that close in the same step
-//! share the spare capacity that both need, and do not affect each other elsewhere.
+//! A cluster's demand is attributed to its lists by address space and to its pools by configuration, but its audience may
+//! be in any one list of any one pool. So each list is divided as if it had all of that demand, and any mix of lists then
+//! fits, in whichever order the pools close. Clusters that close in the same step share the spare capacity that both need,
+//! and do not affect each other elsewhere.
 //!
 //! The [auction](super::auction) places the slots that do not fit, and those whose demand no report has confirmed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::input::BalanceInput;
 use super::relief::Headroom;
 use super::settings::{BalanceConfig, PRICE_MAX_MS};
 use super::working_state::{MoveConstraint, SlotGroup, StepState, count_fitting_slots};
+use crate::steering::failover_load::NOTICEABLE_SHARE;
 
 /// The clients that must leave one cluster.
 #[derive(Default)]
 struct Failover {
     /// With their indexes in the [`StepState`].
     groups: Vec<(u32, SlotGroup)>,
+    pool_kinds: BTreeSet<usize>,
+    /// The slots of all groups, as a bit mask.
+    slots: u64,
+    /// Their demand if these pools have the cluster's whole audience.
     demand: f64,
 }
 
-pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, state: &mut StepState) {
-    let mut loads = state.load.clone();
-    let mut failovers: BTreeMap<_, Failover> = BTreeMap::new();
-    for (index, group) in (0..).zip(&state.groups) {
-        if group.constraint == MoveConstraint::Forced && group.slot_demand > 0.0 {
-            let list = &input.lists()[group.list as usize];
-            loads[list.cluster_at(group.rank)] -= group.demand();
+/// A cluster's pools of the [major kinds](find_major_kinds), without those that closed more than a `hold` ago. Reports
+/// have shown where their clients are.
+#[derive(Clone, Default)]
+struct HomePools {
+    /// By pool kind, the estimated demand of the cluster's home clients.
+    demands: BTreeMap<usize, f64>,
+    /// The kinds whose clients left in an earlier step.
+    closed_kinds: BTreeSet<usize>,
+}
 
-            let closed_cluster = list.clusters().get(usize::from(group.initial_rank));
-            let failover = failovers.entry(closed_cluster).or_default();
-            failover.demand += group.demand();
-            failover.groups.push((index, *group));
-        }
+impl HomePools {
+    fn demand_of(&self, kinds: &BTreeSet<usize>) -> f64 {
+        kinds.iter().filter_map(|kind| self.demands.get(kind)).sum()
     }
 
+    fn total_demand(&self) -> f64 {
+        self.demands.values().sum()
+    }
+
+    /// Returns the factor from the demand of the pools of `kinds` to that of all pools.
+    fn scale_to_whole(&self, kinds: &BTreeSet<usize>) -> f64 {
+        let part = self.demand_of(kinds);
+        if part > 0.0 { self.total_demand() / part } else { 1.0 }
+    }
+}
+
+pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, state: &mut StepState) {
+    if state.groups.iter().all(|group| group.constraint != MoveConstraint::Forced) {
+        return;
+    }
+
+    let major_kinds = find_major_kinds(input);
+    let homes = collect_home_pools(input, state, &major_kinds);
+    let failovers = collect_failovers(input, state, &homes, &major_kinds);
+
+    let loads = compute_other_loads(input, state, &failovers, &homes);
     let kind = Headroom::Planned(config.watermarks.middle());
     let clusters = input.clusters().iter().zip(loads);
     let spare: Vec<f64> =
@@ -60,15 +87,123 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
     }
 }
 
+/// Returns the pool kinds that may have a cluster's audience, unlike that of a service with a low `demand`.
+fn find_major_kinds(input: &BalanceInput<'_>) -> BTreeSet<usize> {
+    let mut weights: BTreeMap<usize, f64> = BTreeMap::new();
+    for list in input.lists() {
+        *weights.entry(list.pool_kind()).or_default() += list.weight();
+    }
+
+    let largest = weights.values().copied().fold(0.0, f64::max);
+    weights.retain(|_, weight| *weight > NOTICEABLE_SHARE * largest);
+    weights.into_keys().collect()
+}
+
+/// The result is indexed by cluster.
+fn collect_home_pools(
+    input: &BalanceInput<'_>,
+    state: &StepState,
+    major_kinds: &BTreeSet<usize>,
+) -> Vec<HomePools> {
+    let mut homes = vec![HomePools::default(); input.clusters().len()];
+    for group in &state.groups {
+        let list = &input.lists()[group.list as usize];
+        let is_at_home = group.initial_rank == 0 || group.first_open_rank == 0;
+        if !major_kinds.contains(&list.pool_kind()) || !is_at_home && !has_left_recently(group) {
+            continue;
+        }
+
+        let home = &mut homes[list.cluster_at(0)];
+        *home.demands.entry(list.pool_kind()).or_default() += group.demand();
+        if has_left_recently(group) {
+            home.closed_kinds.insert(list.pool_kind());
+        }
+    }
+    homes
+}
+
+/// The result is keyed by the closed cluster.
+fn collect_failovers(
+    input: &BalanceInput<'_>,
+    state: &StepState,
+    homes: &[HomePools],
+    major_kinds: &BTreeSet<usize>,
+) -> BTreeMap<usize, Failover> {
+    let mut failovers: BTreeMap<usize, Failover> = BTreeMap::new();
+    for (index, group) in (0..).zip(&state.groups) {
+        let list = &input.lists()[group.list as usize];
+        // A list without IPv6 networks has no weight in that family, but its resolvers still send AAAA queries.
+        let may_have_audience = list.weight() == 0.0 && major_kinds.contains(&list.pool_kind());
+        if group.constraint == MoveConstraint::Forced && (group.slot_demand > 0.0 || may_have_audience) {
+            let failover = failovers.entry(list.cluster_at(group.initial_rank)).or_default();
+            failover.groups.push((index, *group));
+            failover.pool_kinds.insert(list.pool_kind());
+            failover.slots |= group.slots;
+        }
+    }
+
+    for (cluster, failover) in &mut failovers {
+        for (_, group) in &failover.groups {
+            let home = &homes[input.lists()[group.list as usize].cluster_at(0)];
+            failover.demand += group.demand() * home.scale_to_whole(&failover.pool_kinds);
+        }
+
+        let closed = &homes[*cluster];
+        if !failover.pool_kinds.is_disjoint(major_kinds) && closed.demand_of(&failover.pool_kinds) == 0.0 {
+            failover.demand += closed.total_demand();
+        }
+    }
+    failovers.retain(|_, failover| failover.demand > 0.0);
+    failovers
+}
+
+fn has_left_recently(group: &SlotGroup) -> bool {
+    group.constraint == MoveConstraint::FailbackOnly && group.first_open_rank != 0
+}
+
+/// Returns each cluster's load without the demand of `failovers`. A cluster whose pools close one by one counts
+/// exactly once: as a part of its failover if it has one, and otherwise in full from its first pool on.
+fn compute_other_loads(
+    input: &BalanceInput<'_>,
+    state: &StepState,
+    failovers: &BTreeMap<usize, Failover>,
+    homes: &[HomePools],
+) -> Vec<f64> {
+    let mut loads = state.load.clone();
+    for group in &state.groups {
+        let list = &input.lists()[group.list as usize];
+        let load = &mut loads[list.cluster_at(group.rank)];
+        if group.constraint == MoveConstraint::Forced {
+            *load -= group.demand();
+        } else if has_left_recently(group)
+            && homes[list.cluster_at(0)].closed_kinds.contains(&list.pool_kind())
+        {
+            let home = list.cluster_at(0);
+            let other_slots = match failovers.get(&home) {
+                Some(failover) if !failover.pool_kinds.contains(&list.pool_kind()) => {
+                    group.slots & !failover.slots
+                }
+                _ => group.slots,
+            };
+            let scale = homes[home].scale_to_whole(&homes[home].closed_kinds);
+            *load += scale * group.slot_demand * f64::from(other_slots.count_ones()) - group.demand();
+        }
+    }
+    loads
+}
+
 /// Returns the demand that each cluster would get if `failover` were the only one. This goes by address space, because
 /// the worst case would let one small list reserve another continent.
 fn estimate_arrivals(input: &BalanceInput<'_>, failover: &Failover, spare: &[f64]) -> Vec<f64> {
     let competing = vec![0.0; spare.len()];
+    let estimate: f64 = failover.groups.iter().map(|(_, group)| group.demand()).sum();
+    let scale = if estimate > 0.0 { failover.demand / estimate } else { 0.0 };
+
     let mut arrivals = vec![0.0; spare.len()];
     for (_, group) in &failover.groups {
         for (rank, count) in divide_group(input, group, failover.demand, spare, &competing) {
             arrivals[input.lists()[group.list as usize].cluster_at(rank)] +=
-                f64::from(count) * group.slot_demand;
+                f64::from(count) * group.slot_demand * scale;
         }
     }
     arrivals
