@@ -186,6 +186,21 @@ fn a_restarted_server_on_a_slow_link_sends_no_nxdomain_and_loses_no_record() {
     wait_until_in_sync(&ns2);
 }
 
+#[test]
+fn a_removed_member_refuses_updates_but_one_that_is_cut_off_accepts_them() {
+    let (setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
+    ns1.stop();
+    update_until_confirmed(&ns2, &["add first 60 A 192.0.2.1"]);
+    let ns1 = setup.start_server(1);
+    wait_until_in_sync(&ns1);
+
+    setup.run_command(1, &["fleet", "remove", "ns2", "--reason", "retired"]);
+    wait_until("ns2 detects its removal", || fetch_status(&ns2)["fleet"]["outside"].is_string());
+    assert!(!send_update(ns2.addresses[0], &["add late 60 A 192.0.2.2"]));
+    assert!(query_rdata(&ns2, "late", "A").is_empty());
+    assert_eq!(query_rdata(&ns2, "first", "A"), ["192.0.2.1"]);
+}
+
 fn start_pair_for_handover() -> (FleetFixture, ServerProcess, ServerProcess) {
     let (setup, ns1, ns2) = FleetFixture::start_pair(|address| address);
     update_until_confirmed(&ns1, &["add first 60 A 192.0.2.1"]);

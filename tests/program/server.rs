@@ -23,6 +23,7 @@ mod expectations;
 mod failback;
 mod file_limit;
 mod file_watcher;
+mod fleet_rollback;
 mod geo_memory;
 mod git_sync;
 pub(crate) mod handover;

@@ -14,7 +14,7 @@ pub(crate) struct RollbackArgs {
     /// Full or abbreviated commit ID [default: the last known good commit before the active one]
     #[arg(value_name = "COMMIT", conflicts_with = "resume")]
     commit: Option<String>,
-    /// Unpin the commit and resume following the branch
+    /// Apply the branch's newest commit, and resume following the branch. If that commit is rejected, the pin stays
     #[arg(long)]
     resume: bool,
     /// Reason to show in status output and the audit log
@@ -23,7 +23,7 @@ pub(crate) struct RollbackArgs {
     /// Apply to this nameserver only, not to the rest of its fleet
     #[arg(long = "local", visible_alias = "here")]
     here: bool,
-    /// Roll back even if doing so replaces a non-empty file with an empty one
+    /// Roll back even if doing so empties a file, or resume even if the newest commit is destructive
     #[arg(long, visible_alias = "allow-destructive")]
     accept_losses: bool,
     #[command(flatten)]

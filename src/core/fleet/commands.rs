@@ -82,6 +82,10 @@ pub enum FleetCommand {
         /// The pinned commit; `None` makes the servers follow the branch again.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pin: Option<String>,
+        /// The commit that a resume activated on its author. It needs no confirmation on the other servers, whereas any
+        /// other commit does. 0.1.0 ignores this.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        confirmed: Option<String>,
     },
     /// The removal of a server from the fleet.
     Removed {
@@ -122,7 +126,7 @@ impl FleetCommand {
                 from_ms: *from_ms,
                 until_ms: *until_ms,
             }),
-            FleetCommand::Commit { .. } => Some(FleetCommand::Commit { pin: None }),
+            FleetCommand::Commit { .. } => Some(FleetCommand::Commit { pin: None, confirmed: None }),
             FleetCommand::AcmeChallenge { .. } | FleetCommand::Removed { .. } | FleetCommand::Unknown => None,
         }
     }
@@ -159,7 +163,7 @@ impl FleetCommand {
                 verdict == "clear"
             }
             FleetCommand::AcmeChallenge { until_ms, .. } => until_ms.is_none(),
-            FleetCommand::Commit { pin } => pin.is_none(),
+            FleetCommand::Commit { pin, .. } => pin.is_none(),
             FleetCommand::Removed { .. } | FleetCommand::Unknown => false,
         }
     }

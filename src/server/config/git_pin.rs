@@ -51,7 +51,7 @@ fn pin_from_fleet_commands(state_dir: &Path) -> Option<Option<CommitPin>> {
         .filter_map(|signed| SignedCommand::parse_and_verify(signed, &credentials, now))
         .map(|signed| signed.envelope);
     commands.into_iter().find_map(|command| match command.command {
-        FleetCommand::Commit { pin } => Some(pin.map(|id| CommitPin {
+        FleetCommand::Commit { pin, .. } => Some(pin.map(|id| CommitPin {
             id: id.into(),
             operator: command.who.into(),
             reason: command.why.into(),

@@ -58,14 +58,14 @@ pub(crate) fn configured_mirror(config: &ServerConfig) -> Option<GitMirror> {
 pub(crate) struct GitSync {
     pub(crate) mirror: GitMirror,
     /// The waiting operator's confirmation for a destructive commit.
-    confirmation: OperatorConfirmation,
+    pub(super) confirmation: OperatorConfirmation,
     /// The notices from the reload of the active commit, each after a line break, until a reply has shown them.
     reload_notices: String,
     /// When this process last activated a commit, and the warnings about it.
     last_activation: Option<(Instant, String)>,
     /// Why the commit in `status.rejected` was rejected.
     rejection_kind: AdminErrorKind,
-    state_dir: PathBuf,
+    pub(super) state_dir: PathBuf,
     pub(crate) status: GitSyncState,
     requests: PublisherSender,
     stats: Arc<ServerStats>,
@@ -193,6 +193,12 @@ impl GitSync {
                     }
                     let _ = reply.send(result);
                     continue;
+                }
+                Ok(GitSyncCommand::FollowFleet { who, confirmed, reply }) => {
+                    self.interrupt.store(false, Ordering::Relaxed);
+                    let result = self.follow_fleet(&who, confirmed.as_deref());
+                    self.reload_notices.clear();
+                    let _ = reply.send(result);
                 }
                 Ok(GitSyncCommand::Poll) => {
                     self.poll_pending.store(false, Ordering::Relaxed);
@@ -436,7 +442,7 @@ impl GitSync {
     }
 
     /// Copies the status into the server stats, where `/status` and the metrics read it.
-    fn publish_status(&self) {
+    pub(super) fn publish_status(&self) {
         self.stats.state.set_repository_state(self.status.clone());
     }
 

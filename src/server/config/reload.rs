@@ -30,7 +30,9 @@ use crate::process::memory::release_free_memory;
 use crate::process::threads::spawn_background;
 use crate::removal_guard::{OperatorConfirmation, RemovalCheck, RemovalGuard};
 use crate::requests::git_sync::GitSyncCommand;
-use crate::requests::{PublisherRequest, ReloadError, ReloadJob, ReloadReplySender, ReloadReport};
+use crate::requests::{
+    ExpectationMode, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender, ReloadReport,
+};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use crate::transfers::zone_export::SerialStore;
@@ -227,7 +229,13 @@ impl ConfigReloader {
             Err(mut diagnostics) => {
                 self.known_notes.remove_from(&mut diagnostics);
                 let mut inputs = AlertInputs::clone(&self.alert_inputs.borrow());
-                if let Some(removals) = removal_check.pending_removals {
+                // `reload --accept-losses`, which the alert advises, does not end a pin.
+                let repository = self.context.stats.state.repository_state();
+                let is_resume =
+                    reload.working_copy.is_some() && repository.is_some_and(|state| state.pin.is_some());
+                if let Some(removals) = removal_check.pending_removals
+                    && !is_resume
+                {
                     inputs = inputs.with_pending_removals(removals);
                 } else if reload.working_copy.is_none() && is_from_disk {
                     // For a rejected commit, `git_sync` raises the alert instead.
@@ -255,7 +263,12 @@ impl ConfigReloader {
         reload: ReloadJob,
         publisher: &mut Publisher,
     ) {
-        let ReloadJob { confirmation, reply, .. } = reload;
+        let ReloadJob { confirmation, expectation_mode, reply, .. } = reload;
+        // The commit that an operator rolls back to is what later commits are compared with.
+        let confirmation = match expectation_mode {
+            ExpectationMode::ReportOnly => OperatorConfirmation::Accepted,
+            ExpectationMode::Enforce => confirmation,
+        };
         let removed_services = removal_check.removals.services.clone();
         let removed =
             self.removal_guard.update_baseline(removal_check, confirmation, &self.active_config, unix_now());

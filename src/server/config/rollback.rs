@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_kind};
 use crate::overrides::sanitize_line;
+use crate::removal_guard::{OperatorConfirmation, read_baseline};
 use crate::requests::ExpectationMode;
 use steerdns_core::base::text::format_and_more;
 use steerdns_core::observability::alert::condition::git_sync::{CommitPin, GitSyncState, short_commit_id};
@@ -101,50 +102,89 @@ impl GitSync {
         }
     }
 
-    /// Removes the pin, and applies the branch's newest commit. Returns the reply for the operator.
+    /// Applies the branch's newest commit, and then removes the pin. If that commit is rejected, the pin stays, as it
+    /// does on the other members of a fleet. Returns the reply for the operator.
     pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
-        let Some(pin) = self.status.pin.take() else {
-            return Err(AdminError::conflict(format!(
-                "no commit is pinned; already following branch {}",
-                self.status.branch
-            )));
-        };
-
-        let write_error = self.persist_commits().err();
-        self.report_commit(&pin.id, CommitAction::Unpinned { who: sanitize_line(&request.who) });
-
-        let mut reply = format!("resumed following branch {}", self.status.branch);
-        let newest = match self.fetch_branch(INTERACTIVE_GIT_TIMEOUT) {
-            Some(newest) => newest,
-            None => {
-                let reason = self.status.fetch_failure.as_ref().map(|failure| failure.message.to_string());
-                reply += &format!(
-                    "; the fetch failed ({}), so the previously fetched commit was used",
-                    reason.unwrap_or_default()
-                );
-                match self.mirror.branch_tip(self.git_limit()) {
-                    Ok(newest) => newest.into(),
-                    Err(_) => return Ok(reply),
-                }
-            }
-        };
-
-        let mut warnings = String::new();
-        if newest != self.status.active_commit {
-            warnings = self
-                .advance_to(&newest)
-                .map_err(|error| AdminError { message: format!("{reply}; {error}"), ..error })?;
+        // After a rollback, 0.1.0 kept the baseline of the bad commit, which makes its revert look destructive.
+        if read_baseline(&self.state_dir).reduced_since.is_some() {
+            let _ = self.apply_commit(&self.status.active_commit.clone(), ExpectationMode::ReportOnly);
         }
+
+        let newest = self.find_newest_commit();
+        let warnings = match self.activate_newest(newest) {
+            Ok(warnings) => warnings,
+            Err(error) => return Err(self.keep_pin(error)),
+        };
+        let saved = self.unpin(&request.who);
         self.record_good_commit();
 
-        reply += &format!("; commit {} is active", short_commit_id(&newest));
-        match write_error {
-            None => Ok(reply + &warnings),
-            Some(error) => Err(AdminError::storage(format!(
+        let mut reply = format!("resumed following branch {}", self.status.branch);
+        if let Some(failure) = &self.status.fetch_failure {
+            reply += &format!(
+                "; the fetch failed ({}), so the previously fetched commit was used",
+                failure.message
+            );
+        }
+        reply += &format!("; commit {} is active", short_commit_id(&self.status.active_commit));
+        match saved {
+            Ok(()) => Ok(reply + &warnings),
+            Err(error) => Err(AdminError::storage(format!(
                 "{reply}; failed to save the change: {error} (if the server restarts before a retry \
                  succeeds, the old pin will be restored){warnings}"
             ))),
         }
+    }
+
+    /// Performs [`GitSyncCommand::FollowFleet`](crate::requests::git_sync::GitSyncCommand::FollowFleet). A rejected commit
+    /// is no error, because it raises an alert as after any other fetch.
+    pub(super) fn follow_fleet(&mut self, who: &str, confirmed: Option<&str>) -> Result<String, AdminError> {
+        let saved = self.unpin(who);
+        self.publish_status();
+
+        let newest = self.find_newest_commit();
+        if newest.as_deref() == confirmed {
+            self.confirmation = OperatorConfirmation::Accepted;
+        }
+        if self.activate_newest(newest).is_ok() {
+            self.record_good_commit();
+        }
+        self.confirmation = OperatorConfirmation::Unconfirmed;
+        saved.map(|()| String::new()).map_err(AdminError::storage)
+    }
+
+    /// If the fetch fails, returns the newest commit that was fetched before.
+    fn find_newest_commit(&mut self) -> Option<Arc<str>> {
+        let fetched = self.fetch_branch(INTERACTIVE_GIT_TIMEOUT);
+        fetched.or_else(|| self.mirror.branch_tip(self.git_limit()).ok().map(Arc::from))
+    }
+
+    /// Returns the warnings, each after a line break.
+    fn activate_newest(&mut self, newest: Option<Arc<str>>) -> Result<String, AdminError> {
+        match newest {
+            Some(newest) if newest != self.status.active_commit => self.advance_to(&newest),
+            _ => Ok(String::new()),
+        }
+    }
+
+    /// Adds the consequence of a failed resume to its `error`.
+    fn keep_pin(&mut self, error: AdminError) -> AdminError {
+        let Some(pin) = &self.status.pin else { return error };
+        // A pinned server does not alert on the commits that it ignores.
+        self.status.rejected = None;
+
+        let message = format!(
+            "{error}; commit {} is still pinned; push a fix and run `steerdns rollback --resume` again (to confirm a \
+             destructive change, add `--accept-losses`)",
+            short_commit_id(&pin.id)
+        );
+        AdminError { message, ..error }
+    }
+
+    fn unpin(&mut self, who: &str) -> Result<(), String> {
+        let Some(pin) = self.status.pin.take() else { return Ok(()) };
+        let saved = self.persist_commits();
+        self.report_commit(&pin.id, CommitAction::Unpinned { who: sanitize_line(who) });
+        saved
     }
 }
 

@@ -53,6 +53,15 @@ const REPLICATION_FAILED: UpdateResponse = UpdateResponse {
     }),
 };
 
+/// The response of a removed or replaced member, whose changes no other nameserver would serve.
+const NOT_A_MEMBER: UpdateResponse = UpdateResponse {
+    rcode: rcode::REFUSED,
+    error: Some(&ExtendedError {
+        code: EDE_OTHER,
+        text: "this nameserver is no longer a member of its fleet; send the change to another nameserver",
+    }),
+};
+
 #[derive(Clone, Debug)]
 pub(crate) struct UpdateService {
     context: ServerContext,
@@ -132,6 +141,13 @@ impl UpdateService {
     ) -> Result<CommittedChange, UpdateRejection> {
         let fleet = self.fleet.wait_for_join().await;
         let committer = &self.context.committer;
+        let is_revoked = self.context.stats.state.readiness.lifecycle().is_revoked;
+        if is_revoked {
+            let rejection = NOT_A_MEMBER.into();
+            committer.auditor.audit_rejection(action, actor, request, &rejection).await;
+            return Err(rejection);
+        }
+
         let now = unix_now();
         let author = Arc::new(ChangeAuthor {
             clock: fleet.map_or(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), |fleet| {

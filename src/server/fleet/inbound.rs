@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::Fleet;
-use crate::error::SHUTTING_DOWN;
+use crate::error::{ReplySender, SHUTTING_DOWN};
 use crate::overrides::OverrideEffect;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
@@ -30,7 +30,7 @@ impl Fleet {
         });
         for envelope in envelopes {
             match &envelope.command {
-                FleetCommand::Commit { pin } if self.has_applied_rollback(&envelope, pin.as_deref()) => {
+                FleetCommand::Commit { pin, .. } if self.has_applied_rollback(&envelope, pin.as_deref()) => {
                     self.member().confirm_rollback(envelope.clock);
                 }
                 _ => _ = self.apply_command(&envelope).await,
@@ -118,45 +118,59 @@ impl Fleet {
                 self.shared.committer.commit_legacy(vec![write]).await.ok_or(SHUTTING_DOWN)?;
                 Ok("applied".into())
             }
-            CommandEffect::PinCommit(pin) => {
-                let follower =
-                    self.shared.git_sync.as_ref().ok_or("`[git]` is not configured in steerdns.toml")?;
-                let (reply, outcome) = oneshot::channel();
-                let commit = pin.clone().unwrap_or_default();
-                let resume = pin.is_none();
-                let reason = envelope.why.clone();
-                let who = envelope.who.clone();
-                follower
+            CommandEffect::PinCommit(commit) => {
+                let request = RollbackRequest {
+                    commit,
+                    resume: false,
+                    why: envelope.why.clone(),
+                    who: envelope.who.clone(),
+                    here: true,
                     // An operator has already confirmed this on another server.
-                    .send(GitSyncCommand::Rollback(
-                        RollbackRequest { commit, resume, why: reason, who, here: true, accept_losses: true },
-                        reply,
-                    ));
-
-                // A fetch can be slow, and must not block other commands.
-                let fleet = Arc::downgrade(self);
-                let clock = envelope.clock;
-                tokio::spawn(async move {
-                    match outcome.await {
-                        Ok(Ok(_)) => {
-                            let Some(fleet) = fleet.upgrade() else { return };
-                            fleet.member().confirm_rollback(clock);
-                            // Otherwise, a restart before the next heartbeat would repeat the command.
-                            fleet.persist_state();
-                        }
-                        Ok(Err(message)) => {
-                            tracing::error!(target: "steerdns::server::fleet::heard", "failed to apply a rollback issued on another nameserver: {message}");
-                        }
-                        Err(_) => {}
-                    }
-                });
-                Ok("accepted; applying in the background".into())
+                    accept_losses: true,
+                };
+                self.apply_rollback(envelope.clock, |reply| GitSyncCommand::Rollback(request, reply))
+            }
+            CommandEffect::FollowBranch(confirmed) => {
+                let who = envelope.who.clone();
+                self.apply_rollback(envelope.clock, |reply| GitSyncCommand::FollowFleet {
+                    who,
+                    confirmed,
+                    reply,
+                })
             }
             CommandEffect::MemberRemoved => {
                 self.persist_state();
                 Ok("revoked the nameserver's certificate".into())
             }
         }
+    }
+
+    /// Runs a rollback or resume in the background, because a fetch can be slow and must not block other commands.
+    fn apply_rollback(
+        self: &Arc<Fleet>,
+        clock: u64,
+        command: impl FnOnce(ReplySender) -> GitSyncCommand,
+    ) -> Result<String, String> {
+        let git_sync = self.shared.git_sync.as_ref().ok_or("`[git]` is not configured in steerdns.toml")?;
+        let (reply, outcome) = oneshot::channel();
+        git_sync.send(command(reply));
+
+        let fleet = Arc::downgrade(self);
+        tokio::spawn(async move {
+            match outcome.await {
+                Ok(Ok(_)) => {
+                    let Some(fleet) = fleet.upgrade() else { return };
+                    fleet.member().confirm_rollback(clock);
+                    // Otherwise, a restart before the next heartbeat would repeat the command.
+                    fleet.persist_state();
+                }
+                Ok(Err(message)) => {
+                    tracing::error!(target: "steerdns::server::fleet::heard", "failed to apply a rollback issued on another nameserver: {message}");
+                }
+                Err(_) => {}
+            }
+        });
+        Ok("accepted; applying in the background".into())
     }
 }
 

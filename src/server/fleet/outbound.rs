@@ -16,7 +16,6 @@ use steerdns_core::fleet::commands::FleetCommand;
 use steerdns_core::fleet::local::LocalMember;
 use steerdns_core::fleet::local::outbound::CommandIssuer;
 use steerdns_core::health::overrides::{OverrideChange, RuntimeOverride};
-use steerdns_core::observability::alert::condition::git_sync::CommitPin;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::state::{self, FLEET_COMMANDS_FILE};
 
@@ -51,6 +50,10 @@ impl Fleet {
         CommandGuard { fleet: self, _guard: self.command_lock.lock().await }
     }
 
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.member().is_fleet_pinned()
+    }
+
     /// Returns a message that describes the effect and says which servers have the change. Fails if no other member
     /// has this name.
     pub(crate) async fn remove_member(
@@ -80,7 +83,8 @@ impl Fleet {
 
         let mut message = format!(
             "removed {server} from the fleet and revoked its certificate; if `peers` lists it, \
-             delete its address there before the next restart\n"
+             delete its address there before the next restart\n\
+             stop {server} if it is still running, because it keeps answering queries but gets no more drains\n"
         );
         if removal.had_ca_key && self.settings.ca_key_file.is_none() {
             message += &format!(
@@ -159,10 +163,8 @@ impl<'f> CommandGuard<'f> {
         issued.fleet.wait_for_propagation(&issued.subjects, REPLICATION_TIMEOUT).await
     }
 
-    /// Makes all members stay on the Git commit `pin`, or follow the branch again if it is `None`. Returns a line
-    /// for the operator.
-    pub(crate) async fn propagate_rollback(self, pin: Option<&CommitPin>, who: &str, reason: &str) -> String {
-        let command = FleetCommand::Commit { pin: pin.map(|pin| pin.id.to_string()) };
+    /// Sends the peers a [`FleetCommand::Commit`] that is in effect here. Returns a line for the operator.
+    pub(crate) async fn propagate_rollback(self, command: FleetCommand, who: &str, reason: &str) -> String {
         let issued =
             self.issue(who, reason, |member, issuer, time| vec![member.issue_command(command, issuer, time)]);
         issued.fleet.persist_state();

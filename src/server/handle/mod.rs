@@ -20,10 +20,11 @@ use crate::removal_guard::OperatorConfirmation;
 use crate::requests::PublisherRequest;
 use crate::requests::ReloadReport;
 use crate::requests::git_sync::{FetchReport, GitSyncCommand, GitSyncHandle};
+use steerdns_core::fleet::commands::FleetCommand;
 use steerdns_core::health::overrides::OverrideChange;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
-use steerdns_io::admin::error::{AdminError, AdminErrorKind};
+use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::{OverrideRequest, ReloadRequest, RemoveServerRequest, RollbackRequest};
 use steerdns_io::admin::responses::{ChangeOutcome, ResolvedParameters};
 use steerdns_io::clock::unix_now;
@@ -104,32 +105,42 @@ impl ServerHandle {
         let reason = sanitize_line(&request.why);
         self.context.state_writer.ensure_responding("roll back on this nameserver")?;
 
-        let current_pin =
-            || self.context.stats.state.repository_state().and_then(|status| status.pin.clone());
-        let pinned_since = || current_pin().map(|pin| pin.since);
-        let previous = pinned_since();
+        let before = self.context.stats.state.repository_state().unwrap_or_default();
+        let is_resume = request.resume;
+        // `--local`, or a failed resume in 0.1.0, may have left only the other members pinned.
+        let resumes_only_peers = is_resume && before.pin.is_none();
+        if resumes_only_peers && !fleet.is_some_and(|fleet| fleet.is_pinned()) {
+            let message = format!("no commit is pinned; already following branch {}", before.branch);
+            return Err(AdminError::conflict(message));
+        }
+
         git_sync.send(GitSyncCommand::Rollback(request, reply));
-        let (message, is_saved) = match result.await.unwrap_or_else(|_| Err(shutting_down())) {
-            Ok(message) => (message, true),
-            Err(error) if error.kind == AdminErrorKind::Storage && pinned_since() != previous => {
-                (error.message, false)
-            }
+        let result = result.await.map_err(|_| shutting_down())?;
+        let after = self.context.stats.state.repository_state().unwrap_or_default();
+        let has_changed = after.pin != before.pin;
+        let (message, error_kind) = match result {
+            Ok(message) => (message, None),
+            Err(error) if has_changed || resumes_only_peers => (error.message, Some(error.kind)),
             Err(error) => return Err(error),
         };
-        let resolved = current_pin()
-            .map(|pin| ResolvedParameters { commit: Some(pin.id.to_string()), ..Default::default() });
 
+        let pin = after.pin.as_ref().map(|pin| pin.id.to_string());
         let outcome = match fleet {
             Some(fleet) => {
+                let confirmed = pin.is_none().then(|| after.active_commit.to_string());
+                let command = FleetCommand::Commit { pin: pin.clone(), confirmed };
                 // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
                 let commands = fleet.lock_commands().await;
-                let replication =
-                    commands.propagate_rollback(current_pin().as_ref(), &operator, &reason).await;
-                format!("{message}\n{replication}")
+                format!("{message}\n{}", commands.propagate_rollback(command, &operator, &reason).await)
             }
             None => self.append_fleet_warning(message, local_only),
         };
-        if is_saved { Ok(ChangeOutcome { outcome, resolved }) } else { Err(AdminError::storage(outcome)) }
+
+        if let Some(kind) = error_kind {
+            return Err(AdminError { kind, message: outcome });
+        }
+        let resolved = pin.map(|commit| ResolvedParameters { commit: Some(commit), ..Default::default() });
+        Ok(ChangeOutcome { outcome, resolved })
     }
 
     pub(crate) async fn remove_server(

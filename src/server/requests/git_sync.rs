@@ -17,6 +17,9 @@ pub(crate) enum GitSyncCommand {
     Fetch(Instant, OperatorConfirmation, ReplySender<FetchReport>),
     /// Pin a commit, or resume following the branch.
     Rollback(RollbackRequest, ReplySender),
+    /// Resume following the branch because another member has, even if the newest commit is rejected here. Only the
+    /// `confirmed` commit may be destructive.
+    FollowFleet { who: String, confirmed: Option<String>, reply: ReplySender },
     /// Stop the thread, because the server is shutting down.
     Shutdown,
 }
@@ -44,7 +47,7 @@ impl GitSyncHandle {
         match command {
             GitSyncCommand::Poll if self.poll_pending.swap(true, Ordering::Relaxed) => return,
             GitSyncCommand::Poll | GitSyncCommand::Fetch(..) => {}
-            GitSyncCommand::Rollback(..) | GitSyncCommand::Shutdown => {
+            GitSyncCommand::Rollback(..) | GitSyncCommand::FollowFleet { .. } | GitSyncCommand::Shutdown => {
                 self.interrupt.store(true, Ordering::Relaxed)
             }
         }

@@ -66,7 +66,7 @@ pub mod rcode {
     pub const SERVFAIL: u16 = 2;
     pub const NXDOMAIN: u16 = 3;
     pub(crate) const NOTIMP: u16 = 4;
-    pub(crate) const REFUSED: u16 = 5;
+    pub const REFUSED: u16 = 5;
     pub const YXDOMAIN: u16 = 6;
     pub const YXRRSET: u16 = 7;
     pub const NXRRSET: u16 = 8;

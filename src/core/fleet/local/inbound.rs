@@ -42,8 +42,10 @@ pub enum CommandEffect {
     Override(OverrideChange),
     /// Add or remove an ACME challenge.
     Challenge(RrsetWrite),
-    /// Serve this Git commit, or follow the branch again.
-    PinCommit(Option<String>),
+    /// Serve this Git commit.
+    PinCommit(String),
+    /// Follow the branch again. The given commit is applied even if it is destructive.
+    FollowBranch(Option<String>),
     /// Nothing remains to be done, because a removal takes effect when it is received.
     MemberRemoved,
 }
@@ -172,6 +174,12 @@ impl LocalMember {
         self.persisted = None;
     }
 
+    /// Returns whether a fleet-wide rollback is in effect, even if this server no longer has its pin.
+    pub fn is_fleet_pinned(&self) -> bool {
+        let mut commands = self.commands.commands().map(|signed| &signed.envelope.command);
+        commands.any(|command| matches!(command, FleetCommand::Commit { pin: Some(_), .. }))
+    }
+
     /// Returns whether a stored rollback or resume took effect before the restart, so that a different pin is a later,
     /// local one. `pinned_since` is the Unix time of the current pin.
     pub fn has_applied_rollback(&self, envelope: &CommandEnvelope, pinned_since: Option<Duration>) -> bool {
@@ -249,7 +257,10 @@ impl LocalMember {
                     Arc::new(author),
                 )))
             }
-            FleetCommand::Commit { pin } => Ok(CommandEffect::PinCommit(pin.clone())),
+            FleetCommand::Commit { pin: Some(pin), .. } => Ok(CommandEffect::PinCommit(pin.clone())),
+            FleetCommand::Commit { pin: None, confirmed } => {
+                Ok(CommandEffect::FollowBranch(confirmed.clone()))
+            }
             FleetCommand::Removed { .. } => Ok(CommandEffect::MemberRemoved),
             FleetCommand::Unknown => Err(
                 "relayed the command without applying it because this steerdns version does not support it"
@@ -405,8 +416,8 @@ fn format_command(envelope: &CommandEnvelope) -> String {
                 if until_ms.is_some() { "adding" } else { "removing" }
             )
         }
-        FleetCommand::Commit { pin: Some(pin) } => format!("`rollback {pin}`"),
-        FleetCommand::Commit { pin: None } => "`rollback --resume`".into(),
+        FleetCommand::Commit { pin: Some(pin), .. } => format!("`rollback {pin}`"),
+        FleetCommand::Commit { pin: None, .. } => "`rollback --resume`".into(),
         FleetCommand::Removed { server, .. } => format!("`fleet remove {server}`"),
         FleetCommand::Unknown => Value::from(&*envelope.subject).to_string(),
     }

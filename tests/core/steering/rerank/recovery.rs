@@ -54,7 +54,7 @@ impl Setup {
             keys.push(*key);
         }
         if self.has_cdn {
-            clusters += "[cluster.cdn]\ntarget = 'play.cdn.example.net'\n";
+            clusters += "[cluster.cdn]\ntarget = 'play.cdn.example.net'\ncheck = 'push'\n";
             keys.push("cdn");
         }
 
@@ -62,7 +62,7 @@ impl Setup {
         let server = "edition = 2\nlisten = ['127.0.0.1:5300']\nzones = 'zones'\n";
         files.insert(
             "steerdns.toml",
-            &format!("{server}[geoip]\nbuiltin = 'none'\ngeofeeds = ['geoip/own.csv']\n"),
+            &format!("{server}[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\ngeofeeds = ['geoip/own.csv']\n"),
         );
         files.insert("geoip/own.csv", &feed);
         if let Some(demand) = self.ingest_demand {
