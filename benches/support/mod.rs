@@ -18,6 +18,7 @@ use steerdns_core::dns::dnssec::key::{DnssecKey, KSK};
 use steerdns_core::dns::dnssec::key_file::KeyTiming;
 use steerdns_core::dns::dnssec::signer::{SigningState, ZoneKey, ZoneSigner};
 use steerdns_core::dns::wire::name;
+use steerdns_core::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList, sort_slots_by_rank};
 use steerdns_io::load::{ConfigLoader, LoadedConfig};
 
 /// The environment variable with the path of a City database. If it is unset, benchmarks use the built-in
@@ -49,6 +50,8 @@ pub struct QueryCase {
     pub address_count: Option<u8>,
     /// Whether the case uses [`BenchFixture::many_policies`].
     pub has_many_policies: bool,
+    /// For a case that uses [`BenchFixture::three_clusters`], whether load balancing divides every ranking.
+    pub is_divided: Option<bool>,
 }
 
 const fn query_case(label: &'static str, qname: &'static str, qtype: u16, has_subnet: bool) -> QueryCase {
@@ -61,6 +64,7 @@ const fn query_case(label: &'static str, qname: &'static str, qtype: u16, has_su
         signed: false,
         address_count: None,
         has_many_policies: false,
+        is_divided: None,
     }
 }
 
@@ -68,8 +72,17 @@ const fn sized_case(label: &'static str, qname: &'static str, address_count: u8)
     QueryCase { address_count: Some(address_count), ..query_case(label, qname, 1, true) }
 }
 
+const fn resolver_case(label: &'static str, signed: bool, is_divided: bool) -> QueryCase {
+    QueryCase {
+        has_subnet: false,
+        signed,
+        is_divided: Some(is_divided),
+        ..sized_case(label, "size8.live.example.com.", 8)
+    }
+}
+
 /// One query for each kind of response. All use EDNS, as resolvers do.
-pub const QUERY_CASES: [QueryCase; 19] = [
+pub const QUERY_CASES: [QueryCase; 23] = [
     query_case("static A", "ns1.live.example.com.", 1, false),
     query_case("static TXT", "live.example.com.", 16, false),
     query_case("wildcard A", "a.docs.live.example.com.", 1, false),
@@ -89,6 +102,10 @@ pub const QUERY_CASES: [QueryCase; 19] = [
     sized_case("4 addresses, ECS", "size4.live.example.com.", 4),
     sized_case("8 addresses, ECS", "size8.live.example.com.", 8),
     QueryCase { has_many_policies: true, ..sized_case("32 policies, ECS", "size3.live.example.com.", 3) },
+    resolver_case("8 addresses", false, false),
+    resolver_case("divided", false, true),
+    resolver_case("signed 8 addresses", true, false),
+    resolver_case("signed divided", true, true),
 ];
 
 /// The countries that have a policy of their own in [`BenchFixture::many_policies`].
@@ -113,6 +130,7 @@ pub struct BenchFixture {
     pub now: Instant,
     answer_sizes: OnceLock<Snapshot>,
     many_policies: OnceLock<Snapshot>,
+    three_clusters: OnceLock<[[Snapshot; 2]; 2]>,
 }
 
 /// Loads the example configuration, with a City database if one is given.
@@ -136,8 +154,8 @@ fn load_answer_sizes(countries: &str) -> LoadedConfig {
         clusters += &format!("[cluster.{key}]\nplace = [{place}]\ncheck = 'edge'\n");
         clusters.extend((1..=8).map(|node| format!("node.{key}-{node} = ['{network}.{node}']\n")));
     }
-    let counts =
-        QUERY_CASES.iter().filter(|case| !case.has_many_policies).filter_map(|case| case.address_count);
+    let cases = QUERY_CASES.iter().filter(|case| case.has_subnet && !case.has_many_policies);
+    let counts = cases.filter_map(|case| case.address_count);
     let mut services: Vec<String> =
         counts.map(|count| format!("[service.size{count}]\nanswers = {count}\n")).collect();
     for (number, country) in countries.split_whitespace().enumerate() {
@@ -147,6 +165,34 @@ fn load_answer_sizes(countries: &str) -> LoadedConfig {
         services.push(format!("[service.s{number}]\npolicy = 'p{number}'\n"));
     }
     load_texts("listen = ['127.0.0.1:5300']\n", &clusters, &services.concat(), &example_zone_text())
+}
+
+/// Loads three clusters of eight nodes, and one service in a signed zone.
+fn load_three_clusters() -> LoadedConfig {
+    let mut clusters = "[check.edge]\nkind = 'tcp'\nport = 80\n".to_string();
+    for (key, network) in [("sin", "192.0.2"), ("fra", "203.0.113"), ("iad", "198.51.100")] {
+        clusters += &format!("[cluster.{key}]\nplace = '{key}'\ncheck = 'edge'\n");
+        clusters.extend((1..=8).map(|node| format!("node.{key}-{node} = ['{network}.{node}']\n")));
+    }
+    let services = "[service.size8]\nanswers = 8\n[dnssec]\nsign = true\n";
+    load_texts("listen = ['127.0.0.1:5300']\n", &clusters, services, &example_zone_text())
+}
+
+/// Gives each of the first three clusters of every ranking a third of the slots.
+fn divide_rankings(snapshot: &Snapshot) -> Snapshot {
+    let start_ranks = Arc::new(std::array::from_fn(|slot| (slot * 3 / 64) as u8));
+    let mut adjustments = RankAdjustments::default();
+    for group in &snapshot.plan.groups {
+        let lists =
+            snapshot.plan.maps[usize::from(group.map)].policy_map.lists.iter().map(|list| RerankedList {
+                clusters: None,
+                costs_ms: list.costs_ms.clone(),
+                start_ranks: Some(Arc::clone(&start_ranks)),
+                divided_slots: sort_slots_by_rank(&start_ranks),
+            });
+        adjustments.groups.push(RerankedGroup { lists: lists.map(Some).collect() });
+    }
+    Snapshot { rank_adjustments: Arc::new(adjustments), ..snapshot.clone() }
 }
 
 fn load_texts(config: &str, clusters: &str, services: &str, zone: &str) -> LoadedConfig {
@@ -210,6 +256,7 @@ impl BenchFixture {
             now,
             answer_sizes: OnceLock::new(),
             many_policies: OnceLock::new(),
+            three_clusters: OnceLock::new(),
         }
     }
 
@@ -221,6 +268,15 @@ impl BenchFixture {
     /// Like [`BenchFixture::answer_sizes`], with 31 more policies.
     pub fn many_policies(&self) -> &Snapshot {
         self.many_policies.get_or_init(|| publish_all_up(load_answer_sizes(POLICY_COUNTRIES).plan, self.now))
+    }
+
+    pub fn three_clusters(&self, is_signed: bool, is_divided: bool) -> &Snapshot {
+        let snapshots = self.three_clusters.get_or_init(|| {
+            let unsigned = publish_all_up(load_three_clusters().plan, self.now);
+            let signed = Snapshot { signing: build_signing(&unsigned).into(), ..unsigned.clone() };
+            [unsigned, signed].map(|snapshot| [snapshot.clone(), divide_rankings(&snapshot)])
+        });
+        &snapshots[usize::from(is_signed)][usize::from(is_divided)]
     }
 }
 
@@ -278,6 +334,7 @@ impl<'w> QueryRunner<'w> {
         let (query, subnet_offset) = build_query(case);
         let worker = Worker { may_sign: true, ..Worker::new(7) };
         let snapshot = match case {
+            QueryCase { is_divided: Some(is_divided), .. } => fixture.three_clusters(case.signed, is_divided),
             QueryCase { split_fleet: true, .. } => &fixture.split_fleet,
             QueryCase { signed: true, .. } => &fixture.signed,
             QueryCase { has_many_policies: true, .. } => fixture.many_policies(),

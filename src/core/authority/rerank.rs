@@ -32,7 +32,9 @@ use crate::steering::balance::output::{
 use crate::steering::balance::settings::BalanceConfig;
 use crate::steering::choose::PoolStatus;
 use crate::steering::client_classes::RankedList;
-use crate::steering::rerank::{PathPenalty, RankAdjustments, RerankedGroup, RerankedList, rerank};
+use crate::steering::rerank::{
+    PathPenalty, RankAdjustments, RerankedGroup, RerankedList, rerank, sort_slots_by_rank,
+};
 use crate::steering::rules::Policy;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId};
@@ -326,13 +328,26 @@ impl Reranker {
                     return None;
                 }
                 let costs_ms = penalized.costs_ms.unwrap_or_else(|| list.costs_ms.clone());
-                Some(RerankedList { clusters: penalized.order, costs_ms, start_ranks: first })
+                let order = penalized.order.as_deref().unwrap_or(&list.clusters);
+                let divided_slots = first
+                    .as_deref()
+                    .filter(|ranks| self.skips_open_cluster(order, group.kind, ranks))
+                    .and_then(sort_slots_by_rank);
+                Some(RerankedList { clusters: penalized.order, costs_ms, start_ranks: first, divided_slots })
             });
             let lists: Vec<_> = lists.collect();
             RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
         };
         let groups: Vec<_> = plan.groups.iter().zip(penalized).map(group).collect();
         if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups }
+    }
+
+    /// Returns whether a slot starts after a cluster of `order` that accepts it.
+    fn skips_open_cluster(&self, order: &[ClusterId], kind: u16, start_ranks: &StartRanks) -> bool {
+        start_ranks.iter().enumerate().any(|(slot, rank)| {
+            let mut skipped = order.iter().take(usize::from(*rank));
+            skipped.any(|id| self.open_slots[usize::from(id.0)][usize::from(kind)] >> slot & 1 == 1)
+        })
     }
 }
 

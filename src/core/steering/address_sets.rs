@@ -1,6 +1,7 @@
 //! Stores each pool's address sets in wire format, ready to be copied into answers.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::time::Instant;
 
 use crate::steering::node_assignment::SlotTable;
@@ -41,6 +42,12 @@ impl<'s> AddressSet<'s> {
     #[inline]
     pub fn as_bytes(&self) -> &'s [u8] {
         self.bytes
+    }
+
+    /// `range` is in bytes.
+    #[inline]
+    pub(crate) fn slice(&self, range: Range<usize>) -> AddressSet<'s> {
+        AddressSet { bytes: &self.bytes[range], ..*self }
     }
 
     /// Returns the total length of the addresses in bytes.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::balance::output::{ClusterBalance, ShedShare, StartRanks};
 use super::client_classes::RankedList;
 use super::rules::QualityWeight;
+use super::slots::SLOTS;
 use crate::topology::cluster::ClusterId;
 
 /// How long a path must be degraded before its penalty rises. When all paths degrade together, some are
@@ -120,6 +121,20 @@ pub struct RerankedList {
     pub costs_ms: Box<[f32]>,
     /// The rank at which each slot starts; `None` if all start at rank 0.
     pub start_ranks: Option<Arc<StartRanks>>,
+    /// The slots, sorted by their start rank, if load divides them among several clusters. A slow start or a client
+    /// limit does not count, because it has the same effect without load balancing.
+    pub divided_slots: Option<Box<[u8; SLOTS as usize]>>,
+}
+
+/// Returns [`RerankedList::divided_slots`], or `None` if all slots start at the same rank.
+pub fn sort_slots_by_rank(start_ranks: &StartRanks) -> Option<Box<[u8; SLOTS as usize]>> {
+    if start_ranks.iter().all(|rank| *rank == start_ranks[0]) {
+        return None;
+    }
+
+    let mut slots: Box<[u8; SLOTS as usize]> = Box::new(std::array::from_fn(|slot| slot as u8));
+    slots.sort_by_key(|slot| start_ranks[usize::from(*slot)]);
+    Some(slots)
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -112,7 +112,8 @@ fn benchmark_answers_including_steered_ones_allocate_nothing() {
             client.prepare_query();
             answers += u32::from(matches!(client.answer_query(), ReplyAction::Send(..)));
             assert!(
-                kind.address_count.is_none_or(|count| client.answer_count() == u16::from(count)),
+                kind.address_count
+                    .is_none_or(|count| client.answer_count() == u16::from(count) + u16::from(kind.signed)),
                 "{}",
                 kind.label
             );

@@ -1,6 +1,7 @@
 //! Tests signed zones with third-party software. unbound, PowerDNS Recursor, Knot Resolver and delv validate
 //! every answer; ldns, Knot and BIND verify transferred zones.
 
+mod divided_answers;
 mod rollovers;
 mod validators;
 

@@ -45,7 +45,11 @@ pub(super) fn answer_service_cname(
     let route = service.route;
     let (client, mapping) = ctx.map_client(route);
     let pools = snapshot.pools_for_client(route, &mapping);
-    let choice = service.choose_cluster_in_pools(pools, &mapping).ok();
+    let divided_choice = service.find_division(&mapping, client.source).and_then(|division| {
+        rotations[2] = rotations[2].wrapping_add(1);
+        division.choose_backup().or_else(|| division.choose_one(rotations[2]))
+    });
+    let choice = divided_choice.or_else(|| service.choose_cluster_in_pools(pools, &mapping).ok());
     let target = choice.and_then(|choice| match alias {
         Some(alias) => alias.cname_target(choice.cluster),
         None => service.cname_target(pools, &choice, mapping.node_slot),

@@ -1,16 +1,12 @@
-//! Answers with addresses from several clusters (`spread_answers`), with those of a name generated for one
-//! cluster, or with those of a backup name.
+//! Answers with addresses from several clusters (`spread_answers`, or a [division](crate::authority::snapshot::division)),
+//! with those of a name generated for one cluster, or with those of a backup name.
 
-use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
+use super::body::{AnswerCursor, RecordWriter, ResponseBody};
 use super::context::QueryContext;
 use super::exchange::SteeringDecision;
 use super::outage::answer_outage;
-use super::steered::{extended_error_for, write_address_records};
+use super::steered::{extended_error_for, write_address_sets};
 use crate::authority::plan::services::{MultiClusterAnswer, OwnerKind};
-use crate::dns::wire::query::rcode;
-use crate::dns::wire::response::ResponseHeader;
-use crate::dns::zone::record::rtype;
-use crate::topology::cluster::IpFamily;
 
 /// Writes the addresses of the chosen cluster, then one address from each of the client's next preferred
 /// clusters that accept it.
@@ -30,65 +26,46 @@ pub(super) fn answer_multi_cluster(
     let rotation = *counter;
     *counter = rotation.wrapping_add(1);
     let pools = snapshot.pools_for_client(route, &mapping);
-    let choice = match snapshot.choose_cluster_for_owner(answer.owner_kind, pools, route, &mapping) {
+    let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
+
+    let division = match answer.owner_kind {
+        OwnerKind::Service => snapshot.service_view(route).find_division(&mapping, client.source),
+        OwnerKind::Cluster(_) | OwnerKind::Wildcard => None,
+    };
+    let backup = division.and_then(|division| division.choose_backup());
+    if backup.is_none()
+        && let Some(divided) = division.and_then(|division| division.compose_answer(rotation))
+    {
+        return ResponseBody {
+            scope_len: mapping.scope_len,
+            decision: Some(SteeringDecision::for_any_route(plan, route, &mapping, divided.choice)),
+            ..write_address_sets(query, out, cursor, route, divided.address_sets(), rotation, now)
+        };
+    }
+
+    let choice = backup
+        .map_or_else(|| snapshot.choose_cluster_for_owner(answer.owner_kind, pools, route, &mapping), Ok);
+    let choice = match choice {
         Ok(choice) => choice,
         Err(cause) => {
-            let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
             return ResponseBody {
                 scope_len: mapping.scope_len,
                 ..answer_outage(snapshot, query, out, cursor, route, cause)
             };
         }
     };
+
     let (chosen, count) = snapshot.choose_spread_clusters(pools, route, &mapping, choice);
     let client_key = (mapping.node_slot, client.source, rotation);
     let address_sets =
-        || chosen[..count].iter().map(|choice| snapshot.addresses_in_pools(pools, route, choice, client_key));
-    // RFC 2181 §5.2: all records of an RRset have the same TTL.
-    let ttl_secs =
-        address_sets().map(|set| set.effective_ttl_secs(route.ttl_secs, now.instant)).min().unwrap_or(1);
-    let (rtype, rdata_len) = match route.family {
-        IpFamily::V4 => (rtype::A, 4),
-        IpFamily::V6 => (rtype::AAAA, 16),
-    };
-    let rr_header = RecordHeader { owner: cursor.owner, rtype, ttl_secs, rdata_len }.to_bytes();
-    let result = address_sets().try_fold((cursor.offset, cursor.answer_count), |(offset, answers), set| {
-        let (end, added) = match route.family {
-            IpFamily::V4 => write_address_records::<4>(
-                buf,
-                offset,
-                size_limit.records_end,
-                rr_header,
-                set.as_bytes(),
-                rotation,
-            ),
-            IpFamily::V6 => write_address_records::<16>(
-                buf,
-                offset,
-                size_limit.records_end,
-                rr_header,
-                set.as_bytes(),
-                rotation,
-            ),
-        }?;
-        Some((end, answers + added))
-    });
-    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let (end, header) = match result {
-        Some((end, answers)) => (end, header.with_counts(answers, 0, 0)),
-        None => (query.question_end, header.with_truncated()),
-    };
+        chosen[..count].iter().map(|choice| snapshot.addresses_in_pools(pools, route, choice, client_key));
     // The CNAME that led here has already been counted.
     let decision = (answer.owner_kind == OwnerKind::Service)
         .then(|| SteeringDecision::for_any_route(plan, route, &mapping, choice));
-    let error = extended_error_for(choice.reason);
     ResponseBody {
-        end,
-        header,
-        extended_rcode: 0,
         scope_len: mapping.scope_len,
         decision,
-        zone: route.zone,
-        error,
+        error: extended_error_for(choice.reason),
+        ..write_address_sets(query, out, cursor, route, address_sets, rotation, now)
     }
 }

@@ -24,6 +24,7 @@ use super::{alias, dynamic, multi_cluster};
 use crate::authority::plan::services::{BindingAnswer, OwnerKind};
 use crate::authority::plan::{ClientMapping, ComputedAnswer, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::division::DividedAnswer;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
@@ -48,14 +49,50 @@ struct FamilySteering<'s> {
     mapping: ClientMapping<'s>,
     address_source: AddressSource,
     choice: Option<ClusterChoice>,
+    /// The hints of the first record, if they are from several clusters.
+    divided: Option<DividedAnswer<'s>>,
 }
 
 impl<'s> FamilySteering<'s> {
-    fn new(ctx: &QueryContext<'s>, route: &'s ServiceRoute, owner_kind: OwnerKind) -> FamilySteering<'s> {
+    fn new(
+        ctx: &QueryContext<'s>,
+        route: &'s ServiceRoute,
+        answer: &BindingAnswer,
+        rotation: u32,
+    ) -> FamilySteering<'s> {
         let (client, mapping) = ctx.map_client(route);
         let pools = ctx.snapshot.pools_for_client(route, &mapping);
-        let choice = ctx.snapshot.choose_cluster_for_owner(owner_kind, pools, route, &mapping).ok();
-        FamilySteering { route, mapping, address_source: client.source, choice }
+
+        let has_hints = matches!(answer.binding.records, BindingRecords::Svcb { .. });
+        let divided = match ctx.snapshot.service_view(route).find_division(&mapping, client.source) {
+            Some(division) if has_hints && answer.owner_kind == OwnerKind::Service => {
+                division.compose_answer(rotation)
+            }
+            _ => None,
+        };
+        let choice = match &divided {
+            Some(divided) => Some(divided.choice),
+            None => ctx.snapshot.choose_cluster_for_owner(answer.owner_kind, pools, route, &mapping).ok(),
+        };
+        FamilySteering { route, mapping, address_source: client.source, choice, divided }
+    }
+
+    /// Returns the address hints of the record for cluster `id`. Those of the first record equal the A or AAAA answer, even
+    /// if that is from another cluster.
+    fn hints(
+        &self,
+        snapshot: &'s Snapshot,
+        rank: usize,
+        id: ClusterId,
+        rotation: u32,
+    ) -> impl Iterator<Item = AddressSet<'s>> + Clone {
+        let (divided, cluster) = match (rank, &self.divided) {
+            (0, Some(divided)) => (Some(divided), None),
+            (0, None) => (None, self.choice.map(|choice| choice.cluster)),
+            _ => (None, Some(id)),
+        };
+        let single = cluster.and_then(|id| self.cluster_addresses(snapshot, id, rotation));
+        divided.into_iter().flat_map(DividedAnswer::address_sets).chain(single)
     }
 
     /// For the chosen cluster, returns the A or AAAA answer. For another, returns what the client would get
@@ -82,6 +119,7 @@ impl<'s> FamilySteering<'s> {
         let chosen = self.choice.map(|choice| choice.cluster);
         let others = listed.iter().copied().filter(|id| Some(*id) != chosen);
         let sets = others.chain(chosen).filter_map(|id| self.cluster_addresses(ctx.snapshot, id, rotation));
+        let sets = sets.chain(self.divided.iter().flat_map(DividedAnswer::address_sets));
         sets.map(|set| set.effective_ttl_secs(self.route.ttl_secs, ctx.now.instant)).min()
     }
 
@@ -144,7 +182,7 @@ pub(super) fn answer_computed(
     rotations[2] = rotation.wrapping_add(1);
     let families = binding_answer
         .routes
-        .map(|route| Some(FamilySteering::new(ctx, plan.route(route?), binding_answer.owner_kind)));
+        .map(|route| Some(FamilySteering::new(ctx, plan.route(route?), binding_answer, rotation)));
     let each_family = || families.iter().flatten();
     let scope_len = each_family().map(|steering| steering.mapping.scope_len).max().unwrap_or(0);
     let Some(choice) = each_family().find_map(|steering| steering.choice) else {
@@ -271,16 +309,13 @@ fn write_svcb_records(
             }?;
             out.write_bytes(params)?;
             for (steering, key) in families.iter().zip([IPV4_HINT, IPV6_HINT]) {
-                // The first record's hints equal the A and AAAA answers, even if those come from two
-                // clusters.
-                let address_set = steering.as_ref().and_then(|steering| {
-                    let id = if rank == 0 { steering.choice?.cluster } else { id };
-                    steering.cluster_addresses(snapshot, id, rotation)
-                });
-                if let Some(address_set) = address_set.filter(|address_set| address_set.len() > 0) {
+                let Some(steering) = steering else { continue };
+                let mut hints = steering.hints(snapshot, rank, id, rotation);
+                let len: usize = hints.clone().map(|set| set.len()).sum();
+                if len > 0 {
                     out.write_bytes(&key.to_be_bytes())?;
-                    out.write_bytes(&(address_set.len() as u16).to_be_bytes())?;
-                    out.write_bytes(address_set.as_bytes())?;
+                    out.write_bytes(&(len as u16).to_be_bytes())?;
+                    hints.try_for_each(|set| out.write_bytes(set.as_bytes()))?;
                 }
             }
             Some(())

@@ -9,7 +9,7 @@ use crate::authority::plan::{Plan, ServiceGroup};
 use crate::steering::balance::output::{BalanceRole, ClusterBalance, StartRanks, share_if_modified};
 use crate::steering::client_classes::RankedList;
 use crate::steering::node_assignment::AnswerSize;
-use crate::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList, rerank};
+use crate::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList, rerank, sort_slots_by_rank};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -173,7 +173,11 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
             let first = previous.filter(|_| new.balance.is_some()).and_then(|(previous, reranked)| {
                 share_if_modified(&remap.remap_row(reranked, previous, list, current_order))
             });
+            let was_divided = previous.is_some_and(|(_, reranked)| reranked.divided_slots.is_some());
+            let divided_slots =
+                if was_divided { first.as_deref().and_then(sort_slots_by_rank) } else { None };
             (order.is_some() || first.is_some()).then_some(RerankedList {
+                divided_slots,
                 clusters: order,
                 costs_ms,
                 start_ranks: first,

@@ -16,7 +16,7 @@
 //! | outage | the other family, the fallback, failing open | [`super::outage`] |
 //! | | the order of failed nodes | [`crate::steering::fail_open`] |
 //! | | the wait after a recovery | `publisher/all_down.rs` |
-//! | variants | backup names, CDN names, `spread_answers` | this module, [`super::spread`] |
+//! | variants | backup names, CDN names, `spread_answers`, divided answers | this module, [`super::spread`], [`super::division`] |
 //! | addresses | weights, `answers`, `sticky`, a node's slow start | [`crate::steering::node_assignment`] |
 
 use std::sync::Arc;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::parse_packed_addresses;
 use crate::authority::plan::ClientMapping;
 use crate::authority::plan::services::OwnerKind;
+use crate::authority::snapshot::division::DividedAnswer;
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{Snapshot, has_rotating_slot};
 use crate::dns::wire::edns::ClientSubnet;
@@ -13,7 +14,7 @@ use crate::dns::zone::tree::RouteId;
 use crate::steering::choose::ClusterChoice;
 use crate::steering::client::AddressSource;
 use crate::steering::slots::NODE_SLOTS;
-use crate::topology::cluster::ClusterId;
+use crate::topology::cluster::{ClusterId, IpFamily};
 
 #[derive(Default)]
 pub(super) struct AnswerAddresses {
@@ -37,6 +38,28 @@ impl AnswerAddresses {
 
         let rotates_among = if possible.len() > first.len() { possible } else { Vec::new() };
         AnswerAddresses { first, rotates_among }
+    }
+
+    /// `answers` must not be empty.
+    pub(super) fn from_divided(answers: &[DividedAnswer<'_>], family: IpFamily) -> AnswerAddresses {
+        let parse = |answer: &DividedAnswer<'_>| -> Vec<IpAddr> {
+            answer.address_sets().flat_map(|set| parse_packed_addresses(set.as_bytes(), family)).collect()
+        };
+        let mut addresses = AnswerAddresses { first: parse(&answers[0]), rotates_among: Vec::new() };
+        addresses.add_alternative(AnswerAddresses {
+            first: answers.iter().flat_map(parse).collect(),
+            rotates_among: Vec::new(),
+        });
+        addresses
+    }
+
+    /// Adds the addresses that other queries of the same client get.
+    pub(super) fn add_alternative(&mut self, other: AnswerAddresses) {
+        let lists = [&self.first, &self.rotates_among, &other.first, &other.rotates_among];
+        let possible: BTreeSet<IpAddr> = lists.into_iter().flatten().copied().collect();
+        if possible.len() > self.first.len() {
+            self.rotates_among = possible.into_iter().collect();
+        }
     }
 
     /// Returns what `route` answers at the CNAME target of `cluster`. An external target has no known addresses.

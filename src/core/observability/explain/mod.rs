@@ -75,9 +75,12 @@ pub struct AnswerExplanation {
     pub cluster: Option<String>,
     /// The reason for that cluster: `first`, `next`, …
     pub reason: &'static str,
-    /// The clusters that `spread_answers` adds to the answer.
+    /// The clusters that `spread_answers` or load balancing adds to the answer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_clusters: Vec<String>,
+    /// The number of slots of each cluster, if load balancing divides this resolver's clients.
+    #[serde(skip)]
+    pub divided_among: Vec<(String, u8)>,
     /// The traffic-split bucket that a `share` assigns to this client; empty if no share applies.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub share: String,
@@ -136,18 +139,37 @@ pub fn explain_name(
     let client = plan.identify_client(route, subnet, peer);
     let placement = plan.map_client(route, &client);
     let locating_resolver = plan.resolver_fallback_client(route, &client);
-    let result = view.choose_cluster(&placement);
+    let division = view.find_division(&placement, client.source);
+    let backup = division.and_then(|division| division.choose_backup());
+    let result = backup.map_or_else(|| view.choose_cluster(&placement), Ok);
     let choice = result.ok();
     let pools = snapshot.pools_for_client(route, &placement);
+    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.node_slot));
 
-    let choices =
+    let division = if backup.is_none() { division } else { None };
+    let slot_counts = division.map(|division| division.count_slots()).unwrap_or_default();
+    let divided_answers = match division {
+        Some(division) if target.is_none() => division.all_answers(choice),
+        _ => Vec::new(),
+    };
+
+    let mut choices =
         choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
-    let addresses = match (plan.find_service_alias(route.service), choice) {
-        (Some(alias), Some(choice)) if context.is_aaaa_query && nodes.is_none() => {
+    let find_addresses = |choices: &[ClusterChoice]| match (plan.find_service_alias(route.service), choices) {
+        (Some(alias), [choice, ..]) if context.is_aaaa_query && nodes.is_none() => {
             AnswerAddresses::behind_cname(snapshot, alias.aaaa, choice.cluster, subnet, peer)
         }
-        _ => AnswerAddresses::new(view, &placement, client.source, &choices),
+        _ => AnswerAddresses::new(view, &placement, client.source, choices),
     };
+    let mut addresses = find_addresses(&choices);
+    let others = slot_counts.iter().map(|(other, _)| *other);
+    let others = others.filter(|other| choice.is_none_or(|choice| choice.cluster != other.cluster));
+    if divided_answers.is_empty() {
+        others.for_each(|other| addresses.add_alternative(find_addresses(&[other])));
+    } else {
+        addresses = AnswerAddresses::from_divided(&divided_answers, route.family);
+        choices.extend(others);
+    }
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
 
     let dominant = context.vicinity.map(|vicinity| {
@@ -170,8 +192,14 @@ pub fn explain_name(
         let path = context.paths.get(usize::from(id.0)).and_then(|paths| paths[route.family as usize]);
         policy.quality.zip(path).map(|(quality, measure)| ExplainedPath { quality, measure })
     };
-    let ttl = explain_ttl(view, &placement, client.source, result, now);
-    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.node_slot));
+    let divided_among: Vec<_> =
+        slot_counts.iter().map(|(choice, count)| (cluster_key(choice), *count)).collect();
+    let mut list = explain_ranked_list(view, &placement, choice, ranking, path_for, now);
+    for entry in list.iter_mut().filter(|entry| divided_among.iter().any(|(key, _)| *key == entry.cluster)) {
+        entry.skipped = None;
+    }
+
+    let ttl = explain_ttl(view, &placement, client.source, result, divided_answers.first(), now);
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let first = group.buckets.start;
         let last = group.buckets.end - 1;
@@ -204,7 +232,8 @@ pub fn explain_name(
             .map(|ranking| describe_cost_basis(policy, ranking, context.unix_time))
             .unwrap_or_default(),
         location_error: String::new(),
-        list: explain_ranked_list(view, &placement, choice, ranking, path_for, now),
+        list,
+        divided_among,
         slot: placement.slot,
         start_rank: snapshot.current_ranking(route, &placement).1,
         scope: if subnet.is_some() { placement.scope_len } else { 0 },
@@ -418,6 +447,10 @@ impl AnswerExplanation {
     pub fn format_other_clusters(&self) -> String {
         let failover = self.failover_source().map(|cluster| format!(", failover from {cluster}"));
         let others: String = match self.other_clusters.is_empty() {
+            _ if self.divided_among.len() > 1 => {
+                let parts = self.divided_among.iter().map(|(key, count)| format!("{key} {count}"));
+                format!(", divided by load balancing (slots: {})", parts.collect::<Vec<_>>().join(", "))
+            }
             true if self.reason == ChoiceReason::Backup.name() => {
                 match self.list.iter().any(|entry| Some(&entry.cluster) == self.cluster.as_ref()) {
                     true => ", the next healthy cluster after the first choice".into(),

@@ -1,6 +1,6 @@
 //! Runs validating resolvers, each with one trust anchor and short cache lifetimes.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use crate::daemons::DnsDaemon;
@@ -119,6 +119,14 @@ fn start_knot_resolver(addr: SocketAddr, anchor: &TrustAnchor) -> Option<Validat
 }
 
 impl ValidatingResolver {
+    /// Returns the addresses of `name`, and asserts that they are authenticated.
+    pub(super) fn resolve_authenticated(&self, name: &str) -> Vec<IpAddr> {
+        let answer =
+            self.daemon.query(&TestQuery { edns: Some(4096), dnssec_ok: true, ..TestQuery::new(name, "A") });
+        assert!(answer.bytes[3] & 0x20 != 0, "{name}: {}\n{}", answer.status(), self.daemon.read_log());
+        answer.addresses()
+    }
+
     /// Queries the resolver and asserts that the response has the AD flag. A chain of trust ends at a zone
     /// without DS records, where no response has that flag.
     pub(super) fn assert_authenticated(&self, name: &str, rtype: &str, context: &str) {
