@@ -9,13 +9,9 @@ use tokio::time::timeout_at;
 
 use super::delegation::{find_parent_addresses, query_each, send_query};
 use super::resolve::build_resolver;
-use steerdns_core::dns::dnssec::rollover::ParentDs;
+use steerdns_core::dns::dnssec::rollover::{DEFAULT_DS_TTL_SECS, ParentDs};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::DnsCheckTransport;
-
-/// The assumed TTL of DS records when the real one is unknown: a resolver only reports the time remaining in
-/// its cache.
-pub const DEFAULT_DS_TTL_SECS: u32 = 86_400;
 
 /// Leaves time for the resolver within the 5 seconds that a start or reload waits.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,6 +55,7 @@ pub async fn lookup_parent_ds(
     match direct {
         Some(parent) => Ok(parent),
         None => {
+            // A resolver reports only the time remaining in its cache.
             cached.map(|parent| ParentDs { ttl_secs: parent.ttl_secs.max(DEFAULT_DS_TTL_SECS), ..parent })
         }
     }

@@ -70,7 +70,7 @@ pub use lock::{StateDirInUse, StateDirLock};
 pub use memberships::{MEMBERSHIPS_FILE, read_memberships, write_memberships};
 pub use mtime::{latest_mtime, record_current_time};
 pub use overrides::{OVERRIDES_FILE, read_overrides, write_overrides};
-pub use parent_ds::{ParentDsExpiry, read_parent_ds, write_parent_ds};
+pub use parent_ds::{ParentDsExpiry, read_cached_ds, read_parent_ds, write_cached_ds, write_parent_ds};
 pub use quarantine::{CorruptStateFile, preserve_corrupt_file, quarantine_corrupt_files};
 pub use removal_baseline::{
     REMOVAL_BASELINE_FILE, StoredRemovalBaseline, read_removal_baseline, write_removal_baseline,

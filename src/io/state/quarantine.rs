@@ -30,7 +30,7 @@ type StateFileCheck = fn(&Path, SystemTime) -> Result<(), String>;
 
 /// The files that are preserved in backups and checked at startup, each with its check and with the impact on
 /// operators if it is corrupt.
-pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 17] = [
+pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 18] = [
     (VERDICTS_FILE, |state_dir, now| read_verdicts(state_dir, now).map(drop), None),
     (
         SERIALS_FILE,
@@ -70,6 +70,7 @@ pub(super) const CHECKED_FILES: [(&str, StateFileCheck, Option<&str>); 17] = [
     ),
     (SECONDARIES_FILE, |state_dir, _| read_secondaries(state_dir).map(drop), None),
     (parent_ds::PARENT_DS_FILE, |state_dir, _| read_parent_ds(state_dir).map(drop), None),
+    (parent_ds::CACHED_DS_FILE, |state_dir, _| parent_ds::read_cached_ds(state_dir).map(drop), None),
     (demand::FILE, |state_dir, now| demand::read_demand(state_dir, now).map(drop), None),
     (
         path_baselines::FILE,

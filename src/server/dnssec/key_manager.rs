@@ -310,7 +310,11 @@ impl KeyManager {
         let applied_at = lock_ignore_poison(&self.applied_responses).get(origin).copied();
         let response = self.parent_ds.response_after(origin, applied_at);
         if let Some((_, parent)) = &response {
-            rollover::advance_rollovers(&mut keys, origin, parent, now);
+            let mut cached = self.parent_ds.cached_ds(origin);
+            rollover::advance_rollovers(&mut keys, origin, parent, &mut cached, now);
+            if let Some(cached) = cached {
+                self.parent_ds.set_cached_ds(origin, cached);
+            }
         }
 
         let was_watching = applied_at.is_some_and(|time| time.elapsed() < MAX_RESPONSE_GAP);

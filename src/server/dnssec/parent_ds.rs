@@ -1,7 +1,7 @@
 //! Tracks the DS records of signed zones at their parents. Validators trust a zone through these records, so
 //! a zone that has one must stay signed, and a rollover advances when they change.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -15,15 +15,15 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ServedZone;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::dns::dnssec::rollover::ParentDs;
+use steerdns_core::dns::dnssec::rollover::{CachedDs, DEFAULT_DS_TTL_SECS, ParentDs};
 use steerdns_core::dns::dnssec::signer::{SigningPolicy, SigningState, ZoneSigner};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::signing::SigningFault;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::clock::unix_now;
-use steerdns_io::probe::parent_ds::{DEFAULT_DS_TTL_SECS, ParentDiscovery, lookup_parent_ds};
-use steerdns_io::state::{ParentDsExpiry, read_parent_ds, write_parent_ds};
+use steerdns_io::probe::parent_ds::{ParentDiscovery, lookup_parent_ds};
+use steerdns_io::state::{ParentDsExpiry, read_cached_ds, read_parent_ds, write_cached_ds, write_parent_ds};
 
 /// Polling interval for a parent that a rollover is waiting on, or that is not responding.
 const FAST_POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -52,18 +52,20 @@ pub(crate) struct ParentDsTracker {
 #[derive(Debug, Default)]
 struct TrustedZoneState {
     zones: ParentDsExpiry,
-    /// Whether `zones` has changed since it was last persisted.
+    cached: BTreeMap<Name, CachedDs>,
+    /// Whether either map has changed since it was last persisted.
     is_dirty: bool,
 }
 
 impl TrustedZoneState {
-    /// Records whether the parent publishes DS records for a zone. Removed records stay in caches for
-    /// `ttl_secs`. `now` is in Unix seconds.
+    /// Records whether the parent publishes DS records for a zone. `ttl_secs` is the last TTL of removed records.
+    /// `now` is in Unix seconds.
     fn record_ds_status(&mut self, origin: &Name, is_published: bool, ttl_secs: u32, now: u64) {
         let previous = self.zones.get(origin).copied();
+        let cached_until = self.cached.get(origin).map_or(0, |cached| cached.expiry(now));
         let next = match previous {
             _ if is_published => Some(None),
-            Some(None) => Some(Some(now + u64::from(ttl_secs))),
+            Some(None) => Some(Some(cached_until.max(now + u64::from(ttl_secs)))),
             Some(Some(until)) if until > now => previous,
             _ => None,
         };
@@ -81,17 +83,31 @@ impl ParentDsTracker {
             tracing::warn!(target: "steerdns::server::parents", "{error}");
             ParentDsExpiry::new()
         });
+        let cached = read_cached_ds(&state_dir).unwrap_or_else(|error| {
+            tracing::warn!(target: "steerdns::server::parents", "{error}");
+            BTreeMap::new()
+        });
         ParentDsTracker {
             state_dir,
             responses: Mutex::default(),
             unresponsive: Mutex::default(),
-            trusted: Mutex::new(TrustedZoneState { zones, is_dirty: false }),
+            trusted: Mutex::new(TrustedZoneState { zones, cached, is_dirty: false }),
             query_permits: Semaphore::new(MAX_CONCURRENT_QUERIES),
         }
     }
 
     pub(crate) fn last_response(&self, origin: &Name) -> Option<Arc<ParentDs>> {
         lock_ignore_poison(&self.responses).get(origin).map(|(_, parent)| Arc::clone(parent))
+    }
+
+    pub(crate) fn cached_ds(&self, origin: &Name) -> Option<CachedDs> {
+        lock_ignore_poison(&self.trusted).cached.get(origin).copied()
+    }
+
+    pub(crate) fn set_cached_ds(&self, origin: &Name, cached: CachedDs) {
+        let mut trusted = lock_ignore_poison(&self.trusted);
+        let previous = trusted.cached.insert(origin.clone(), cached);
+        trusted.is_dirty |= previous != Some(cached);
     }
 
     /// Returns the latest response and the time of its query, if that is later than `time`.
@@ -148,11 +164,12 @@ impl ParentDsTracker {
     /// persists the result.
     pub(crate) fn prune_unsigned_zones(&self, active_plan: &Plan) {
         let mut trusted = lock_ignore_poison(&self.trusted);
-        let before = trusted.zones.len();
+        let before = trusted.zones.len() + trusted.cached.len();
         let is_signed =
             |origin: &Name| active_plan.apexes.contains_key(origin) && !is_unsigned(active_plan, origin);
         trusted.zones.retain(|origin, _| is_signed(origin));
-        trusted.is_dirty |= trusted.zones.len() != before;
+        trusted.cached.retain(|origin, _| is_signed(origin));
+        trusted.is_dirty |= trusted.zones.len() + trusted.cached.len() != before;
         drop(trusted);
         self.persist_if_changed();
     }
@@ -236,11 +253,12 @@ impl ParentDsTracker {
         }
     }
 
-    /// Persists which zones have DS records, if that has changed.
+    /// Persists which zones have DS records, and their TTLs, if that has changed.
     pub(crate) fn persist_if_changed(&self) {
         let mut trusted = lock_ignore_poison(&self.trusted);
         if std::mem::take(&mut trusted.is_dirty)
             && let Err(error) = write_parent_ds(&self.state_dir, &trusted.zones)
+                .and_then(|()| write_cached_ds(&self.state_dir, &trusted.cached))
         {
             tracing::warn!(target: "steerdns::server::parents", "failed to save the DS record status of signed zones in `{}`: {error}", self.state_dir.display());
         }

@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use steerdns_core::dns::dnssec::key::{DnssecAlgorithm, DnssecKey, DsDigest, KSK, ZSK};
 use steerdns_core::dns::dnssec::key_file::{KeyTiming, format_ds_record};
 use steerdns_core::dns::wire::name::Name;
-use steerdns_io::state::{read_zone_keys, write_key};
+use steerdns_io::clock::unix_now;
+use steerdns_io::state::{read_cached_ds, read_zone_keys, write_key};
 
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
@@ -256,4 +257,36 @@ fn stored_rollover_follows_the_parent_forward_and_back() {
         assert!(server.stop().success());
         write_key(&state, &origin, &old, &KeyTiming { inactive: started, delete: started, ..first }).unwrap();
     }
+}
+
+#[test]
+fn ttl_of_the_old_ds_record_survives_a_restart() {
+    let fixture = ServerFixture::new();
+    let parent_fixture = ServerFixture::new();
+    let origin = Name::parse(ORIGIN, None).unwrap();
+    let state = fixture.path("state");
+    let [old, new] = [None, Some(1_710_000_000)].map(|started| {
+        let existing = read_zone_keys(&state, &origin).unwrap();
+        let key = DnssecKey::generate(DnssecAlgorithm::EcdsaP256, KSK, &existing).unwrap();
+        let times = KeyTiming { created: started, sync_publish: started, ..KeyTiming::default() };
+        write_key(&state, &origin, &key, &times).unwrap();
+        format_ds_record(&origin, key.public_key(), DsDigest::Sha256)
+    });
+
+    write_parent_zone(&parent_fixture, 1, &format!("$TTL 5h\n{old}"));
+    let parent_server = parent_fixture.start_server();
+    let dnssec = format!("sign = true\nparent = ['{}']\n", parent_server.addresses[0]);
+    fixture.write_file("zones/live.example.com.toml", &zone_toml(&dnssec));
+    let server = fixture.start_server();
+    wait_until("the TTL is stored", || read_cached_ds(&state).unwrap().contains_key(&origin));
+    assert!(server.stop().success());
+
+    write_parent_zone(&parent_fixture, 2, &new);
+    parent_server.cli_stdout(&["reload"]);
+    let changed_at = unix_now().as_secs();
+    let _server = fixture.start_server();
+    let removal = || read_zone_keys(&state, &origin).unwrap()[0].times.delete;
+    wait_until("the removal is scheduled", || removal().is_some());
+    // A resolver library may count the TTL down by a second.
+    assert_eq!((removal().unwrap() + 60 - changed_at) / 3600, 6, "the old TTL plus an hour");
 }

@@ -8,13 +8,19 @@
 //! ```
 //!
 //! Before each step, the records of the previous step must have expired from all caches. The keys'
-//! [`KeyTiming`] hold the entire rollover state, so a rollover continues across restarts and on every server
-//! that has the keys. Whatever those times say, a key [stays](keep_trusted_keys) while the parent trusts no newer one.
+//! [`KeyTiming`] hold the schedule, so a rollover continues across restarts and on every server that has the keys.
+//! Whatever those times say, a key [stays](keep_trusted_keys) while the parent trusts no newer one, or while
+//! [older DS records](CachedDs) may be cached.
+
+use serde::{Deserialize, Serialize};
 
 use super::key::{DnssecKey, PublicKey};
 use super::key_file::KeyTiming;
 use super::signer::{DNSKEY_TTL_SECS, ZoneKey};
 use crate::dns::wire::name::Name;
+
+/// The assumed TTL of DS records when the real one is unknown.
+pub const DEFAULT_DS_TTL_SECS: u32 = 86_400;
 
 /// How much longer than the TTL each step waits, to allow for servers that lag and for clock skew.
 const SAFETY_MARGIN_SECS: u64 = 3600;
@@ -48,6 +54,30 @@ impl ParentDs {
 
     pub fn has_ds_on_any_server(&self, origin: &Name, key: &PublicKey) -> bool {
         self.on_any_server.iter().any(|ds| key.matches_ds(origin, ds))
+    }
+}
+
+/// How long resolvers may cache the DS RRsets that need a zone's current keys. The parent's latest TTL does not show
+/// that, because parents often shorten it when the records change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CachedDs {
+    /// The TTL in the parent's last response, or 0 if that response already allowed the old keys to retire.
+    ttl_secs: u32,
+    /// When the RRsets that had a longer TTL expire, in Unix seconds.
+    expires_at: u64,
+}
+
+impl CachedDs {
+    /// Returns the Unix time at which all of these RRsets have expired, if the parent stops serving them at `now`.
+    pub fn expiry(self, now: u64) -> u64 {
+        self.expires_at.max(now + u64::from(self.ttl_secs))
+    }
+
+    fn record_ttl(&mut self, ttl_secs: u32, now: u64) {
+        if ttl_secs < self.ttl_secs {
+            self.expires_at = self.expiry(now);
+        }
+        self.ttl_secs = ttl_secs;
     }
 }
 
@@ -304,42 +334,79 @@ pub fn keep_trusted_keys(zone_keys: &mut [ZoneKey], origin: &Name, parent: &Pare
     }
 }
 
-/// Adapts KSK rollovers to the parent's DS records. Returns whether any timing changed.
-pub fn advance_rollovers(zone_keys: &mut [ZoneKey], origin: &Name, parent: &ParentDs, now: u64) -> bool {
+/// Adapts KSK rollovers to the parent's DS records. Returns whether any timing changed. The caller keeps `cached` for
+/// the next response; it is `None` before the first.
+pub fn advance_rollovers(
+    zone_keys: &mut [ZoneKey],
+    origin: &Name,
+    parent: &ParentDs,
+    cached: &mut Option<CachedDs>,
+    now: u64,
+) -> bool {
     let before: Vec<KeyTiming> = zone_keys.iter().map(|entry| entry.times).collect();
     keep_trusted_keys(zone_keys, origin, parent, now);
-    retire_replaced_keys(zone_keys, origin, parent, now);
+    let replaced = collect_replaced_keys(zone_keys, origin, parent, now);
+
+    if replaced.is_empty() {
+        cached.get_or_insert_default().record_ttl(parent.ttl_secs, now);
+    } else {
+        let cached = cached.get_or_insert(CachedDs { ttl_secs: DEFAULT_DS_TTL_SECS, expires_at: 0 });
+        cached.record_ttl(0, now);
+        for index in replaced {
+            schedule_removal(&mut zone_keys[index].times, parent, cached.expires_at, now);
+        }
+    }
     zone_keys.iter().map(|entry| entry.times).ne(before)
 }
 
-fn retire_replaced_keys(zone_keys: &mut [ZoneKey], origin: &Name, parent: &ParentDs, now: u64) {
+/// Returns the indexes of the KSKs that are still in the zone, although the parent's current DS records do not need them.
+/// Schedules the withdrawal of the DS records of an old algorithm.
+fn collect_replaced_keys(
+    zone_keys: &mut [ZoneKey],
+    origin: &Name,
+    parent: &ParentDs,
+    now: u64,
+) -> Vec<usize> {
     let Some(new) = zone_keys.iter().rposition(|entry| {
         entry.key.public_key().is_ksk()
             && entry.times.sync_publish.is_some_and(|start| start <= now)
             && parent.has_ds_on_all_servers(origin, entry.key.public_key())
     }) else {
-        return;
+        return Vec::new();
     };
-    let (old_keys, [new, ..]) = zone_keys.split_at_mut(new) else { return };
+    let new_algorithm = zone_keys[new].key.public_key().algorithm;
 
-    let next_step = now + u64::from(parent.ttl_secs) + SAFETY_MARGIN_SECS;
-    for ZoneKey { key, times } in old_keys.iter_mut().filter(|old| old.key.public_key().is_ksk()) {
+    let mut replaced = Vec::new();
+    for (index, ZoneKey { key, times }) in zone_keys[..new].iter_mut().enumerate() {
+        let key = key.public_key();
+        if !key.is_ksk() {
+            continue;
+        }
+
         // Some validators support only one of the algorithms, so the old key is needed as long as it has a DS
         // record.
-        let is_needed = key.public_key().algorithm != new.key.public_key().algorithm
-            && parent.has_ds_on_any_server(origin, key.public_key());
-        if is_needed && times.sync_delete.is_none() {
-            times.sync_delete = Some(next_step);
-        }
-        if times.delete.is_none() && !is_needed {
-            times.inactive = Some(next_step);
-            times.delete = Some(next_step);
-            // Other servers may see the new DS record up to the parent's TTL later.
-            times.sync_delete.get_or_insert(
-                next_step + u64::from(parent.ttl_secs.max(DNSKEY_TTL_SECS)) + SAFETY_MARGIN_SECS,
-            );
+        if key.algorithm != new_algorithm && parent.has_ds_on_any_server(origin, key) {
+            times.sync_delete.get_or_insert(now + u64::from(parent.ttl_secs) + SAFETY_MARGIN_SECS);
+        } else if !is_deleted(times, now) {
+            replaced.push(index);
         }
     }
+    replaced
+}
+
+/// Also postpones a removal that would precede `old_ds_expiry`, because a peer or an earlier release may have
+/// scheduled it without knowing the old TTL.
+fn schedule_removal(times: &mut KeyTiming, parent: &ParentDs, old_ds_expiry: u64, now: u64) {
+    // With the whole margin, each server that sees the new DS record a moment later would rewrite the key.
+    if times.delete.is_some_and(|delete| delete >= old_ds_expiry + SAFETY_MARGIN_SECS / 2) {
+        return;
+    }
+
+    let removal = old_ds_expiry.max(now + u64::from(parent.ttl_secs)) + SAFETY_MARGIN_SECS;
+    times.inactive = Some(removal);
+    times.delete = Some(removal);
+    // Other servers may see the new DS record up to the parent's TTL later.
+    times.sync_delete.get_or_insert(removal + cache_expiry_wait_secs(parent.ttl_secs));
 }
 
 /// Returns whether the key has been out of the zone long enough for its files to be deleted.

@@ -9,11 +9,13 @@ const DAY: u64 = 86_400;
 const TTL_SECS: u32 = 7200;
 const STEP_SECS: usize = 600;
 const LAST_DAY: u64 = 9;
+const LONG_DS_TTL_SECS: u32 = 6 * 3600;
 
 /// The records at one point in time, as a validator may have cached them.
 #[derive(PartialEq)]
 struct CachedRecords {
     ds: Vec<Box<[u8]>>,
+    ds_ttl_secs: u32,
     dnskeys: Vec<Box<[u8]>>,
     /// The keys that signed the DNSKEY RRset, and the keys that signed the data.
     signers: [Vec<Box<[u8]>>; 2],
@@ -64,6 +66,12 @@ enum Disturbance {
     OlderKeyFiles,
     /// The parent goes back for two days. During the second, the keys have the times from just before that.
     OlderKeyFilesWhileReverted,
+    /// The first DS RRset has the first TTL, and all later ones have the second.
+    TtlChanged(u32, u32),
+    /// The TTL is long, except for this many seconds after each change.
+    ShortTtlAfterChanges(u64),
+    /// The TTL is long until an hour before the parent's first possible change.
+    TtlLoweredBeforehand,
 }
 
 /// Runs a rollover in ten-minute steps, and returns the final keys. `new` is `None` to retire the ZSK.
@@ -76,9 +84,11 @@ fn simulate_rollover(
     let mut keys = first_keys(flags);
     let first_ds = vec![ds_of(&keys[0])];
     let mut first_change = None;
+    let mut last_change = 0;
+    let mut cached = None;
     let mut backup = Vec::new();
     let mut cds_history = Vec::<Vec<Box<[u8]>>>::new();
-    let mut history = Vec::new();
+    let mut history = Vec::<CachedRecords>::new();
 
     for now in (2 * DAY..LAST_DAY * DAY).step_by(STEP_SECS) {
         if now == 3 * DAY {
@@ -101,13 +111,25 @@ fn simulate_rollover(
             first_change.get_or_insert(now);
         }
         let since_change = first_change.map_or(0, |time| now - time);
-        let parent = parent_with(match disturbance {
+        let mut parent = parent_with(match disturbance {
             Disturbance::SingleDs => &cds[cds.len() - 1..],
             Disturbance::LateOperator if now < 6 * DAY => &first_ds,
             Disturbance::Reverted(from, to) if (from..to).contains(&since_change) => &first_ds,
             Disturbance::OlderKeyFilesWhileReverted if (600..2 * DAY).contains(&since_change) => &first_ds,
             _ => cds,
         });
+
+        if history.last().is_some_and(|last| last.ds != parent.on_all_servers) {
+            last_change = now;
+        }
+        parent.ttl_secs = match disturbance {
+            Disturbance::TtlChanged(before, _) if first_change.is_none() => before,
+            Disturbance::TtlChanged(_, after) => after,
+            Disturbance::ShortTtlAfterChanges(secs) if now < last_change + secs => 300,
+            Disturbance::TtlLoweredBeforehand if now >= 4 * DAY - 3600 => 300,
+            Disturbance::ShortTtlAfterChanges(_) | Disturbance::TtlLoweredBeforehand => LONG_DS_TTL_SECS,
+            _ => parent.ttl_secs,
+        };
 
         match disturbance {
             Disturbance::OlderKeyFiles if now < 4 * DAY => backup.clone_from(&keys),
@@ -116,12 +138,13 @@ fn simulate_rollover(
             Disturbance::OlderKeyFilesWhileReverted if since_change == DAY => keys.clone_from(&backup),
             _ => {}
         }
-        advance_rollovers(&mut keys, &origin, &parent, now);
+        advance_rollovers(&mut keys, &origin, &parent, &mut cached, now);
 
         let signer = ZoneSigner::new(&origin, &keys, &SigningPolicy::default(), now).unwrap();
         cds_history.push(signer.apex_rdatas(rtype::CDS));
         history.push(CachedRecords {
             ds: parent.on_all_servers,
+            ds_ttl_secs: parent.ttl_secs,
             dnskeys: signer.apex_rdatas(rtype::DNSKEY),
             signers: [rtype::DNSKEY, rtype::A].map(|rtype| {
                 signer.keys_for_type(rtype).iter().map(|key| key.public_key().to_rdata()).collect()
@@ -135,9 +158,11 @@ fn simulate_rollover(
     keys
 }
 
-/// Returns the distinct states that a cache with this TTL may hold.
-fn cached_states(history: &[CachedRecords], ttl_secs: u32) -> Vec<&CachedRecords> {
-    let mut states: Vec<_> = history.iter().rev().take(1 + ttl_secs as usize / STEP_SECS).collect();
+/// Returns the distinct states that a cache may hold, given the TTL of each.
+fn cached_states(history: &[CachedRecords], ttl_secs: fn(&CachedRecords) -> u32) -> Vec<&CachedRecords> {
+    let recent = history.iter().rev().zip((0..=LONG_DS_TTL_SECS).step_by(STEP_SECS));
+    let unexpired = recent.filter(|(state, age_secs)| *age_secs <= ttl_secs(state));
+    let mut states: Vec<_> = unexpired.map(|(state, _)| state).collect();
     states.dedup();
     states
 }
@@ -145,8 +170,8 @@ fn cached_states(history: &[CachedRecords], ttl_secs: u32) -> Vec<&CachedRecords
 /// There must be a chain of trust from a DS record to the data, even for validators that support only one of the DS
 /// algorithms.
 fn assert_every_mix_validates(history: &[CachedRecords], context: &str) {
-    for parent in cached_states(history, 3600) {
-        for apex in cached_states(history, DNSKEY_TTL_SECS) {
+    for parent in cached_states(history, |state| state.ds_ttl_secs) {
+        for apex in cached_states(history, |_| DNSKEY_TTL_SECS) {
             for algorithm in parent.ds.iter().map(|ds| ds[2]) {
                 let usable: Vec<_> = apex.dnskeys.iter().filter(|key| key[3] == algorithm).collect();
                 let mut signers = apex.signers[0].iter().filter(|key| usable.contains(key));
@@ -154,7 +179,7 @@ fn assert_every_mix_validates(history: &[CachedRecords], context: &str) {
                     signers.any(|key| parent.ds.iter().any(|ds| is_ds_of_key(&origin(), ds, key)));
                 assert!(is_trusted, "{context}: no key is trusted");
 
-                for data in cached_states(history, TTL_SECS) {
+                for data in cached_states(history, |_| TTL_SECS) {
                     assert!(
                         data.signers[1].iter().any(|key| usable.contains(&key)),
                         "{context}: no signature is valid"
@@ -189,6 +214,10 @@ fn every_mix_of_cached_records_validates_during_rollover() {
             Disturbance::Reverted(6600, 2 * DAY),
             Disturbance::OlderKeyFiles,
             Disturbance::OlderKeyFilesWhileReverted,
+            Disturbance::TtlChanged(LONG_DS_TTL_SECS, 300),
+            Disturbance::TtlChanged(300, LONG_DS_TTL_SECS),
+            Disturbance::ShortTtlAfterChanges(1800),
+            Disturbance::TtlLoweredBeforehand,
         ] {
             let keys = simulate_rollover(flags, new, disturbance);
             let now = LAST_DAY * DAY;
@@ -219,6 +248,7 @@ fn old_key_stays_until_parent_has_new_ds_and_none_for_old_algorithm() {
             &mut keys,
             &origin,
             &ParentDs { on_all_servers: ds.clone(), on_any_server: ds, ttl_secs: 60 },
+            &mut None,
             5 * DAY,
         )
     };
@@ -254,12 +284,47 @@ fn new_ksk_signs_at_once_and_the_rollover_takes_five_hours() {
     assert!(states[0].contains("does not trust the new key") && states[1].contains("waiting"), "{states:?}");
 
     // The parent keeps both DS records.
+    let mut cached = None;
+    advance_rollovers(&mut keys, &origin(), &parent_with(&ds[..1]), &mut cached, DAY);
     for hour in 1..=5 {
-        advance_rollovers(&mut keys, &origin(), &parent_with(&ds), DAY + hour * 3600);
+        advance_rollovers(&mut keys, &origin(), &parent_with(&ds), &mut cached, DAY + hour * 3600);
     }
     let end = DAY + 5 * 3600;
     assert!(!keys[0].times.is_published(end) && !keys[0].times.is_cds_published(end));
     roll(&mut keys, DnssecAlgorithm::EcdsaP256, KSK, end).unwrap();
+}
+
+#[test]
+fn old_key_waits_for_the_old_ttl_or_for_a_day_if_that_is_unknown() {
+    // The old TTL if it was seen, the delay that a peer has already scheduled, and the expected delay.
+    for (old_ttl_secs, scheduled_secs, expected_secs) in [
+        (Some(300), None, 3900),
+        (Some(7200), None, 10_800),
+        (Some(7200), Some(3900), 10_800),
+        (Some(7200), Some(10_740), 10_740),
+        (None, None, DAY + 3600),
+        (None, Some(3900), DAY + 3600),
+    ] {
+        let mut keys = first_keys(&[KSK, ZSK]);
+        roll(&mut keys, DnssecAlgorithm::EcdsaP256, KSK, DAY).unwrap();
+        let mut cached = None;
+        if let Some(ttl_secs) = old_ttl_secs {
+            let parent = ParentDs { ttl_secs, ..parent_with(&[ds_of(&keys[0])]) };
+            advance_rollovers(&mut keys, &origin(), &parent, &mut cached, DAY);
+        }
+        keys[0].times.delete = scheduled_secs.map(|secs| 2 * DAY + secs);
+
+        // The TTLs of the new records postpone nothing.
+        for (minute, ttl_secs) in [(0, 300), (1, 86_400), (2, 300)] {
+            let parent = ParentDs { ttl_secs, ..parent_with(&[ds_of(&keys[2])]) };
+            advance_rollovers(&mut keys, &origin(), &parent, &mut cached, 2 * DAY + 60 * minute);
+        }
+        assert_eq!(
+            keys[0].times.delete,
+            Some(2 * DAY + expected_secs),
+            "{old_ttl_secs:?} {scheduled_secs:?}"
+        );
+    }
 }
 
 #[test]
@@ -330,7 +395,7 @@ fn parent_that_goes_back_after_the_removal_is_watched_and_reported() {
     let mut keys = first_keys(&[KSK, ZSK]);
     roll(&mut keys, DnssecAlgorithm::EcdsaP256, KSK, DAY).unwrap();
     let ds = [ds_of(&keys[0]), ds_of(&keys[2])];
-    advance_rollovers(&mut keys, &origin(), &parent_with(&ds), DAY);
+    advance_rollovers(&mut keys, &origin(), &parent_with(&ds), &mut Some(CachedDs::default()), DAY);
 
     let is_watched = [1, 2, 4].map(|day| {
         ZoneSigner::new(&origin(), &keys, &SigningPolicy::default(), day * DAY).unwrap().has_recent_rollover
