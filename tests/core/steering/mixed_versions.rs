@@ -18,6 +18,8 @@ const SERVICES: [(&str, &str); 5] = [
     ("*.play", "b.play"),
     ("*", "c"),
 ];
+/// Names that a wildcard service answers unless they have their own service.
+const COVERED_NAMES: [&str; 4] = ["sports", "eu.news", "d.play", "sin.play"];
 
 fn config_files(node_counts: [usize; 4], services: &str, records: &str) -> MemoryFiles {
     let mut clusters = String::from("check.up = { kind = 'tcp', port = 80 }\n");
@@ -57,16 +59,19 @@ struct Version {
     /// The kind and the clusters of the rule for 20.`n`.0.0/16. Those that the service lacks are ignored.
     rules: [(&'static str, [&'static str; 2]); 4],
     cdn_percent: Option<usize>,
+    /// Which of [`COVERED_NAMES`] have their own service.
+    has_service: [bool; 4],
 }
 
 impl Version {
     fn edit(&mut self, rng: &mut SeededRng) {
         let keys = [&OWN[..], &CDNS].concat();
         let key = rng.choose(&keys);
-        match rng.next_below(6) {
+        match rng.next_below(8) {
             0 => self.node_counts[rng.next_below(4)] = 1 + rng.next_below(3),
             1 => self.rules[rng.next_below(4)] = (rng.choose(&["prefer", "only"]), [key, rng.choose(&keys)]),
             2 => self.cdn_percent = [None, Some(0), Some(50), Some(100)][rng.next_below(4)],
+            3 | 4 => self.has_service[rng.next_below(4)] ^= true,
             _ if !self.clusters.contains(&key) => self.clusters.insert(0, key),
             _ if OWN.iter().any(|own| *own != key && self.clusters.contains(own)) => {
                 self.clusters.retain(|other| *other != key)
@@ -91,6 +96,11 @@ impl Version {
             }
         }
         text.extend(SERVICES.map(|(owner, _)| format!("[service.'{owner}']\npolicy = 'p'\n")));
+        for (owner, has_service) in COVERED_NAMES.into_iter().zip(self.has_service) {
+            if has_service {
+                text += &format!("[service.'{owner}']\npolicy = 'p'\n");
+            }
+        }
         start(&config_files(self.node_counts, &text, ""))
     }
 }
@@ -98,7 +108,7 @@ impl Version {
 /// Returns how many of the CNAMEs of `source` lead to a cluster.
 fn assert_targets_resolve(source: &SimServer, other: &SimServer, context: &str) -> usize {
     let mut count = 0;
-    for (_, name) in SERVICES {
+    for name in SERVICES.map(|(_, name)| name).into_iter().chain(COVERED_NAMES) {
         for network in 0..8 {
             let answers = query(source, &format!("{name}.x.test."), "A", network).answers();
             let target = answers[0].rsplit(' ').next().unwrap();
@@ -126,7 +136,13 @@ fn cname_from_either_version_resolves_on_the_other() {
     for seed in 0..quick_or_full(4, 40) {
         let mut rng = SeededRng::new(seed);
         let rules = OWN.map(|key| ("only", [key, "cdn"]));
-        let mut version = Version { node_counts: [1; 4], clusters: vec!["sin"], rules, cdn_percent: None };
+        let mut version = Version {
+            node_counts: [1; 4],
+            clusters: vec!["sin"],
+            rules,
+            cdn_percent: None,
+            has_service: [false; 4],
+        };
         let mut old = version.start();
         for _ in 0..25 {
             let before = version.clone();
@@ -143,13 +159,34 @@ fn cname_from_either_version_resolves_on_the_other() {
 }
 
 #[test]
+fn name_that_a_wildcard_service_covered_can_get_its_own_service_with_a_cdn() {
+    let rules = OWN.map(|key| ("prefer", [key, "cdn"]));
+    let old = Version {
+        node_counts: [1; 4],
+        clusters: vec!["sin", "cdn"],
+        rules,
+        cdn_percent: None,
+        has_service: [false; 4],
+    };
+    let new = Version { has_service: [true; 4], ..old.clone() };
+    let count = assert_targets_resolve(&new.start(), &old.start(), "");
+    assert!(count >= SERVICES.len() + COVERED_NAMES.len(), "{count}");
+}
+
+#[test]
 fn wildcard_yields_to_configured_names_and_is_not_counted() {
     let play = "service.play.clusters = ['sin']\n";
+    let any = "service.'*'.clusters = ['sin']\n";
     let longest = format!("service.'{0}.{0}.{0}.{0}'.clusters = ['sin']\n", "a".repeat(60));
     // The services, the records, a name below `steerdns`, its address or rcode, and the number of names.
     for (services, records, name, expected, count) in [
         (play, "", "lhr.play", "192.0.2.100", 3),
         (play, "", "lhr.other", "NXDOMAIN aa", 3),
+        (any, "", "lhr.sports", "192.0.2.100", 3),
+        ("service.'*.tv'.clusters = ['sin']", "", "lhr.sports.tv", "192.0.2.100", 4),
+        ("service.'*.tv'.clusters = ['sin']", "", "lhr.sports", "NXDOMAIN aa", 4),
+        (play, "* A 192.0.2.80", "lhr.sports", "NXDOMAIN aa", 4),
+        ("service = { play.clusters = ['sin'], '*'.clusters = ['fra'] }", "", "lhr.play", "192.0.2.100", 4),
         (play, "*.steerdns A 192.0.2.80", "lhr.play", "192.0.2.80", 5),
         (play, "*.play.steerdns A 192.0.2.80", "lhr.play", "192.0.2.80", 6),
         (&longest, "", "lhr", "NXDOMAIN aa", 6),

@@ -3,9 +3,10 @@
 //!
 //! A resolver can get a service's CNAME from one version of the configuration, and its target from another: from a second
 //! nameserver, or from a cached NSEC record (RFC 8198). The wildcard answers for the clusters that this version lacks.
-//! A service without a CDN needs it too, because the other version may have one.
+//! A service without a CDN needs it too, because the other version may have one. For the same reason, a service
+//! `*.tv` also gets `*.tv.steerdns.<zone>`: in the other version, a name that it covers may have a service of its own.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::RouteAnswer;
 use super::input::ZoneInput;
@@ -20,12 +21,14 @@ pub(super) struct GeneratedWildcards {
     wildcards: Vec<(SteeredName, Precedence)>,
 }
 
-/// The services `*` and `any` generate the same wildcard. The earlier variant gets it.
+/// Several services can generate the same wildcard, such as `*` and `any`. The earlier variant gets it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Precedence {
     ServiceWithCdn,
     WildcardService,
     OtherService,
+    /// For the names that a wildcard service covers.
+    CoveredNames,
 }
 
 impl GeneratedWildcards {
@@ -53,17 +56,50 @@ impl GeneratedWildcards {
             _ if service.owner.is_wildcard() => Precedence::WildcardService,
             _ => Precedence::OtherService,
         };
+        if service.owner.is_wildcard()
+            && let Some(any) = wildcard.owner.parent()
+            && let Some(parent) = any.parent()
+        {
+            self.add_for_covered_names(&wildcard, &parent);
+        }
         self.wildcards.push((wildcard, precedence));
+    }
+
+    fn add_for_covered_names(&mut self, wildcard: &SteeredName, parent: &Name) {
+        if let Some(owner) = parent.prepend_label(b"*") {
+            self.wildcards.push((SteeredName { owner, ..wildcard.clone() }, Precedence::CoveredNames));
+        }
+    }
+
+    /// With the services `play` and `*.play`, the name for the cluster `fra` of `play` would hide the names for a
+    /// future service `fra.play`.
+    fn cover_below_cluster_names(&mut self, cluster_names: &HashSet<&[u8]>) {
+        let mut covering = HashMap::new();
+        for (wildcard, precedence) in &self.wildcards {
+            if *precedence == Precedence::CoveredNames {
+                covering.insert(parent_of(wildcard).to_vec(), wildcard.clone());
+            }
+        }
+
+        for name in cluster_names {
+            if let Some(parent) = name_and_ancestors(name).nth(1)
+                && let Some(wildcard) = covering.get(parent)
+                && let Some(name) = Name::from_wire(name)
+            {
+                self.add_for_covered_names(wildcard, &name);
+            }
+        }
     }
 
     /// Adds the wildcards to the zone's other `steered` names. Returns how many names that creates, including empty
     /// non-terminals.
     pub(super) fn append_to(mut self, steered: &mut Vec<SteeredName>) -> usize {
+        let owners = steered.iter().map(|name| &name.owner).filter(|owner| owner.is_within(&self.root));
+        let cluster_names: HashSet<&[u8]> = owners.map(Name::as_wire).collect();
+        self.cover_below_cluster_names(&cluster_names);
         self.wildcards.sort_by(|a, b| (parent_of(&a.0), a.1).cmp(&(parent_of(&b.0), b.1)));
         self.wildcards.dedup_by(|a, b| a.0.owner == b.0.owner);
 
-        let owners = steered.iter().map(|name| &name.owner).filter(|owner| owner.is_within(&self.root));
-        let cluster_names: HashSet<&[u8]> = owners.map(Name::as_wire).collect();
         let mut existing: HashSet<&[u8]> =
             cluster_names.iter().flat_map(|name| self.path_to_root(name)).collect();
         let count_before = existing.len();
@@ -90,7 +126,11 @@ impl GeneratedWildcards {
     fn copy_sibling_wildcard(&self, name: &[u8]) -> Option<SteeredName> {
         let parent = name_and_ancestors(name).nth(1)?;
         let index = self.wildcards.binary_search_by_key(&parent, |(wildcard, _)| parent_of(wildcard)).ok()?;
-        Some(SteeredName { owner: Name::from_wire(name)?, ..self.wildcards[index].0.clone() })
+        let (wildcard, precedence) = &self.wildcards[index];
+        if *precedence == Precedence::CoveredNames {
+            return None;
+        }
+        Some(SteeredName { owner: Name::from_wire(name)?, ..wildcard.clone() })
     }
 }
 
