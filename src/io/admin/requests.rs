@@ -280,12 +280,12 @@ where
 pub(super) fn parse_flag(text: &str) -> Option<bool> {
     match &*text.to_ascii_lowercase() {
         "true" | "1" => Some(true),
-        "false" | "0" => Some(false),
+        "false" | "0" | "no" | "off" | "" => Some(false),
         _ => None,
     }
 }
 
-/// The routes reject invalid values first, because only they can name the parameter.
+/// An invalid value counts as false. The routes reject it first if that could remove too much.
 fn query_flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     Ok(parse_flag(&String::deserialize(deserializer)?) == Some(true))
 }

@@ -75,14 +75,26 @@ fn delete_that_is_not_understood_is_rejected_and_audited() {
         ("/records?name=a.live.example.com&value=192.0.2.1", "", "`value`"),
         ("/challenges?name=play.live.example.com&txt=a", "", "`txt`"),
         ("/drill?id=1&dry=true", "", "`dry`"),
-        ("/withdrawal?server=ns2", "", "`server`"),
+        ("/overrides?target=sin/sin-1&hear=true", "", "`hear`"),
     ] {
         let (status, response) = admin_request(&server, "DELETE", path, Some(OPERATOR_TOKEN), body);
         assert!(status == 400 && response.contains(culprit), "{path}: {response}");
         assert!(server.admin_get("/audit").contains(culprit), "{path}");
     }
     assert!(server.admin_get("/overrides").contains("power work"));
-    assert_eq!(admin_request(&server, "GET", "/records?below=yes", None, "").0, 400);
+}
+
+#[test]
+fn delete_with_a_harmless_extra_ends_the_drain() {
+    let fixture = fixture_with_tokens();
+    let server = fixture.start_warm_server();
+    for (extra, body) in [("ticket=T-1", ""), ("here=no&keep_scheduled=", ""), ("", r#"{"why": "done"}"#)] {
+        server.cli_stdout(&["drain", "sin/sin-1", "--reason", "power work"]);
+        let path = format!("/overrides?target=sin/sin-1&{extra}");
+        assert_eq!(admin_request(&server, "DELETE", &path, Some(OPERATOR_TOKEN), body).0, 200, "{path}");
+        assert!(!server.admin_get("/overrides").contains("power work"), "{path}");
+    }
+    assert_eq!(admin_request(&server, "GET", "/records?below=", None, "").0, 200);
 }
 
 #[test]

@@ -13,7 +13,6 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::parameters::check_flag;
 use super::{deserialize_query, query_param, query_param_u64};
 use crate::admin::authorization::ReadAccess;
 use crate::admin::backend::SharedBackend;
@@ -220,9 +219,6 @@ async fn get_dynamic_records(
     RawQuery(query): RawQuery,
     disk_permits: Arc<Semaphore>,
 ) -> Result<Response, ApiError> {
-    if let Some(value) = query_param(query.as_deref(), "below") {
-        check_flag("below", &value)?;
-    }
     let query: RecordQuery = deserialize_query(query.as_deref())?;
     run_with_permit(&disk_permits, move || Ok(serialize_json(&backend.dynamic_records(&query)?)))
         .await

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::TextBody;
-use super::parameters::check_delete;
+use super::parameters::{check_delete, parse_query_params};
 use crate::admin::authorization::{OperatorAccess, ReadAccess};
 use crate::admin::backend::{AuditContext, SharedBackend};
 use crate::admin::error::AdminError;
@@ -67,14 +67,15 @@ async fn handle_delete(
     uri: Uri,
     TextBody(body): TextBody,
 ) -> Result<Json<ChangeResponse>, ApiError> {
-    let query = uri.query().unwrap_or_default();
-    let params = parse_query_params(query);
-    if let Err(error) = check_delete(uri.path(), query, &body) {
-        let audit = build_audit_context(&operator, params);
-        backend.audit_malformed_change(audit_action, audit, &AdminError::invalid(&error.detail)).await;
-        return Err(error);
+    let query = parse_query_params(uri.query().unwrap_or_default());
+    match check_delete(uri.path(), &query, &body) {
+        Ok(params) => handle_change(parse, operator, backend, params).await,
+        Err(error) => {
+            let audit = build_audit_context(&operator, query);
+            backend.audit_malformed_change(audit_action, audit, &AdminError::invalid(&error.detail)).await;
+            Err(error)
+        }
     }
-    handle_change(parse, operator, backend, params).await
 }
 
 async fn handle_change(
@@ -222,11 +223,6 @@ fn deserialize<T: DeserializeOwned>(
         error: AdminError::invalid(format!("invalid {request_name} request: {error}")),
         audit_action,
     })
-}
-
-fn parse_query_params(query: &str) -> Map<String, Value> {
-    let pairs = form_urlencoded::parse(query.as_bytes());
-    pairs.map(|(key, value)| (key.into_owned(), value.into_owned().into())).collect()
 }
 
 /// An extractor for a request body that is a JSON object or empty.
