@@ -26,7 +26,7 @@ use steerdns_core::observability::alert::condition::AlertKind;
 /// The page that maps RFCs, limits and security properties to their tests.
 const TEST_INDEX: &str = "tests/README.md";
 
-fn read_repo_file(path: &str) -> String {
+pub(super) fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
 }
 

@@ -6,3 +6,4 @@ mod fuzz_seeds;
 mod layering;
 mod log_targets;
 mod recipes;
+mod versions;
