@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::merge::intersect_clients;
 use super::model::{ImportedRule, ImportedService};
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::cluster::WEIGHT_MAX;
@@ -67,8 +68,8 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
     service.rules = merge_rules(std::mem::take(&mut service.rules));
 }
 
-/// Merges rules with the same sites within each run of rules that match on the same single criterion. Such
-/// rules do not overlap, so their order does not matter.
+/// Merges rules with the same sites within each run of rules that match on the same single criterion. A rule
+/// never moves ahead of one that matches some of its clients.
 fn merge_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
     let mut merged: Vec<ImportedRule> = Vec::new();
     let mut run_start = 0;
@@ -77,8 +78,16 @@ fn merge_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
         if merged.last().is_none_or(|last| self::match_dimension(&last.clients) != dimension) {
             run_start = merged.len();
         }
-        let is_same = |other: &ImportedRule| other.tiers == rule.tiers && other.shares == rule.shares;
-        let same = merged[run_start..].iter_mut().find(|other| dimension.is_some() && is_same(other));
+        if dimension.is_none() {
+            merged.push(rule);
+            continue;
+        }
+
+        let run = &mut merged[run_start..];
+        let overlap =
+            run.iter().rposition(|other| intersect_clients(&other.clients, &rule.clients).is_some());
+        let mut candidates = run[overlap.unwrap_or(0)..].iter_mut();
+        let same = candidates.find(|other| other.tiers == rule.tiers && other.shares == rule.shares);
         match same {
             Some(same) => {
                 same.clients.continents.extend(rule.clients.continents);
