@@ -137,14 +137,14 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         IpFamily::ALL.map(|family| site.address_count(family)).into_iter().max().unwrap_or(0)
     };
     let largest = service.sites.iter().map(size).max().unwrap_or(1);
-    let limited = service.sites.iter().filter(|site| (1..size(site)).contains(&site.max_answers));
-    let Some(min_limit) = limited.map(|site| site.max_answers).min() else { return largest };
+    let (limited, unlimited): (Vec<&ImportedSite>, Vec<&ImportedSite>) =
+        service.sites.iter().partition(|site| (1..size(site)).contains(&site.max_answers));
+    let Some(min_limit) = limited.iter().map(|site| site.max_answers).min() else { return largest };
 
     let mut warn = |message: String, hint: String| {
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     };
-    let is_larger = |site: &ImportedSite| site.max_answers == 0 && size(site) > min_limit;
-    if service.sites.iter().any(is_larger) {
+    if unlimited.iter().any(|site| size(site) > min_limit) {
         let message =
             format!("`{}` returns all addresses at some sites, but only a subset at others", service.owner);
         let hint = format!(
@@ -153,6 +153,12 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
         );
         warn(message, hint);
         return largest;
+    }
+    if limited.iter().any(|site| site.max_answers > min_limit) {
+        let message = format!("`{}` returns more addresses at some sites than at others", service.owner);
+        let hint =
+            format!("imported as `answers = {min_limit}`, which applies to all clusters of the service");
+        warn(message, hint);
     }
 
     let is_several = |site: &ImportedSite| {
