@@ -26,6 +26,7 @@ mod bind_raw;
 mod checks;
 mod cname_flattening;
 mod dnscontrol;
+mod dual_stack;
 mod emit;
 mod external_targets;
 mod gdnsd;

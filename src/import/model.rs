@@ -9,8 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::merge::SiteRouting;
-use steerdns_config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
+use steerdns_config::diagnostic::{SourceFile, SourceSpan};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::health::check::HealthCheck;
@@ -273,47 +272,6 @@ pub(super) fn add_node(nodes: &mut Vec<ImportedNode>, node: ImportedNode) {
     }
 }
 
-/// Adds `service`, or merges it into the one with the same name for the other address family. Warns and drops
-/// it if the merge needs too many rules. Also warns if the merge loses a health check.
-pub(super) fn add_service(
-    services: &mut Vec<ImportedService>,
-    service: ImportedService,
-    diagnostics: &mut Vec<Diagnostic>,
-) {
-    let Some(other) = services.iter_mut().find(|other| other.owner == service.owner) else {
-        return services.push(service);
-    };
-
-    let span = service.span.clone();
-    let probes: Vec<ImportedProbe> = service.sites.iter().flat_map(|site| &site.probes).cloned().collect();
-    if !other.merge_other_family(service) {
-        let message = format!(
-            "cannot merge the A and AAAA records for `{}`: the result would have too many routing rules",
-            other.owner
-        );
-        diagnostics.push(
-            Diagnostic::warning(span, message)
-                .with_hint(
-                    "only the record type that appears first is imported; add the records of the other \
-             type manually",
-                )
-                .omitting(1)
-                .affecting(&other.owner),
-        );
-        return;
-    }
-
-    let is_kept = |probe: &ImportedProbe| {
-        other.sites.iter().flat_map(|site| &site.probes).any(|kept| kept.check == probe.check)
-    };
-    if !probes.iter().all(is_kept) {
-        let message = format!("the A and AAAA records for `{}` have different health checks", other.owner);
-        let hint = "all addresses of a cluster share one health check, so only the check of one record type is \
-             used; review the health checks in zones/clusters.toml";
-        diagnostics.push(Diagnostic::warning(span, message).with_hint(hint).affecting(&other.owner));
-    }
-}
-
 impl ImportedService {
     /// The policy is named after the first label of `owner`.
     pub(super) fn new(owner: Name, ttl_secs: u32, span: &SourceSpan) -> ImportedService {
@@ -328,88 +286,6 @@ impl ImportedService {
             ecs: true,
             sites: Vec::new(),
             rules: Vec::new(),
-        }
-    }
-
-    /// Returns `false` and drops `other` if the result would have too many rules.
-    fn merge_other_family(&mut self, other: ImportedService) -> bool {
-        self.ttl_secs = self.ttl_secs.min(other.ttl_secs);
-        self.part_spans.push(other.span.clone());
-        self.part_spans.extend_from_slice(&other.part_spans);
-        let has_same_clients = self.rules.len() == other.rules.len()
-            && self.rules.iter().zip(&other.rules).all(|(ours, other)| ours.clients == other.clients);
-        if has_same_clients {
-            self.merge_matching_rules(other);
-        } else if !self.merge_different_rules(&other) {
-            return false;
-        }
-
-        self.sites.iter_mut().for_each(|site| site.is_routed_by_family = true);
-        true
-    }
-
-    /// Merges the other address family when its rules differ. Returns `false` and changes nothing if the
-    /// result would have too many rules.
-    fn merge_different_rules(&mut self, other: &ImportedService) -> bool {
-        let Some(SiteRouting { sites, rules }) = self.to_routing().merge_other_family(other.to_routing())
-        else {
-            return false;
-        };
-        self.sites = sites;
-        self.rules = rules;
-        true
-    }
-
-    /// Without rules, adds the equivalent rule that sends every client to the nearest site.
-    fn to_routing(&self) -> SiteRouting {
-        let rules = match self.rules.is_empty() {
-            true => vec![ImportedRule::from_nearest(ClientMatch::default(), 0..self.sites.len())],
-            false => self.rules.clone(),
-        };
-        SiteRouting { sites: self.sites.clone(), rules }
-    }
-
-    /// Merges the other address family when its rules match the same clients. Sites with the same name become
-    /// one.
-    fn merge_matching_rules(&mut self, other: ImportedService) {
-        let mut new_indexes = Vec::new();
-        let count = |site: &ImportedSite| site.nodes.iter().filter(|node| node.target.is_none()).count();
-        for site in other.sites {
-            let is_same = |existing: &ImportedSite| {
-                let is_compatible = !existing.name.is_empty() || count(existing) == count(&site);
-                existing.name == site.name && existing.location == site.location && is_compatible
-            };
-            // Each existing site is merged with at most one other. A second match becomes a new site.
-            let matching = (0..self.sites.len())
-                .find(|index| !new_indexes.contains(index) && is_same(&self.sites[*index]));
-            new_indexes.push(matching.unwrap_or(self.sites.len()));
-            match matching {
-                Some(index) => {
-                    let nodes = &mut self.sites[index].nodes;
-                    for node in site.nodes {
-                        // Both families point to the same name.
-                        let is_known = node.target.is_some()
-                            && nodes.iter().any(|existing| existing.target() == node.target());
-                        if !is_known {
-                            add_node(nodes, node);
-                        }
-                    }
-                }
-                None => self.sites.push(site),
-            }
-        }
-
-        for (rule, other) in self.rules.iter_mut().zip(other.rules) {
-            let mut known: Vec<usize> = rule.site_indexes().collect();
-            rule.tiers.resize(rule.tiers.len().max(other.tiers.len()), Vec::new());
-            for (tier, other) in rule.tiers.iter_mut().zip(other.tiers) {
-                for index in other.into_iter().map(|site| new_indexes[site]) {
-                    if !known.contains(&index) {
-                        known.push(index);
-                        tier.push(index);
-                    }
-                }
-            }
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::dual_stack::add_service;
 use super::lower::unique_key;
-use super::model::{ImportedNode, ImportedService, ImportedSite, ImportedZone, add_service};
+use super::model::{ImportedNode, ImportedService, ImportedSite, ImportedZone};
 use super::zonefile;
 use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_core::dns::wire::name::Name;

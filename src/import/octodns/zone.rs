@@ -3,9 +3,10 @@
 use std::collections::{HashMap, HashSet};
 
 use super::{dynamic, encode_name, rdata};
+use crate::dual_stack::add_service;
 use crate::ledger::LedgerRules;
 use crate::loader::ImportFileLoader;
-use crate::model::{ImportedService, ImportedZone, add_service};
+use crate::model::{ImportedService, ImportedZone};
 use crate::record_list::alias_service;
 use crate::summary::attribute_to_name;
 use crate::{format_truncated_list, zonefile};

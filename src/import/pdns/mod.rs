@@ -15,8 +15,9 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::dual_stack::add_service;
 use super::loader::{ImportFileLoader, resolve_relative_to};
-use super::model::{ImportModel, ImportedZone, add_service};
+use super::model::{ImportModel, ImportedZone};
 use super::summary::attribute_to_name;
 use super::{ImportFormat, bind, nsd, zonefile};
 use steerdns_config::diagnostic::{Diagnostic, SourceFile};

@@ -8,10 +8,9 @@ use super::{
     MAX_ALIAS_DEPTH, MAX_ALIASES_FOLLOWED, Route53Converter, alias_target, evaluates_target_health,
     has_routing_policy, routing_policy_key,
 };
+use crate::dual_stack::add_service;
 use crate::merge::SiteRouting;
-use crate::model::{
-    HostnameTarget, ImportedNode, ImportedService, ImportedSite, add_node, add_service, merge_nodes,
-};
+use crate::model::{HostnameTarget, ImportedNode, ImportedService, ImportedSite, add_node, merge_nodes};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::foreign::value::SourceValue;
 use steerdns_config::text::wording::format_value;
