@@ -45,6 +45,35 @@ impl SiteRouting {
         merged
     }
 
+    /// Routes each client by the area with the lowest `rank` that matches it. An area fails over to each area
+    /// that `encloses` it, with that area's own routing.
+    pub(super) fn from_areas(
+        areas: Vec<(ClientMatch, SiteRouting)>,
+        rank: fn(&ClientMatch) -> usize,
+        encloses: fn(&ClientMatch, &ClientMatch) -> bool,
+    ) -> SiteRouting {
+        let mut merged = SiteRouting::default();
+        let mut areas: Vec<(ClientMatch, Vec<ImportedRule>)> =
+            areas.into_iter().map(|(clients, routing)| (clients, merged.absorb_sites(routing))).collect();
+        areas.sort_by_key(|(clients, _)| rank(clients));
+
+        for (clients, own_rules) in &areas {
+            let whole_area = [ImportedRule { clients: clients.clone(), ..ImportedRule::default() }];
+            let mut rules: Vec<ImportedRule> = cross_rules(&whole_area, own_rules).collect();
+            for (_, fallback) in areas.iter().filter(|(wider, _)| encloses(wider, clients)) {
+                let mut crossed: Vec<ImportedRule> =
+                    cross_rules(&rules, fallback).take(MAX_RULES + 1).collect();
+                if !has_catch_all(fallback) {
+                    crossed.append(&mut rules);
+                }
+                rules = crossed;
+            }
+            merged.rules.extend(rules);
+            merged.drop_excess_rules();
+        }
+        merged
+    }
+
     /// Returns whether there is only one rule, and it matches every client.
     pub(super) fn is_client_independent(&self) -> bool {
         self.rules.len() == 1 && self.rules[0].clients == ClientMatch::default()
@@ -67,7 +96,7 @@ impl SiteRouting {
             return self.drop_excess_rules();
         }
         // A client that matches no rule of `fallback` keeps its current sites.
-        if fallback.iter().all(|rule| rule.clients != ClientMatch::default()) {
+        if !has_catch_all(&fallback) {
             rules.append(&mut self.rules);
         }
         self.rules = rules;
@@ -131,6 +160,10 @@ impl SiteRouting {
         rules.iter_mut().flat_map(|rule| &mut rule.tiers).flatten().for_each(|site| *site += offset);
         rules
     }
+}
+
+fn has_catch_all(rules: &[ImportedRule]) -> bool {
+    rules.iter().any(|rule| rule.clients == ClientMatch::default())
 }
 
 /// Returns a rule for each pair that has clients in common. They get the left rule's sites, and fail over to

@@ -1,7 +1,5 @@
-//! Parses Route 53 locations, and orders rules the way Route 53 matches them.
+//! Parses Route 53 locations, and orders them the way Route 53 matches them.
 
-use crate::merge::SiteRouting;
-use crate::model::ImportedRule;
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::foreign::value::SourceValue;
 use steerdns_config::text::wording::format_value;
@@ -10,43 +8,29 @@ use steerdns_core::topology::geo::cities;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint, Subdivision};
 
-/// Sorts networks first, then locations from most to least specific. Each location falls back to the sites of
-/// the enclosing ones.
-pub(super) fn sort_and_add_fallbacks(routing: &mut SiteRouting) {
-    let rank = |clients: &ClientMatch| {
-        let is_set = [
-            clients.prefixes.is_some(),
-            !clients.subdivisions.is_empty(),
-            !clients.countries.is_empty(),
-            !clients.continents.is_empty(),
-        ];
-        is_set.iter().position(|is_set| *is_set).unwrap_or(is_set.len())
-    };
-    routing.rules.sort_by_key(|rule| rank(&rule.clients));
+/// Ranks networks first, then locations from most to least specific.
+pub(super) fn area_rank(clients: &ClientMatch) -> usize {
+    let is_set = [
+        clients.prefixes.is_some(),
+        !clients.subdivisions.is_empty(),
+        !clients.countries.is_empty(),
+        !clients.continents.is_empty(),
+    ];
+    is_set.iter().position(|is_set| *is_set).unwrap_or(is_set.len())
+}
 
-    let wider = |clients: &ClientMatch| -> Vec<usize> {
-        let country =
-            clients.subdivisions.first().map(Subdivision::country).or(clients.countries.first().copied());
-        let continent = country.and_then(countries::continent);
-        let encloses = |other: &ClientMatch| {
-            let is_wider = rank(other) > rank(clients) && clients.prefixes.is_none();
-            is_wider
-                && (*other == ClientMatch::default()
-                    || country.is_some_and(|country| other.countries.contains(&country))
-                    || continent.is_some_and(|continent| other.continents.contains(&continent)))
-        };
-        routing
-            .rules
-            .iter()
-            .filter(|rule| encloses(&rule.clients))
-            .flat_map(ImportedRule::site_indexes)
-            .collect()
-    };
-
-    let fallbacks: Vec<Vec<usize>> = routing.rules.iter().map(|rule| wider(&rule.clients)).collect();
-    for (rule, wider) in routing.rules.iter_mut().zip(fallbacks) {
-        wider.into_iter().for_each(|site| rule.add_fallback(site));
+/// Returns whether `wider` is a larger location that contains the location `clients`, and is thus its fallback.
+pub(super) fn encloses(wider: &ClientMatch, clients: &ClientMatch) -> bool {
+    if clients.prefixes.is_some() || area_rank(wider) <= area_rank(clients) {
+        return false;
     }
+
+    let country =
+        clients.subdivisions.first().map(Subdivision::country).or(clients.countries.first().copied());
+    let continent = country.and_then(countries::continent);
+    *wider == ClientMatch::default()
+        || country.is_some_and(|country| wider.countries.contains(&country))
+        || continent.is_some_and(|continent| wider.continents.contains(&continent))
 }
 
 /// Returns the coordinates of a `GeoProximityLocation`, or of its AWS region. Warns about a `Bias`, which is

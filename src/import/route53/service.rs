@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::geolocation::{parse_geolocation, parse_geoproximity, sort_and_add_fallbacks};
+use super::geolocation::{area_rank, encloses, parse_geolocation, parse_geoproximity};
 use super::unchecked::{mark_unchecked, resolve_unchecked_nodes};
 use super::{
     MAX_ALIAS_DEPTH, MAX_ALIASES_FOLLOWED, Route53Converter, alias_target, evaluates_target_health,
@@ -89,6 +89,7 @@ impl Route53Converter<'_> {
                 }
             }
             Some(_) => {
+                let mut areas = Vec::new();
                 for record in records {
                     let clients = match record.get("CidrRoutingConfig") {
                         Some(network) => self.resolve_cidr_location(network, diagnostics),
@@ -110,9 +111,9 @@ impl Route53Converter<'_> {
                         .iter_mut()
                         .filter(|site| site.name.is_empty())
                         .for_each(|site| site.name = id.into());
-                    routing.append_rules(record_routing.restrict_to(&clients));
+                    areas.push((clients, record_routing));
                 }
-                sort_and_add_fallbacks(&mut routing);
+                return SiteRouting::from_areas(areas, area_rank, encloses);
             }
             None => {
                 for record in records {
@@ -188,10 +189,18 @@ impl Route53Converter<'_> {
         if record.get("HealthCheckId").is_some() {
             routing.sites.iter_mut().for_each(|site| self.apply_health_check(record, site, diagnostics));
         }
+        if !matches!(routing_policy_key(record), None | Some("Weight" | "MultiValueAnswer"))
+            && let [site] = &mut routing.sites[..]
+            && let Some(standby) = split_off_standby(site)
+        {
+            routing.sites.push(standby);
+            routing.rules.iter_mut().for_each(|rule| rule.add_fallback(1));
+        }
         routing
     }
 
-    /// Converts latency and geoproximity records into one site per region.
+    /// Converts latency and geoproximity records. A region's sites share its location and are listed in failover
+    /// order, so that clients leave the region only when all of them are down.
     fn convert_nearest_records(
         &self,
         owner: &Name,
@@ -217,6 +226,16 @@ impl Route53Converter<'_> {
                 site.name = if index == 0 { name.into() } else { format!("{name}-{}", index + 1) };
                 site.location = point;
             }
+
+            for rule in &mut record_routing.rules {
+                if rule.tiers.iter().any(|tier| tier.len() > 1) {
+                    let message = format!("`{owner}` has nested latency or geoproximity records");
+                    let hint = "the nested records are imported in failover order, at the location of their \
+                         parent; review each `place` in zones/clusters.toml";
+                    diagnostics.push(record.warning(message, hint));
+                }
+                rule.tiers = vec![rule.tiers.concat()];
+            }
             routings.push(record_routing);
         }
         SiteRouting::from_nearest(routings)
@@ -232,8 +251,8 @@ impl Route53Converter<'_> {
     ) -> SiteRouting {
         let mut merged = ImportedSite::default();
         for record in records {
-            let record_routing = self.convert_record(owner, record, depth, diagnostics);
-            let [site] = &record_routing.sites[..] else {
+            let mut record_routing = self.convert_record(owner, record, depth, diagnostics);
+            let [site] = &mut record_routing.sites[..] else {
                 self.warn_nested_routing(owner, record, !record_routing.sites.is_empty(), diagnostics);
                 continue;
             };
@@ -260,6 +279,14 @@ impl Route53Converter<'_> {
                 ));
             }
 
+            let standbys = split_off_standby(site).map(|standby| standby.nodes).unwrap_or_default();
+            if !standbys.is_empty() {
+                let message = format!("`{owner}` has a record with weight 0 below another weighted record");
+                let hint = "Route 53 uses that record when its own group is down, but steerdns uses it only \
+                     when all weighted records are down";
+                diagnostics.push(record.warning(message, hint));
+            }
+
             // The weight applies to the record, regardless of how many addresses it has.
             let node = match &site.nodes[..] {
                 [node @ ImportedNode { target: Some(target), .. }] => {
@@ -280,8 +307,15 @@ impl Route53Converter<'_> {
             if !node.addresses.is_empty() || node.target.is_some() {
                 add_node(&mut merged.nodes, node);
             }
+            for standby in standbys {
+                add_node(&mut merged.nodes, ImportedNode { weight: 0, ..standby });
+            }
         }
 
+        // Otherwise the weights of the other address family could drain all of these nodes.
+        if merged.nodes.iter().all(|node| node.weight == 0) {
+            merged.nodes.iter_mut().for_each(|node| node.weight = 1);
+        }
         SiteRouting::from_failover_order(if merged.nodes.is_empty() { Vec::new() } else { vec![merged] })
     }
 
@@ -393,4 +427,19 @@ impl Route53Converter<'_> {
         };
         records.iter().filter(is_match).copied().collect()
     }
+}
+
+/// Moves the nodes with weight 0 to a site of their own, if `site` also has others. Route 53 uses them before it
+/// leaves the weighted records, whereas a drained node would come after all other clusters.
+fn split_off_standby(site: &mut ImportedSite) -> Option<ImportedSite> {
+    let standby_count = site.nodes.iter().filter(|node| node.weight == 0).count();
+    if standby_count == 0 || standby_count == site.nodes.len() || site.target().is_some() {
+        return None;
+    }
+
+    let (mut standbys, active): (Vec<ImportedNode>, Vec<ImportedNode>) =
+        std::mem::take(&mut site.nodes).into_iter().partition(|node| node.weight == 0);
+    site.nodes = active;
+    standbys.iter_mut().for_each(|node| node.weight = 1);
+    Some(ImportedSite { nodes: standbys, ..site.clone() })
 }
