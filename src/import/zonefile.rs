@@ -94,30 +94,35 @@ pub(super) fn lines_with_spans(source: &Arc<SourceFile>) -> impl Iterator<Item =
     })
 }
 
-/// Infers the origin of a standalone master file from its contents, or else from its file name. Warns if it
-/// guesses a reverse zone.
+/// Infers the origin of a standalone master file from its contents, or else from its file name. Warns if the
+/// file name may not be the zone's name.
 pub(super) fn infer_origin(
     source: &Arc<SourceFile>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Name, Diagnostic> {
+    let hint = "specify the zone name in an `$ORIGIN` line at the top of the file";
     let name = Path::new(&*source.path).file_name().unwrap_or_default().to_string_lossy();
-    let inferred = ZoneGuess::from_file(&name, &source.text);
-    if let Some(ZoneGuess { stem, network: Some(network) }) = &inferred {
-        let message = format!("assuming that this file contains `{stem}`, the reverse zone for {network}");
-        let diagnostic = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
-        diagnostics.push(diagnostic.with_hint(
-            "if the file contains a different zone, specify the zone name in an `$ORIGIN` line at the top of \
-             the file", ).advisory());
+    let guess = ZoneGuess::from_file(&name, &source.text).unwrap_or_else(|| {
+        let stem = name.trim_end_matches(".zone").trim_start_matches("db.").to_owned();
+        ZoneGuess { stem, network: None, is_reliable: false }
+    });
+    let origin = Name::parse(&guess.stem, Some(&Name::root())).map_err(|reason| {
+        let message = format!("cannot infer the zone from the file name `{}`: {reason}", format_value(&name));
+        Diagnostic::global_error(message).with_hint(hint)
+    })?;
+
+    if !guess.is_reliable {
+        let message = match guess.network {
+            Some(network) => {
+                format!("assuming that this file contains `{origin}`, the reverse zone for {network}")
+            }
+            None => format!("assuming from its name that this file contains the zone `{origin}`"),
+        };
+        let warning = Diagnostic::warning(SourceSpan { source: source.clone(), range: 0..0 }, message);
+        diagnostics
+            .push(warning.with_hint(format!("if the file contains a different zone, {hint}")).advisory());
     }
-    let bare_name = name.trim_end_matches(".zone").trim_start_matches("db.");
-    Name::parse(inferred.as_ref().map_or(bare_name, |inferred| &inferred.stem), Some(&Name::root())).map_err(
-        |reason| {
-            Diagnostic::global_error(format!(
-                "cannot infer the zone from the file name `{}`: {reason}",
-                format_value(&name)
-            ))
-        },
-    )
+    Ok(origin)
 }
 
 /// Comments out `entry`, such as a DYNA record, and calls `add` with the `service` that replaces it. Without

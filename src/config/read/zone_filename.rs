@@ -35,6 +35,8 @@ pub struct ZoneGuess {
     pub stem: String,
     /// The network, if the file is named after it instead of after its reverse zone.
     pub network: Option<Prefix>,
+    /// Whether the file's contents name the zone, or the guess ends in a common top-level domain.
+    pub is_reliable: bool,
 }
 
 impl ZoneGuess {
@@ -42,7 +44,7 @@ impl ZoneGuess {
     pub fn from_file(name: &str, text: &str) -> Option<ZoneGuess> {
         if let Some(apex) = find_apex(text) {
             let apex = idn::to_queried_name(&apex).unwrap_or(apex);
-            return Some(ZoneGuess { stem: zone_file_stem(&apex), network: None });
+            return Some(ZoneGuess { stem: zone_file_stem(&apex), network: None, is_reliable: true });
         }
         let has_type = |rtype: &str| text.split_whitespace().any(|token| token.eq_ignore_ascii_case(rtype));
         let is_reverse = has_type("PTR") && !has_type("A") && !has_type("AAAA");
@@ -59,7 +61,11 @@ impl ZoneGuess {
         }
         let bare = COMMON_PREFIXES.iter().find_map(|prefix| stem.strip_prefix(prefix)).unwrap_or(stem);
         if let Some(network) = parse_ipv4_network(bare).or_else(|| parse_ipv6_network(bare)) {
-            return Some(ZoneGuess { stem: reverse::reverse_name(network), network: Some(network) });
+            return Some(ZoneGuess {
+                stem: reverse::reverse_name(network),
+                network: Some(network),
+                is_reliable: false,
+            });
         }
         // `db.com` may be a complete zone name.
         let stem = if bare.contains('.') || !has_well_known_tld(stem) { bare } else { stem };
@@ -70,7 +76,12 @@ impl ZoneGuess {
         };
         let is_name =
             stem.contains('.') && !stem.contains(' ') && Name::parse(&stem, Some(&Name::root())).is_ok();
-        (is_name && !stem.contains(char::is_control)).then_some(ZoneGuess { stem, network: None })
+        let is_reliable = has_well_known_tld(&stem) || has_country_code_tld(&stem);
+        (is_name && !stem.contains(char::is_control)).then_some(ZoneGuess {
+            stem,
+            network: None,
+            is_reliable,
+        })
     }
 
     pub(super) fn rename_hint(&self) -> String {
@@ -207,13 +218,20 @@ pub(super) fn looks_like_zone_file_name(name: &str) -> bool {
     let bare = name.strip_suffix(".txt").unwrap_or(&name);
     let has_zone_suffix =
         [".zone", ".db", ".dns", ".hosts", ".rev"].iter().any(|suffix| bare.ends_with(suffix));
-    // A two-letter suffix is a country code, unless it is the extension of a script, document or archive.
-    let last = bare.rsplit_once('.').map_or("", |(_, last)| last);
-    let is_country = last.len() == 2
-        && last.bytes().all(|byte| byte.is_ascii_lowercase())
-        && !TWO_LETTER_EXTENSIONS.contains(&last);
     !is_backup_name(&name)
-        && (is_toml || has_zone_suffix || name.starts_with("db.") || has_well_known_tld(bare) || is_country)
+        && (is_toml
+            || has_zone_suffix
+            || name.starts_with("db.")
+            || has_well_known_tld(bare)
+            || has_country_code_tld(bare))
+}
+
+/// A two-letter suffix is a country code, unless it is the extension of a script, document or archive.
+fn has_country_code_tld(name: &str) -> bool {
+    let last = name.rsplit_once('.').map_or("", |(_, last)| last);
+    last.len() == 2
+        && last.bytes().all(|byte| byte.is_ascii_lowercase())
+        && !TWO_LETTER_EXTENSIONS.contains(&last)
 }
 
 /// Two-letter suffixes that are more often file extensions than top-level domains.

@@ -20,7 +20,7 @@ use super::loader::{ImportFileLoader, resolve_relative_to};
 use super::model::{ImportModel, ImportedZone};
 use super::summary::attribute_to_name;
 use super::{ImportFormat, bind, nsd, zonefile};
-use steerdns_config::diagnostic::{Diagnostic, SourceFile};
+use steerdns_config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use steerdns_config::foreign::value::SourceValue;
 use steerdns_config::text::wording::format_value;
 use steerdns_config::zonefile::ZoneDialect;
@@ -80,6 +80,14 @@ pub(super) fn import_file(
         importer.import_named_conf(&source, &mut model, diagnostics);
     } else if source.text.split_whitespace().any(|keyword| keyword.eq_ignore_ascii_case("SOA")) {
         model.zones.extend(importer.import_master_file(&source, diagnostics));
+    } else if format == ImportFormat::Bind
+        && !["bind-config", "geoip-zones-file", "include-dir"].into_iter().any(has_keyword)
+    {
+        let span = SourceSpan { source: source.clone(), range: 0..0 };
+        let hint = "if this is a zone file, add an SOA record, such as \
+             `@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2w 5m`, and the zone's NS records";
+        let message = "no zone found: the file has neither an SOA record nor a `zone` statement";
+        diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
     } else {
         importer.import_pdns_conf(&source, &mut model, diagnostics);
     }

@@ -242,3 +242,35 @@ fn zone_file_named_after_a_network_becomes_its_reverse_zone() {
     assert_contains_all(&query_records(&sim, "1.2.0.192.in-addr.arpa", "PTR").concat(), &["a.example.net"]);
     assert_contains_all(&diagnostics, &["reverse zone for 192.0.2.0/24"]);
 }
+
+#[test]
+fn doubtful_zone_name_from_a_file_name_is_reported() {
+    let records = "$TTL 60\n@ SOA ns.example.net. h.example.net. 1 1h 1h 1w 1h\n@ NS ns.example.net.\n";
+    let named = format!("$ORIGIN example.com.\n{records}");
+    for (file, zone, guess) in [
+        ("db.cosi", records, Some("`cosi.`")),
+        ("zone.txt", records, Some("`zone.txt.`")),
+        ("example.com.bind", records, Some("`example.com.bind.`")),
+        ("db.example.com", records, None),
+        ("example.de.zone", records, None),
+        ("db.cosi", named.as_str(), None),
+    ] {
+        let imported = import_in_memory(ImportFormat::Bind, &[(file, zone)]).unwrap();
+        let diagnostics = render_diagnostics(&imported.diagnostics, DiagnosticFormat::Short);
+        match guess {
+            Some(guess) => assert_contains_all(&diagnostics, &[guess, "`$ORIGIN`"]),
+            None => assert!(imported.diagnostics.is_empty(), "{file}: {diagnostics}"),
+        }
+    }
+}
+
+#[test]
+fn zone_file_without_an_soa_record_is_not_mistaken_for_powerdns_settings() {
+    let errors =
+        import_in_memory(ImportFormat::Bind, &[("example.com.zone", "www 60 A 192.0.2.1\n")]).unwrap_err();
+    let text = render_diagnostics(&errors, DiagnosticFormat::Short);
+    assert!(text.contains("SOA record") && !text.contains("pdnsutil"), "{text}");
+
+    let errors = import_in_memory(ImportFormat::Pdns, &[("pdns.conf", "local-port=53\n")]).unwrap_err();
+    assert_contains_all(&render_diagnostics(&errors, DiagnosticFormat::Short), &["pdnsutil"]);
+}
