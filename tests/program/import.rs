@@ -5,6 +5,7 @@ mod bind;
 mod cdn;
 mod dnscontrol;
 mod gdnsd;
+mod generated;
 mod knot;
 mod octodns;
 mod octodns_records;

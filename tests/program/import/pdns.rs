@@ -201,3 +201,34 @@ fn zones_and_their_directory_may_be_in_different_files_of_a_named_conf() {
     assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.1")]);
     assert!(find_omissions(&diagnostics).is_empty(), "{diagnostics}");
 }
+
+#[test]
+fn ipv6_addresses_join_the_site_of_their_own_rule() {
+    let zone = format!(
+        "{ZONE_HEADER}www LUA A \";if country('DE') then return {{'192.0.2.11', '192.0.2.12'}} end return '192.0.2.21'\"\n\
+         www LUA AAAA \";if country('DE') then return '2001:db8::11' end return '2001:db8::21'\"\n"
+    );
+    let imported = import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]);
+    let clusters = generated_file(&imported, "clusters.toml");
+    for node in [r#"["192.0.2.11", "2001:db8::11"]"#, r#"["192.0.2.21", "2001:db8::21"]"#] {
+        assert!(clusters.contains(node), "{node}: {clusters}");
+    }
+
+    let (sim, _) = serve_imported(imported);
+    let www = "www.example.com";
+    assert_answers(
+        &sim,
+        &[(www, "AAAA", CLIENT_DE, "2001:db8::11"), (www, "AAAA", CLIENT_US, "2001:db8::21")],
+    );
+}
+
+#[test]
+fn closest_ipv6_address_does_not_depend_on_the_order_of_the_ipv4_addresses() {
+    let zone = format!(
+        "{ZONE_HEADER}www LUA A \"pickclosest({{'91.0.0.1', '8.8.8.8'}})\"\n\
+         www LUA AAAA \"pickclosest({{'2600:1700::1', '2003::1'}})\"\n"
+    );
+    let (sim, _) = serve_imported(import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]));
+    let www = "www.example.com";
+    assert_answers(&sim, &[(www, "AAAA", CLIENT_DE, "2003::1"), (www, "AAAA", CLIENT_US, "2600:1700::1")]);
+}

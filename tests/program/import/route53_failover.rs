@@ -56,6 +56,42 @@ fn secondary_alias_to_a_static_record_takes_over() {
 }
 
 #[test]
+fn clients_leave_their_region_only_when_its_standby_is_down_too() {
+    for [primary, standby] in [
+        [json!({ "Failover": "PRIMARY" }), json!({ "Failover": "SECONDARY" })],
+        [json!({ "Weight": 1 }), json!({ "Weight": 0 })],
+    ] {
+        let records = [
+            ("play", "eu", json!({ "Region": "eu-central-1" })),
+            ("play", "us", json!({ "Region": "us-east-1" })),
+            ("eu", "192.0.2.12", standby.clone()),
+            ("eu", "192.0.2.11", primary.clone()),
+            ("us", "192.0.2.22", standby),
+            ("us", "192.0.2.21", primary),
+        ];
+        let (mut sim, _) = serve_imported(import_in_memory(
+            ImportFormat::Route53,
+            &[("z.json", &record_sets_json(&records))],
+        ));
+        for last_byte in [11, 12, 21, 22] {
+            let answer = resolve_name(&sim, "play.example.com", "A", CLIENT_DE);
+            assert_eq!(answer, format!("192.0.2.{last_byte}"), "{records:?}");
+            fail_addresses(&mut sim, &[last_byte]);
+        }
+    }
+}
+
+#[test]
+fn latency_records_below_latency_records_are_reported() {
+    let records = [
+        ("play", "eu", json!({ "Region": "eu-central-1" })),
+        ("eu", "192.0.2.1", json!({ "Region": "eu-central-1", "HealthCheckId": "c" })),
+        ("eu", "192.0.2.2", json!({ "Region": "eu-west-2", "HealthCheckId": "c" })),
+    ];
+    assert_contains_all(&serve_records(&records, &json!({})).1, &["`play.example.com.` has nested latency"]);
+}
+
+#[test]
 fn alias_that_does_not_evaluate_target_health_is_reported() {
     let alias = json!({ "DNSName": "eu.example.com.", "EvaluateTargetHealth": false });
     let records = [
