@@ -9,6 +9,8 @@ use steerdns_core::base::redact::find_userinfo;
 
 /// The maximum length of an input or candidate for spelling suggestions, in characters.
 const SUGGESTION_CHARS_MAX: usize = 64;
+/// A shorter input is the start of too many names to be completed.
+const COMPLETION_CHARS_MIN: usize = 3;
 /// A value in a message is truncated after this many characters.
 const DISPLAY_CHARS_MAX: usize = 60;
 /// The same for a path, which may consist of the state directory, a commit ID and the longest zone name.
@@ -16,23 +18,32 @@ const PATH_CHARS_MAX: usize = 400;
 /// The maximum length of a key, because keys are also used as DNS labels (RFC 1035 §2.3.4).
 const KEY_BYTES_MAX: usize = 63;
 
-/// Returns the candidate that is most similar to `input` by edit distance, or `None` if none is close.
+/// Returns the shortest candidate that starts with `input`, or else the most similar one by edit distance, or
+/// `None` if none is close.
 pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    if input.chars().count() > SUGGESTION_CHARS_MAX {
+    let input_chars = input.chars().count();
+    if input_chars > SUGGESTION_CHARS_MAX {
         return None;
     }
-    let lower = input.to_lowercase();
-    let distance_if_close = |candidate: &str| {
-        let distance = strsim::damerau_levenshtein(&lower, &candidate.to_lowercase());
+    let input = input.to_lowercase();
+
+    let mut similar = Vec::new();
+    for candidate in candidates {
+        let candidate_chars = candidate.chars().count();
+        if candidate_chars > SUGGESTION_CHARS_MAX {
+            continue;
+        }
+        let lowercase = candidate.to_lowercase();
+        let is_completion = input_chars >= COMPLETION_CHARS_MIN && lowercase.starts_with(&input);
+        let distance = strsim::damerau_levenshtein(&input, &lowercase);
         // Allow a third of the characters to differ, so that `fra2` matches `fra-2` but `sin` does not match
         // `bkk`.
-        let allowed = (lower.chars().count().max(candidate.chars().count()) / 3).max(1);
-        (distance <= allowed).then_some(distance)
-    };
-    let candidates =
-        candidates.into_iter().filter(|candidate| candidate.chars().count() <= SUGGESTION_CHARS_MAX);
-    let similar = candidates.filter_map(|candidate| Some((distance_if_close(candidate)?, candidate)));
-    similar.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
+        let allowed = (input_chars.max(candidate_chars) / 3).max(1);
+        if is_completion || distance <= allowed {
+            similar.push(((!is_completion, distance), candidate));
+        }
+    }
+    similar.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, candidate)| candidate)
 }
 
 /// Formats a value for a message: truncated, on one line, and with invisible characters shown as code points.
@@ -136,6 +147,14 @@ mod tests {
         assert_eq!(closest_match("GET", ["get"]), Some("get"));
         assert_eq!(closest_match("sin", ["bkk", "fra"]), None);
         assert_eq!(closest_match(&"a".repeat(1_000_000), ["a"]), None);
+    }
+
+    #[test]
+    fn name_that_starts_with_the_input_is_preferred_to_a_similar_spelling() {
+        assert_eq!(closest_match("sin", ["sgn", "singapore/node-1", "singapore"]), Some("singapore"));
+        assert_eq!(closest_match("SIN", ["singapore", "sin"]), Some("sin"));
+        assert_eq!(closest_match("sng", ["singapore", "sgn"]), Some("sgn"));
+        assert_eq!(closest_match("s", ["singapore"]), None);
     }
 
     #[test]
