@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use crate::observability::alert::condition::AlertKind;
 use crate::observability::alert::notification::{AlertEvent, Notification};
 use crate::topology::cluster::CLUSTERS_MAX;
 
@@ -10,7 +11,8 @@ use crate::topology::cluster::CLUSTERS_MAX;
 /// per cluster.
 pub(crate) const MAX_PENDING_NOTIFICATIONS: usize = CLUSTERS_MAX;
 
-/// The notifications queued for one receiver, oldest first.
+/// The notifications queued for one receiver, oldest first. The exception is a firing `AllDown`, which must not
+/// wait for a rate limit: it passes all other kinds, except the head of the queue, which may be in flight.
 #[derive(Clone, Debug, Default)]
 pub struct NotificationQueue {
     pending: VecDeque<Arc<Notification>>,
@@ -22,10 +24,16 @@ impl NotificationQueue {
     ///
     /// The first of these that exists is dropped: a whole group that fired and resolved without being
     /// delivered, the oldest reminder (which has no new information), the oldest resolution, or the oldest
-    /// notification.
+    /// notification other than `AllDown`.
     pub fn push(&mut self, notification: Arc<Notification>) -> Vec<Arc<Notification>> {
+        let is_outage = notification.kind == AlertKind::AllDown && notification.event == AlertEvent::Fired;
         self.pending.push_back(notification);
         self.revision += 1;
+        if is_outage {
+            // The sort is stable, so the resolution of an earlier outage stays ahead.
+            self.pending.make_contiguous()[1..].sort_by_key(|queued| queued.kind != AlertKind::AllDown);
+        }
+
         if self.pending.len() <= MAX_PENDING_NOTIFICATIONS {
             return Vec::new();
         }
@@ -35,8 +43,10 @@ impl NotificationQueue {
             return Vec::from(dropped);
         }
         let oldest = |event| self.pending.iter().position(|queued| queued.event == event);
-        let index = oldest(AlertEvent::Repeated).or_else(|| oldest(AlertEvent::Resolved)).unwrap_or(0);
-        self.pending.remove(index).into_iter().collect()
+        let index = oldest(AlertEvent::Repeated)
+            .or_else(|| oldest(AlertEvent::Resolved))
+            .or_else(|| self.pending.iter().position(|queued| queued.kind != AlertKind::AllDown));
+        self.pending.remove(index.unwrap_or(0)).into_iter().collect()
     }
 
     /// Returns the name of the oldest group of alerts that fired and fully resolved while both notifications
@@ -82,7 +92,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::observability::alert::condition::AlertKind;
     use crate::observability::alert::notification::AlertGroup;
 
     fn sample_notification(event: AlertEvent, group: impl ToString) -> Arc<Notification> {
@@ -131,6 +140,33 @@ mod tests {
         queue.remove(&first);
         queue.remove(&first);
         assert_eq!(queue.pending().count(), MAX_PENDING_NOTIFICATIONS - 1);
+    }
+
+    fn all_down(event: AlertEvent, group: &str) -> Arc<Notification> {
+        Arc::new(Notification { kind: AlertKind::AllDown, ..(*sample_notification(event, group)).clone() })
+    }
+
+    #[test]
+    fn total_outage_passes_older_warnings_but_not_an_earlier_outage() {
+        let [in_flight, a, b] =
+            ["in-flight", "a", "b"].map(|group| sample_notification(AlertEvent::Fired, group));
+        let first = all_down(AlertEvent::Fired, "first");
+        let resolved = all_down(AlertEvent::Resolved, "first");
+        let second = all_down(AlertEvent::Fired, "second");
+
+        let mut queue = NotificationQueue::default();
+        for notification in [&in_flight, &a, &first, &b, &resolved, &second] {
+            assert_eq!(queue.push(Arc::clone(notification)), []);
+        }
+        assert_eq!(queue.pending().collect::<Vec<_>>(), [&in_flight, &first, &resolved, &second, &a, &b]);
+    }
+
+    #[test]
+    fn full_queue_keeps_a_total_outage() {
+        let mut queue = full_queue(&[]);
+        queue.push(all_down(AlertEvent::Fired, "outage"));
+        assert_eq!(push_and_collect_dropped(&mut queue), [(AlertEvent::Fired, "1".into())]);
+        assert_eq!(queue.peek().unwrap().kind, AlertKind::AllDown);
     }
 
     #[test]
