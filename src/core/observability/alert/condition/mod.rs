@@ -234,6 +234,20 @@ alert_kinds! {
 }
 
 impl AlertKind {
+    /// Returns the kinds that can be reported instead of this one: see [`AlertCondition::is_inhibited`].
+    pub fn inhibitors(self) -> &'static [AlertKind] {
+        match self {
+            AlertKind::ClusterDown | AlertKind::ClusterShort => &[AlertKind::AllDown],
+            AlertKind::NamesDown => &[AlertKind::AllDown, AlertKind::ClusterDown],
+            AlertKind::NodeDown | AlertKind::NodePartlyFailing => {
+                &[AlertKind::AllDown, AlertKind::ClusterDown, AlertKind::ClusterShort]
+            }
+            AlertKind::ClusterOverloaded => &[AlertKind::CapacityShort],
+            AlertKind::CertificateExpiring => &[AlertKind::CertificateLastDays],
+            _ => &[],
+        }
+    }
+
     /// Returns whether alerts fire without the `hold` delay. If all clusters of a service are down or its
     /// name was removed, viewers get unreachable addresses or none at all. The expiry of an override cannot
     /// be transient.
