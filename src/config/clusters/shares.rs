@@ -8,7 +8,7 @@ use crate::document::{ConfigValue, SpannedValue};
 use crate::text::wording::format_value;
 use steerdns_core::steering::slots::SHARE_BUCKETS;
 
-/// The group name for all of a policy's clusters that have their own nodes.
+/// The group name for a policy's clusters that have their own nodes, and that no other group names.
 pub(crate) const OWN_GROUP: &str = "own";
 
 /// A parsed `share` table.
@@ -47,22 +47,7 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
     }
     if end != u32::from(SHARE_BUCKETS) {
         let message = format!("shares must add up to 100%, but the total is {}%", f64::from(end) / 10.0);
-        let hint = match groups.last() {
-            None => "for example, `share = { own = 90, cdn-a = 10 }`".to_owned(),
-            Some((last, buckets)) => {
-                let others = f64::from(buckets.start) / 10.0;
-                match others <= 100.0 {
-                    true => {
-                        format!(
-                            "set `{}` to {} so that the total is 100%",
-                            format_value(&last.value),
-                            100.0 - others
-                        )
-                    }
-                    false => "each share is a percentage of all clients".into(),
-                }
-            }
-        };
+        let hint = suggest_total(&groups);
         diagnostics.push(Diagnostic::error(value.span.clone(), message).with_hint(hint));
         return None;
     }
@@ -71,4 +56,30 @@ pub(crate) fn parse_share(value: &ConfigValue<'_>) -> Option<RawShare> {
     let groups =
         groups.into_iter().map(|(name, buckets)| (name, to_bucket(buckets.start)..to_bucket(buckets.end)));
     Some(RawShare { span: value.span.clone(), groups: groups.collect() })
+}
+
+/// Returns a hint for `groups` whose total is not 100%.
+fn suggest_total(groups: &[(SpannedValue<Arc<str>>, Range<u32>)]) -> String {
+    let Some(last) = groups.last() else { return "for example, `share = { own = 90, cdn-a = 10 }`".into() };
+    let total = last.1.end;
+    let full = u32::from(SHARE_BUCKETS);
+
+    // Adjusting a canary or a CDN instead would send it more clients than intended.
+    let own = groups.iter().find(|(name, _)| &*name.value == OWN_GROUP);
+    if own.is_none() && total < full {
+        let rest = f64::from(full - total) / 10.0;
+        return format!(
+            "add `own = {rest}` to send the remaining clients to the nearest of your other clusters"
+        );
+    }
+
+    let (name, buckets) = own.unwrap_or(last);
+    match full.checked_sub(total - (buckets.end - buckets.start)) {
+        Some(rest) => format!(
+            "set `{}` to {} so that the total is 100%",
+            format_value(&name.value),
+            f64::from(rest) / 10.0
+        ),
+        None => "each share is a percentage of all clients".into(),
+    }
 }

@@ -28,8 +28,8 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
         SHARE,
         "",
         "Percentage of clients to send to each cluster or region, regardless of distance. If a cluster is \
-         down, its clients fail over to the other clusters. The special name `own` refers to all clusters \
-         that have nodes.",
+         down, its clients fail over to the other clusters. The special name `own` refers to the clusters \
+         that have nodes and that no other entry names.",
     )
     .with_example("{ own = 90, cdn-a = 10 }"),
     optional_key(

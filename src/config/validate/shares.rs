@@ -21,14 +21,23 @@ pub(super) fn resolve_share(
     let mut groups = Vec::new();
     for (name, parts) in &raw.groups {
         let count_before = diagnostics.len();
-        let members: Vec<ClusterId> = resolve_group_clusters(name, clusters, key_index, diagnostics)
-            .into_iter()
-            .filter(|id| clusters.contains(id))
-            .collect();
+        let is_own = is_own_group(name, key_index);
+        let mut members = if is_own {
+            find_unnamed_clusters(raw, clusters, key_index)
+        } else {
+            key_index.resolve_cluster_or_region(name, diagnostics)
+        };
+        members.retain(|id| clusters.contains(id));
 
         let key = format_value(&name.value);
         let error = match () {
             () if diagnostics.len() > count_before => None,
+            () if members.is_empty() && is_own && clusters.iter().any(|id| !key_index.is_external(*id)) => {
+                Some((
+                    format!("`{key}` matches no cluster, because each cluster with nodes has its own share"),
+                    "remove this entry, or the entry of the cluster that should get the remaining clients",
+                ))
+            }
             () if members.is_empty() => Some((
                 format!("`{key}` matches none of this policy's clusters"),
                 "add the cluster to the policy's `clusters`",
@@ -51,17 +60,22 @@ pub(super) fn resolve_share(
     TrafficShare { groups }
 }
 
-/// `name` is a cluster, a region, or `own` for those of `clusters` that have their own nodes.
-fn resolve_group_clusters(
-    name: &SpannedValue<Arc<str>>,
+/// A cluster or region named `own` takes precedence.
+fn is_own_group(name: &SpannedValue<Arc<str>>, key_index: &KeyIndex<'_>) -> bool {
+    &*name.value == OWN_GROUP && key_index.resolve_cluster_or_region(name, &mut Vec::new()).is_empty()
+}
+
+/// Returns those of `clusters` that have their own nodes, and that no entry of `share` names.
+fn find_unnamed_clusters(
+    share: &RawShare,
     clusters: &[ClusterId],
     key_index: &KeyIndex<'_>,
-    diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<ClusterId> {
-    if &*name.value == OWN_GROUP && key_index.resolve_cluster_or_region(name, &mut Vec::new()).is_empty() {
-        return clusters.iter().copied().filter(|id| !key_index.is_external(*id)).collect();
+    let mut named = Vec::new();
+    for (name, _) in &share.groups {
+        named.extend(key_index.resolve_cluster_or_region(name, &mut Vec::new()));
     }
-    key_index.resolve_cluster_or_region(name, diagnostics)
+    clusters.iter().copied().filter(|id| !key_index.is_external(*id) && !named.contains(id)).collect()
 }
 
 /// Keeps only `clusters` in each group. Clients of a group that becomes empty are steered as if there were no

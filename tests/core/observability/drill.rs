@@ -159,6 +159,18 @@ fn shares_and_rules_do_not_hide_the_added_latency() {
 }
 
 #[test]
+fn canary_gets_only_its_share_and_other_clients_keep_their_nearest_cluster() {
+    // Frankfurt is nearest to the Germans, but `own` excludes it.
+    for share in ["own = 90, fra = 10", "fra = 10, own = 90"] {
+        let policy = format!("[policy.everywhere]\nshare = {{ {share} }}\n");
+        let plan = small_plan(&CLUSTERS.replace("[policy.everywhere]\n", &policy), SERVICES);
+        for (cluster, expected) in [("fra", 0.1), ("sin", 0.9 * 0.25), ("ams", 0.9 * 0.75)] {
+            assert_near(predict_impact(&plan, &[cluster], &[]).moved, expected);
+        }
+    }
+}
+
+#[test]
 fn added_latency_does_not_depend_on_how_a_canary_divides_the_clients() {
     let locations = LocationTable::from_sources([&BuiltinTable::Countries.load_database()], &[]);
     let clusters =
