@@ -220,6 +220,51 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     assert_eq!(stdout_text(&run_diff(dir, &["--fail-if-broken"])), "no clients move to another cluster\n");
 }
 
+/// Indonesia has few addresses, but most of this platform's capacity.
+#[test]
+fn gates_see_a_large_market_with_few_addresses() {
+    let clusters = "check.web.kind = 'http'\n\
+        cluster.jkt = { place = 'Jakarta', capacity = 100, node.a = ['192.0.2.1'] }\n\
+        cluster.fra = { place = 'Frankfurt', capacity = 200, node.a = ['192.0.2.2'] }\n\
+        policy.p.rule = [{ from.country = ['ID'], prefer = ['jkt'] }, { prefer = ['fra'] }]\n";
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join("zones")).unwrap();
+    for (file, text) in [
+        ("steerdns.toml", "edition = 2\nlisten = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\n"),
+        (CLUSTERS_FILE, clusters),
+        (SERVICES_FILE, "service.play = { check = 'web', policy = 'p' }\n"),
+        (ZONE_FILE, "$TTL 1h\n@ SOA ns.example. h 1 1h 15m 2w 5m\n@ NS ns.example.\n"),
+    ] {
+        fs::write(directory.path().join(file), text).unwrap();
+    }
+    let repo = init_repo(directory);
+
+    let by_address = &["--fail-if-moved", "5%"][..];
+    let by_size = &["--fail-if-moved", "5%", "--weight-by-size"][..];
+    let broken = &["--fail-if-broken", "--peak", "60%"][..];
+    // Jakarta cannot take over from Frankfurt even in the old version.
+    for (from, to, flags, error) in [
+        ("['ID']", "['BN']", by_address, None),
+        ("['ID']", "['BN']", by_size, Some("33.3% of the clients")),
+        ("['ID']", "['ID', 'UY']", by_size, None),
+        ("capacity = 200", "capacity = 150", broken, Some("with jkt down, cluster fra is at 120%")),
+        (
+            "capacity = 100",
+            "capacity = 50",
+            broken,
+            Some("cluster jkt is at 360% of its capacity (previously 180%)"),
+        ),
+        ("capacity = 100", "capacity = 110", broken, None),
+        ("fra", "rhine", broken, None),
+    ] {
+        fs::write(repo.path().join(CLUSTERS_FILE), clusters.replace(from, to)).unwrap();
+        let output = run_diff(repo.path(), flags);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), error.is_none(), "{to} {flags:?}: {stderr}");
+        assert!(stderr.contains(error.unwrap_or_default()), "{to} {flags:?}: {stderr}");
+    }
+}
+
 /// Flags that gate a pull request.
 const GATE_FLAGS: [&str; 3] = ["--fail-if-moved", "5%", "--fail-if-broken"];
 

@@ -1,7 +1,7 @@
 //! `steerdns diff`: shows how a configuration change affects clients.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,10 +11,11 @@ use serde_json::json;
 
 use super::answer_weights::AnswerWeights;
 use super::git_revision::GitRevision;
-use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
+use super::impact_args::{ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use super::live_notes::LiveNotes;
 use super::live_server::LiveServer;
-use super::simulation::{SimulatedFailure, SimulationBaseline};
+use super::redundancy::find_worse_failures;
+use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::ImpactFormat;
@@ -26,7 +27,6 @@ use steerdns_config::validate::{MaskedNames, ValidatedConfig};
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
-use steerdns_core::authority::impact::report::ImpactScore;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::effective_settings::EffectiveSettings;
 use steerdns_core::dns::wire::name::Name;
@@ -62,13 +62,17 @@ pub(crate) struct DiffArgs {
     /// of queries affected, based on how often it has recently returned each cluster
     #[arg(long)]
     live: bool,
-    /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
+    /// Assumed utilization of each cluster that has clients in the old version, as a percentage of its `capacity`
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
-    /// Fail if more than this percentage of a service's clients move to another cluster; with --live, queries
-    /// are counted instead of clients
+    /// Fail if more than this percentage of a service's clients move to another cluster; clients are counted
+    /// by IP address, or by queries with --live
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
+    /// For --fail-if-moved, weight clients by the size of their cluster in the old version instead of by IP address:
+    /// its `capacity`, or else the weights of its nodes
+    #[arg(long)]
+    weight_by_size: bool,
     /// Fail if the new version breaks a guarantee that the old version met, such as that every client gets an
     /// answer
     #[arg(long)]
@@ -228,77 +232,35 @@ impl DiffArgs {
         let before = ImpactBaseline::new(
             &old.simulation.snapshot,
             &old.locations,
-            &DemandModel::AddressSpace,
+            &DemandModel::ClusterSize,
             self.peak,
         );
-        // The change does not alter client demand.
         let after = before.build_comparable(&new.simulation.snapshot, &new.locations);
-        let [old_simulator, new_simulator] = [(old, &before), (new, &after)]
-            .map(|(version, stage)| version.simulation.failure_simulator(stage));
-        let [old_failures, mut new_failures] =
-            [(old, &old_simulator), (new, &new_simulator)].map(|(version, simulator)| {
-                let targets =
-                    FailureDomain::ALL.into_iter().flat_map(|kind| kind.selectors(&version.plan.inventory));
-                simulator.simulate_each(targets.collect())
-            });
-
-        let old_failures: HashMap<String, ImpactScore> =
-            old_failures.into_iter().map(|failure| (failure.target.to_string(), failure.sums)).collect();
-        for SimulatedFailure { target, sums } in &new_failures {
-            let unanswered = old_failures.get(&target.to_string()).map_or(0.0, |sums| sums.unanswered);
-            if sums.unanswered > unanswered + ROUNDING_TOLERANCE {
-                let [new_share, old_share] =
-                    [sums.unanswered, unanswered].map(|share| format!("{:.1}%", share * 100.0));
-                regressions.push(format!(
-                    "with {target} down, {new_share} of clients of the worst-affected service get no healthy node \
-                     (previously {old_share})"
-                ));
-            }
-        }
-
-        new_failures.retain(|failure| failure.sums.overload > 0.0);
-        for killed in new_simulator.most_severe(new_failures) {
-            let existed = old_failures.contains_key(&killed.to_string());
-            let kill = std::slice::from_ref(&killed);
-            let before = existed.then(|| old_simulator.compute_impact(kill));
-            let impact = new_simulator.compute_impact(kill);
-            let before = before.as_ref();
-            for overloaded in impact.overloaded_clusters() {
-                let old_load = before.and_then(|impact| {
-                    impact
-                        .clusters
-                        .iter()
-                        .find(|cluster| cluster.cluster == overloaded.cluster && !cluster.is_overloaded())
-                });
-                let is_new = before.is_none() || old_load.is_some();
-                if is_new {
-                    let format_load = |utilization: Option<f64>| {
-                        utilization.map_or("n/a".into(), |utilization| format!("{:.0}%", utilization * 100.0))
-                    };
-                    regressions.push(format!(
-                        "with {killed} down, cluster {} is at {} of its capacity (previously {})",
-                        overloaded.cluster,
-                        format_load(overloaded.full_after),
-                        format_load(old_load.and_then(|old_load| old_load.full_after)),
-                    ));
-                }
-            }
-        }
+        let old_simulator = old.simulation.failure_simulator(&before);
+        let new_simulator = new.simulation.failure_simulator(&after);
+        regressions.extend(find_worse_failures(
+            (&old.plan.inventory, &old_simulator),
+            (&new.plan.inventory, &new_simulator),
+        ));
         regressions
     }
 
     fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
         let mut violations = Vec::new();
-        if let Some(service) = change.most_moved_group() {
-            let (moved, subject) = match change.queries {
-                Some(queries) => (queries, "the queries for"),
-                None => (change.moved, "the clients of"),
-            };
-            violations.extend(check_moved_limit(
-                self.fail_if_moved,
-                moved,
-                &format!("{subject} {}", service.format_names()),
-            ));
+        let (group, moved, subject, basis) = match change.queries {
+            Some(queries) => (change.most_moved_group(), queries, "the queries for", ""),
+            None if self.weight_by_size => (
+                change.most_moved_group_by_size(),
+                change.by_size,
+                "the clients of",
+                " (weighted by cluster size)",
+            ),
+            None => (change.most_moved_group(), change.moved, "the clients of", " (counted by address)"),
+        };
+        if let Some(group) = group {
+            let violation =
+                check_moved_limit(self.fail_if_moved, moved, &format!("{subject} {}", group.format_names()));
+            violations.extend(violation.map(|message| message + basis));
         }
         if self.fail_if_broken {
             violations.extend(change.broken.iter().cloned());

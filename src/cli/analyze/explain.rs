@@ -143,7 +143,7 @@ impl ExplainArgs {
         if !down.is_empty() && is_load_known(&plan) {
             let peak_percent = DEFAULT_PEAK_UTILIZATION * 100.0;
             eprintln!(
-                "steerdns: simulating load balancing, assuming that the busiest cluster is at \
+                "steerdns: simulating load balancing, assuming that each cluster with clients is at \
                  {peak_percent:.0}% of its capacity before the failure"
             );
         }

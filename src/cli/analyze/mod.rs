@@ -10,5 +10,6 @@ pub(crate) mod impact_args;
 pub(crate) mod learn;
 pub(crate) mod live_notes;
 pub(crate) mod live_server;
+mod redundancy;
 pub(crate) mod simulation;
 pub(crate) mod stored_nodes;

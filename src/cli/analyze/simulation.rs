@@ -26,7 +26,7 @@ const REBALANCE_BUDGET: usize = 1 << 16;
 /// The maximum number of failures for which load is rebalanced, however few ranked lists there are.
 const MAX_REBALANCED_FAILURES: usize = 64;
 
-/// The default utilization of the busiest cluster before a failure, where 1 is full capacity.
+/// The default utilization of the clusters before a failure, where 1 is full capacity.
 pub(crate) const DEFAULT_PEAK_UTILIZATION: f64 = 0.7;
 
 /// The simulated state of a configuration before any failure.

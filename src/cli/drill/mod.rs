@@ -65,13 +65,14 @@ pub(super) struct DrillArgs {
     /// and --fail-if-moved
     #[arg(long)]
     live: bool,
-    /// Assumed utilization of the busiest cluster, as a percentage of its `capacity`
+    /// Assumed utilization of each cluster that has clients, as a percentage of its `capacity`; with --live, of
+    /// the busiest cluster
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
     /// Fail if clients of any service get no healthy node
     #[arg(long)]
     fail_if_unanswered: bool,
-    /// Fail if more than this percentage of all clients move to another cluster
+    /// Fail if more than this percentage of all clients, counted by address, move to another cluster
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
     /// Fail if a cluster exceeds its `capacity` after load is rebalanced
@@ -163,12 +164,12 @@ impl DrillArgs {
                 live.check_configuration(&plan, "the configuration on disk", &mut notes);
                 let counts = AnswerWeights::fetch(&self.server)?;
                 counts.add_warning_to(&mut notes);
-                let demand = counts.by_cluster().map_or(DemandModel::AddressSpace, |counts| {
+                let demand = counts.by_cluster().map_or(DemandModel::ClusterSize, |counts| {
                     DemandModel::AnswerCounts(simulation.reassign_answer_counts(counts, &locations))
                 });
                 (simulation, demand, Some(notes))
             }
-            None => (SimulationBaseline::new(&plan, &down), DemandModel::AddressSpace, None),
+            None => (SimulationBaseline::new(&plan, &down), DemandModel::ClusterSize, None),
         };
         let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
 
@@ -251,13 +252,13 @@ impl DrillArgs {
         let mut violations = Vec::new();
         if self.fail_if_unanswered && impact.unanswered > 0.0 {
             violations.push(format!(
-                "{killed}: {:.1}% of clients of the worst-affected service get no healthy node",
+                "{killed}: {:.1}% of clients of the worst-affected service, counted by address, get no healthy node",
                 impact.unanswered * 100.0
             ));
         }
         let (moved, subject) = match &impact.queries {
             Some(queries) => (queries.moved, "all queries"),
-            None => (impact.moved, "all clients"),
+            None => (impact.moved, "all clients, counted by address,"),
         };
         let violation = check_moved_limit(self.fail_if_moved, moved, subject);
         violations.extend(violation.map(|message| format!("{killed}: {message}")));

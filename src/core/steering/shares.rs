@@ -129,6 +129,11 @@ impl PolicyMap {
         let unsplit = split.is_empty().then_some((0..SHARE_BUCKETS, list));
         split.iter().cloned().chain(unsplit)
     }
+
+    /// Returns the [bucket lists](PolicyMap::bucket_lists) of each original list, which are empty unless it is split.
+    pub(crate) fn split_lists(&self) -> impl Iterator<Item = &[(Range<u16>, u32)]> {
+        self.split.iter().flat_map(|split| split.lists.iter().map(|lists| &**lists))
+    }
 }
 
 pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {

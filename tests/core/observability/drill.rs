@@ -1,5 +1,7 @@
 //! Tests simulated drills against hand-computed numbers, invariants, and real answers.
 
+mod cluster_size;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -77,7 +79,7 @@ fn predict_impact(plan: &Arc<Plan>, kill: &[&str], down: &[&str]) -> ImpactRepor
     let mut publisher = Publisher::new_simulated(Arc::clone(plan), |target| matches_any(&down, target), now);
     let before = publisher.publish(now).0.unwrap();
     let after = publisher.simulate_failure(|target| matches_any(&kill, target), now);
-    ImpactBaseline::new(&before, &geofeed_locations(), &DemandModel::AddressSpace, 0.6)
+    ImpactBaseline::new(&before, &geofeed_locations(), &DemandModel::ClusterSize, 0.6)
         .compute_impact(&after, None)
 }
 
@@ -120,11 +122,10 @@ fn clients_of_a_failed_cluster_move_to_the_next_one() {
         assert_near(share, 0.25);
     }
     assert_near(impact.unanswered, 0.0);
-    // Frankfurt had three quarters of the demand and was assumed to be 60% full. With all of the demand, it
-    // is 80% full.
-    assert_near(utilization_after(&impact, "fra"), 0.8);
+    // Both clusters have the same capacity, and were 60% full.
+    assert_near(utilization_after(&impact, "fra"), 1.2);
     assert_near(utilization_after(&impact, "sin"), 0.0);
-    assert_eq!(impact.overloaded_clusters().count(), 0);
+    assert_eq!(impact.overloaded_clusters().count(), 1);
     // Singapore's clients are up to 10,000 km farther from Frankfurt (costs are averages over all clients of
     // a list). Each 1,000 km adds 21 ms.
     let (ms, km) = (movement.added_ms.unwrap(), movement.added_km.unwrap());
@@ -276,15 +277,10 @@ fn services_with_identical_answers_are_grouped_but_counted_individually() {
 #[test]
 fn cluster_load_is_weighted_by_service_demand() {
     let own = SERVICES.replace("play", "own").replace("everywhere", "own") + "demand = 3\n";
-    let clusters = CLUSTERS.to_owned() + "[policy.own]\nclusters = [\"ams\"]\n";
+    let clusters = CLUSTERS.to_owned() + "[policy.own]\nclusters = [\"sin\"]\n";
     let impact = predict_impact(&small_plan(&clusters, &(SERVICES.to_owned() + &own)), &["sin"], &[]);
-    let find_cluster = |key: &str| impact.clusters.iter().find(|entry| entry.cluster == key).unwrap();
-    // Amsterdam has three times the demand of Singapore and Frankfurt together, and half the capacity. It is
-    // the fullest, at 60%.
-    assert_near(find_cluster("ams").full_before.unwrap(), 0.6);
-    assert_near(find_cluster("fra").full_before.unwrap(), 0.6 * 0.75 / 6.0);
-    assert_near(utilization_after(&impact, "fra"), 0.6 / 6.0);
-    assert_near(find_cluster("fra").share_after, 0.25);
+    // Singapore has a quarter of the clients of `play`, and all of `own`. Only the former can fail over.
+    assert_near(utilization_after(&impact, "fra"), 0.6 + 0.6 * 0.25 / 3.25);
     // An eighth of all clients still move.
     assert_near(impact.moved, 0.125);
 }

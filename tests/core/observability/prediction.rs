@@ -16,7 +16,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::topology::geo::location_table::LocationTable;
 
-/// Utilization of the busiest cluster before the failure.
+/// Utilization of the clusters before the failure.
 const PEAK_UTILIZATION: f64 = 0.7;
 
 /// Runs the server's load balancing for `seconds`, without any load reports.

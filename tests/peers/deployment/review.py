@@ -39,8 +39,8 @@ FILES = {
     SERVICES: '[service.play]\npolicy = "near"\ncheck = "edge"\n',
     EXPECTED: '[[expect]]\nname = "play"\nclient = { country = ["DE"] }\ngets = ["fra"]\n',
     CLUSTERS: '[check.edge]\nkind = "tcp"\nport = 80\n'
-    '[cluster.sin]\nplace = [1.35, 103.82]\nnode = { sin-1 = ["192.0.2.11"] }\n'
-    '[cluster.fra]\nplace = [50.11, 8.68]\nnode = { fra-1 = ["192.0.2.21"] }\n'
+    '[cluster.sin]\nplace = [1.35, 103.82]\ncapacity = 10\nnode = { sin-1 = ["192.0.2.11"] }\n'
+    '[cluster.fra]\nplace = [50.11, 8.68]\ncapacity = 90\nnode = { fra-1 = ["192.0.2.21"] }\n'
     "[policy.near]\n",
 }
 

@@ -108,7 +108,7 @@ fn failed_gates_exit_with_1_and_invalid_arguments_with_2() {
     );
     let (status, message) = run_drill(&["--kill", "sin", "--kill", "fra", "--fail-if-unanswered"]);
     assert!(status == Some(1) && message.contains("get no healthy node"), "{message}");
-    // The busiest cluster runs at 70% and takes over the other's clients.
+    // Both clusters are at the peak, and one takes over the other's clients.
     let clusters =
         fixture.clusters_toml(&["sin-1", "sin-2"], "").replace("place = ", "capacity = 100\nplace = ");
     fixture.write_file("zones/clusters.toml", &clusters);

@@ -1,10 +1,14 @@
 //! Simulates failures against a baseline: a snapshot with all of its clients assigned to clusters.
 
+mod demand;
+
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use self::demand::DemandModel;
+use self::demand::is_same_map;
 use super::assignment::{
     AssignedSlots, ClientAssignment, RouteAssignments, SlotAssigner, compute_node_shares,
 };
@@ -24,15 +28,6 @@ use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
 use crate::topology::geo::location_table::LocationTable;
-
-/// How clients are weighted.
-#[derive(Clone, Debug, PartialEq)]
-pub enum DemandModel {
-    /// By address space: each service is weighted by its `demand`, and all client addresses count equally.
-    AddressSpace,
-    /// By a server's answer counts per cluster key. A cluster's count is divided among its clients.
-    AnswerCounts(BTreeMap<Arc<str>, u64>),
-}
 
 /// Tolerance for rounding errors in sums of many shares.
 const ROUNDING_TOLERANCE: f64 = 1e-9;
@@ -54,6 +49,8 @@ pub struct ImpactBaseline<'s> {
     demand_source: String,
     /// Whether the demand comes from a server's counters.
     has_query_counts: bool,
+    /// Whether the demand comes from the clusters' sizes.
+    is_weighted_by_size: bool,
 }
 
 /// Services that have the same answers.
@@ -62,6 +59,11 @@ struct BaselineGroup<'s> {
     names: Vec<String>,
     /// The total `demand` of these services.
     demand: f64,
+    /// For each ranked list, the demand of its clients per share of address space. 1 unless clients are weighted by
+    /// cluster size.
+    list_rates: Vec<f64>,
+    /// The demand of all answered clients of the group, divided by `demand`.
+    relative_demand: f64,
     /// The demand of the group's clients by list and slot. Computed on first use.
     slot_demand: OnceCell<Vec<(u32, [f64; SLOTS as usize])>>,
     rtts: Arc<RttSample>,
@@ -72,47 +74,37 @@ struct BaselineGroup<'s> {
 }
 
 impl<'s> ImpactBaseline<'s> {
-    /// `peak_utilization` is the load to assume for the busiest cluster, as a fraction of its capacity.
+    /// `peak_utilization` is a fraction of a cluster's capacity. [`DemandModel`] says which clusters have it.
     pub fn new(
         before: &'s Snapshot,
         locations: &LocationTable,
         demand: &DemandModel,
         peak_utilization: f64,
     ) -> ImpactBaseline<'s> {
-        ImpactBaseline::with_cached_weights(before, locations, demand, peak_utilization, |_, _| None)
+        let mut baseline = ImpactBaseline::with_cached_weights(before, locations, |_, _| None);
+        baseline.apply_demand_model(demand, peak_utilization);
+        baseline
     }
 
-    /// Builds the baseline of another configuration with the same load per demand as `self`, so that their
-    /// loads are comparable. `new` would scale the load to that configuration's own busiest cluster.
+    /// Builds the baseline of another configuration, in which each client causes the same load as in `self`. `new`
+    /// would derive the load from that configuration's own capacities. Ignores a server's answer counts.
     pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
-        let find_weights = |map: &RoutingMap, ecs| {
-            let is_same = |group: &&BaselineGroup<'_>| {
-                let own_map = &self.before.plan.maps[usize::from(group.route.map)];
-                let is_equal = own_map.fingerprint == map.fingerprint
-                    && own_map.policy_map.split == map.policy_map.split;
-                map.fingerprint.is_some() && is_equal && group.route.ecs == ecs
-            };
-            Some(Arc::clone(&self.groups.iter().find(is_same)?.weights))
+        let find_weights = |map: &RoutingMap, ecs: bool| {
+            let mut groups = self.groups.iter();
+            let same = groups
+                .find(|group| group.route.ecs == ecs && is_same_map(group.map(&self.before.plan), map))?;
+            Some(Arc::clone(&same.weights))
         };
-        ImpactBaseline {
-            load_per_demand: self.load_per_demand,
-            ..ImpactBaseline::with_cached_weights(
-                other,
-                locations,
-                &DemandModel::AddressSpace,
-                1.0,
-                find_weights,
-            )
-        }
+        let mut baseline = ImpactBaseline::with_cached_weights(other, locations, find_weights);
+        baseline.copy_demand_from(self, locations);
+        baseline
     }
 
-    /// Like [`ImpactBaseline::new`], but reuses the [`ClientWeights`] that `find_weights` returns from
+    /// Leaves the demand unset. Reuses the [`ClientWeights`] that `find_weights` returns from
     /// another baseline. The callback's second argument is whether the map is for queries with ECS.
     fn with_cached_weights(
         before: &'s Snapshot,
         locations: &LocationTable,
-        demand: &DemandModel,
-        peak_utilization: f64,
         find_weights: impl Fn(&RoutingMap, bool) -> Option<Arc<ClientWeights>>,
     ) -> ImpactBaseline<'s> {
         let plan = &*before.plan;
@@ -166,6 +158,8 @@ impl<'s> ImpactBaseline<'s> {
                 rtts: Arc::clone(rtts),
                 names,
                 demand,
+                list_rates: vec![1.0; weights.lists.len()],
+                relative_demand: 0.0,
                 slot_demand: OnceCell::new(),
                 weights,
                 assignments,
@@ -173,7 +167,7 @@ impl<'s> ImpactBaseline<'s> {
             });
         }
 
-        let mut baseline = ImpactBaseline {
+        ImpactBaseline {
             before,
             groups,
             service_count,
@@ -181,60 +175,9 @@ impl<'s> ImpactBaseline<'s> {
             cluster_demand: Vec::new(),
             load_per_demand: None,
             demand_source: String::new(),
-            has_query_counts: matches!(demand, DemandModel::AnswerCounts(_)),
-        };
-        baseline.compute_demand(demand, peak_utilization);
-        baseline
-    }
-
-    /// A cluster's demand is its share of the clients times their relative query rate. Scales demand to load
-    /// so that the busiest cluster is at `peak_utilization`.
-    fn compute_demand(&mut self, demand: &DemandModel, peak_utilization: f64) {
-        let plan = &*self.before.plan;
-        let space = |id: ClusterId| -> f64 {
-            self.groups.iter().map(|group| group.cluster_shares[usize::from(id.0)] * group.demand).sum()
-        };
-        let spaces: Vec<f64> = plan.inventory.ids().map(space).collect();
-        let source = match demand {
-            DemandModel::AddressSpace => {
-                "estimated from each service's `demand`, with all client addresses weighted equally"
-            }
-            DemandModel::AnswerCounts(counts) => {
-                let total_count: u64 = counts.values().sum();
-                let total_space: f64 = spaces.iter().sum();
-                let mean = total_space / (total_count as f64).max(1.0);
-                for ((rate, space), cluster) in
-                    self.query_rates.iter_mut().zip(&spaces).zip(&plan.inventory.clusters)
-                {
-                    let count = counts.get(&cluster.key).copied().unwrap_or(0) as f64;
-                    *rate = if *space > 0.0 { count * mean / space } else { 0.0 };
-                }
-                "based on the number of queries that the running server routed to each cluster"
-            }
-        };
-
-        self.cluster_demand =
-            spaces.iter().zip(&self.query_rates).map(|(space, rate)| space * rate).collect();
-        let capacities = plan.inventory.clusters.iter().map(Cluster::total_capacity);
-        let ratios = self
-            .cluster_demand
-            .iter()
-            .zip(capacities)
-            .filter_map(|(cluster_demand, capacity)| Some(cluster_demand / capacity? as f64));
-        self.load_per_demand = ratios
-            .max_by(f64::total_cmp)
-            .filter(|max_ratio| *max_ratio > 0.0)
-            .map(|max_ratio| peak_utilization / max_ratio);
-
-        self.demand_source = match self.load_per_demand {
-            Some(_) => {
-                format!(
-                    "{source}; the busiest cluster is assumed to be at {:.0}% of capacity",
-                    peak_utilization * 100.0
-                )
-            }
-            None => format!("{source}; `capacity` is not set on any cluster that receives traffic"),
-        };
+            has_query_counts: false,
+            is_weighted_by_size: false,
+        }
     }
 
     /// Returns each cluster's load in the unit of `capacity`. `snapshot` must have the baseline's
@@ -299,7 +242,8 @@ impl<'s> ImpactBaseline<'s> {
             assigner.for_each_slot((list, list_index), u64::MAX, |slot, assignment, _| {
                 if let ClientAssignment::Healthy(from) = assignment {
                     let share = shares[usize::from(slot)].combined_share(group.weights.has_clients);
-                    slot_demand[usize::from(slot)] = share * group.demand * self.query_rate(from);
+                    let rate = group.list_rates[list_index as usize] * self.query_rate(from);
+                    slot_demand[usize::from(slot)] = share * group.demand * rate;
                 }
             });
             (list_index, slot_demand)
@@ -353,6 +297,7 @@ impl<'s> ImpactBaseline<'s> {
                 full_before: utilization(*before),
                 full_at_once: utilization(*immediate),
                 full_after: utilization(*settled),
+                is_elastic: cluster.is_elastic,
             }
         });
         let clusters: Vec<_> = clusters.collect();
@@ -367,6 +312,7 @@ impl<'s> ImpactBaseline<'s> {
             unanswered: score.unanswered,
             added_ms: score.added_ms,
             queries: self.has_query_counts.then_some(score.queries),
+            by_size: self.is_weighted_by_size.then_some(score.queries),
             fullest: clusters.iter().filter_map(|cluster| cluster.full_after).max_by(f64::total_cmp),
             clusters,
             balanced: rebalanced.is_some(),
@@ -402,6 +348,9 @@ impl<'s> ImpactBaseline<'s> {
         clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
         let clusters = self.before.plan.inventory.clusters.iter();
         for (cluster, (before, after)) in clusters.zip(self.cluster_demand.iter().zip(&immediate)) {
+            if cluster.is_elastic {
+                continue;
+            }
             let utilization =
                 |demand: f64| Some(demand * self.load_per_demand? / cluster.total_capacity()? as f64);
             let after =
@@ -439,7 +388,6 @@ impl<'s> ImpactBaseline<'s> {
         let service_count = (self.service_count as f64).max(1.0);
         let ratio = |amount: f64, denominator: f64| amount / denominator.max(f64::MIN_POSITIVE);
         let count = group.names.len() as f64;
-        let group_demand = self.relative_group_demand(group);
         let mut lost = 0.0;
         let mut queries = QueryImpact::default();
 
@@ -449,7 +397,8 @@ impl<'s> ImpactBaseline<'s> {
             score.added_ms += delta * count / service_count;
 
             let ClientAssignment::Healthy(from) = flow.from else { continue };
-            let rate = group.demand * self.query_rate(from);
+            let client_rate = ratio(flow.weighted_share, share) * self.query_rate(from);
+            let rate = group.demand * client_rate;
             immediate[usize::from(from.0)] -= share * rate;
             if let ClientAssignment::Healthy(to) = flow.to {
                 immediate[usize::from(to.0)] += share * rate;
@@ -458,22 +407,16 @@ impl<'s> ImpactBaseline<'s> {
                 queries.added_ms += ratio(delta * rate, total);
             } else {
                 lost += share;
-                queries.unanswered += ratio(share * self.query_rate(from), group_demand);
+                queries.unanswered += ratio(share * client_rate, group.relative_demand);
             }
         }
 
         score.unanswered = score.unanswered.max(lost);
-        if self.has_query_counts {
+        if self.has_query_counts || self.is_weighted_by_size {
             score.queries.moved += queries.moved;
             score.queries.added_ms += queries.added_ms;
             score.queries.unanswered = score.queries.unanswered.max(queries.unanswered);
         }
-    }
-
-    /// Returns the mean of the clusters' relative query rates, weighted by their share of the group's
-    /// clients.
-    fn relative_group_demand(&self, group: &BaselineGroup<'_>) -> f64 {
-        group.cluster_shares.iter().zip(&self.query_rates).map(|(share, rate)| share * rate).sum()
     }
 
     /// Normally reevaluates only the clients of the `changed` clusters. Reevaluates all if one of them now
@@ -520,14 +463,15 @@ impl<'s> ImpactBaseline<'s> {
             });
             for (to, share) in moved.into_iter().filter(|(to, _)| to != from) {
                 let flow = flows.entry((*from, to)).or_insert_with(|| ClientFlow::new(*from, to));
+                let weight = share.combined_share(group.weights.has_clients);
                 flow.share.add(share);
+                flow.weighted_share += weight * group.list_rates[*list_index as usize];
                 let (Some(mean_ms), Some(from), Some(to)) =
                     (added_cost_ms(list, *from, to), from.cluster(), to.cluster())
                 else {
                     continue;
                 };
                 let sampled = group.rtts.added_ms(*list_index, from, to);
-                let weight = share.combined_share(group.weights.has_clients);
                 if sampled.is_empty() {
                     flow.deltas.push((mean_ms, weight));
                 }
@@ -550,7 +494,7 @@ impl<'s> ImpactBaseline<'s> {
         let plan = &*before.plan;
         let service = &plan.services[route.service.0 as usize];
         let policy = &plan.policies[usize::from(service.policy.0)];
-        let group_demand = self.relative_group_demand(group);
+        let group_demand = group.relative_demand;
 
         let query_share = |share: ClientShare, from: ClientAssignment| match from {
             ClientAssignment::Healthy(from) if group_demand > 0.0 => {
@@ -563,6 +507,7 @@ impl<'s> ImpactBaseline<'s> {
             ipv4: share.v4,
             ipv6: share.v6,
             queries: self.has_query_counts.then_some(queries),
+            by_size: None,
         };
         let sum = |predicate: fn(&ClientFlow) -> bool| {
             let mut sum = ClientShare::default();

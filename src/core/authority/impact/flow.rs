@@ -12,13 +12,15 @@ pub(super) struct ClientFlow {
     pub(super) from: ClientAssignment,
     pub(super) to: ClientAssignment,
     pub(super) share: ClientShare,
+    /// The combined `share`, weighted by the rate of each client's ranked list.
+    pub(super) weighted_share: f64,
     /// The cost that the move adds, as `(ms, weight)` pairs.
     pub(super) deltas: Vec<(f64, f64)>,
 }
 
 impl ClientFlow {
     pub(super) fn new(from: ClientAssignment, to: ClientAssignment) -> ClientFlow {
-        ClientFlow { from, to, share: ClientShare::default(), deltas: Vec::new() }
+        ClientFlow { from, to, share: ClientShare::default(), weighted_share: 0.0, deltas: Vec::new() }
     }
 
     /// Returns whether the clients move from one working cluster to another.

@@ -4,6 +4,8 @@
 //! ```text
 //! client_ranges     the clients' address ranges, by ranked list
 //! client_weights    the share of a map's clients in each ranked list and slot (by geolocated address space)
+//! cluster_sizes     how many clients a cluster has, judging by its size
+//! map_overlay       which ranked list each client has in two versions of a map
 //! clients           which clients get an address now, and which would lose their answer
 //! baseline          a snapshot with its clients assigned to clusters; compares it with the snapshot after a failure
 //! assignment        which cluster serves each list and slot, and each node's share of clients
@@ -34,6 +36,7 @@ pub mod client_locations;
 mod client_ranges;
 pub mod client_weights;
 pub mod clients;
+mod cluster_sizes;
 pub mod coverage_map;
 pub mod displaced;
 pub(crate) mod diversions;
@@ -41,6 +44,7 @@ pub mod drained_nodes;
 pub mod estimate;
 mod flow;
 pub mod last_resort;
+mod map_overlay;
 mod percentiles;
 pub mod removals;
 pub mod report;

@@ -29,6 +29,9 @@ pub struct ImpactReport {
     /// The same three figures weighted by actual queries. `null` if no query counters were read from a
     /// server.
     pub queries: Option<QueryImpact>,
+    /// The same three figures weighted by cluster size, if the demand is estimated from that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by_size: Option<QueryImpact>,
     /// The highest cluster utilization after the failure. `None` if no cluster with a capacity has demand.
     pub fullest: Option<f64>,
     /// The load of each cluster.
@@ -40,7 +43,7 @@ pub struct ImpactReport {
     pub demand: String,
 }
 
-/// The effect of a failure, weighted by a server's query counts instead of by clients.
+/// The effect of a failure, weighted by a server's query counts or by cluster size instead of by address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct QueryImpact {
     /// The share of all queries that move to another cluster.
@@ -83,6 +86,21 @@ pub struct ShareBreakdown {
     pub ipv6: f64,
     /// The share of the queries for these services. `null` if no query counters were read from a server.
     pub queries: Option<f64>,
+    /// For a configuration change, the share if the clients of each cluster count for its size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by_size: Option<f64>,
+}
+
+impl ShareBreakdown {
+    /// Returns `by_size` if it differs much from `share`, and there is no better figure.
+    pub(super) fn notable_size_share(&self) -> Option<f64> {
+        self.by_size.filter(|by_size| self.queries.is_none() && differs_much(self.share, *by_size))
+    }
+}
+
+/// Returns whether one share exceeds the other by half, and by at least a percentage point.
+pub(super) fn differs_much(a: f64, b: f64) -> bool {
+    (a - b).abs() >= f64::max(a.min(b) / 2.0, 0.01)
 }
 
 /// Clients that a failure moves from one cluster to another.
@@ -141,12 +159,15 @@ pub struct ClusterLoadImpact {
     pub full_at_once: Option<f64>,
     /// Utilization after rebalancing. Equals `full_at_once` if load balancing is disabled.
     pub full_after: Option<f64>,
+    /// Whether this is a CDN that takes any load.
+    #[serde(skip)]
+    pub is_elastic: bool,
 }
 
 impl ClusterLoadImpact {
     /// Returns whether the failure raises this cluster's utilization to above its capacity.
     pub fn is_overloaded(&self) -> bool {
-        causes_overload(self.full_before, self.full_after)
+        !self.is_elastic && causes_overload(self.full_before, self.full_after)
     }
 }
 
@@ -159,7 +180,7 @@ pub(super) fn causes_overload(before: Option<f64>, after: Option<f64>) -> bool {
 /// `overload`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ImpactScore {
-    /// [`ImpactReport::queries`], or zero if that is `None`.
+    /// [`ImpactReport::queries`], or else [`ImpactReport::by_size`], or else zero.
     pub queries: QueryImpact,
     /// [`ImpactReport::unanswered`].
     pub unanswered: f64,
@@ -176,7 +197,7 @@ pub struct ImpactScore {
 impl ImpactScore {
     /// Compares two simulated failures by severity, and returns `Greater` if `self` is worse. The criteria
     /// are, in this order: unanswered clients, overload, added latency, moved clients, answers that lost a
-    /// node. Query-weighted figures take precedence if they exist.
+    /// node. Figures weighted by queries or cluster size take precedence if they exist.
     pub fn cmp_severity(&self, other: &ImpactScore) -> Ordering {
         let sort_key = |score: &ImpactScore| {
             let QueryImpact { unanswered, added_ms, moved } = score.queries;
@@ -228,7 +249,7 @@ impl ImpactReport {
     pub(crate) fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {
-            queries: self.queries.unwrap_or_default(),
+            queries: self.queries.or(self.by_size).unwrap_or_default(),
             unanswered: self.unanswered,
             overload: self.overloaded_clusters().filter_map(|cluster| cluster.full_after).fold(0.0, f64::max),
             added_ms: self.added_ms,

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::assignment::FAIL_OPEN_LABEL;
 use super::report::{
     ClusterLoadImpact, DegradedCluster, FailoverMove, ImpactReport, QueryImpact, ServiceImpact,
-    ShareBreakdown, WeightedPercentiles,
+    ShareBreakdown, WeightedPercentiles, differs_much,
 };
 use crate::base::markdown::escape_sentence;
 use crate::steering::choose::NoClusterReason;
@@ -26,24 +26,20 @@ impl ImpactReport {
             let _ = write!(text, ", in addition to {}", self.down.join(", "));
         }
 
-        let queries = |field: fn(&QueryImpact) -> f64| match &self.queries {
-            Some(queries) => format!(" ({} of queries)", format_percent(field(queries))),
-            None => String::new(),
-        };
         let moved = match self.moved {
             0.0 => "no clients move to another cluster".into(),
             moved => {
-                let query_share = queries(|queries| queries.moved);
-                format!("{} of clients{query_share} move to another cluster", format_percent(moved))
+                let weighted = self.format_weighted(moved, |impact| impact.moved);
+                format!("{} of clients{weighted} move to another cluster", format_percent(moved))
             }
         };
         let _ = write!(text, ": {moved}");
 
         if self.unanswered > 0.0 {
-            let query_share = queries(|queries| queries.unanswered);
+            let weighted = self.format_weighted(self.unanswered, |impact| impact.unanswered);
             let _ = write!(
                 text,
-                "; in the worst-affected service, {} of clients{query_share} get NO USABLE ANSWER",
+                "; in the worst-affected service, {} of clients{weighted} get NO USABLE ANSWER",
                 format_percent(self.unanswered)
             );
         }
@@ -59,6 +55,15 @@ impl ImpactReport {
             );
         }
         text
+    }
+
+    /// Returns the parenthesis that follows `by_address`, if there is another figure to show.
+    fn format_weighted(&self, by_address: f64, field: fn(&QueryImpact) -> f64) -> String {
+        match (self.queries.as_ref().map(field), self.by_size.as_ref().map(field)) {
+            (Some(queries), _) => format!(" ({} of queries)", format_percent(queries)),
+            (None, Some(by_size)) if differs_much(by_address, by_size) => format_size_note(by_size),
+            _ => String::new(),
+        }
     }
 
     pub fn format_text(&self) -> String {
@@ -103,7 +108,7 @@ impl ImpactReport {
             let (title, line) = if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
             let _ = writeln!(
                 out,
-                "\n| Services | From | To | Clients |{title} Added RTT |\n\
+                "\n| Services | From | To | Clients by address |{title} Added RTT |\n\
                  | --- | --- | --- | ---: |{line} --- |"
             );
         }
@@ -287,10 +292,19 @@ fn format_degraded_cluster(degraded: &DegradedCluster) -> String {
 
 /// Formats text such as `2.1% (IPv4 2.0%, IPv6 2.2%; 3.0% of queries)`.
 pub(super) fn format_share(share: &ShareBreakdown) -> String {
-    let queries = share.queries.map(|queries| format!("; {} of queries", format_percent(queries)));
+    let weighted = match (share.queries, share.notable_size_share()) {
+        (Some(queries), _) => format!("; {} of queries", format_percent(queries)),
+        (None, Some(by_size)) => format!("; {} by cluster size", format_percent(by_size)),
+        (None, None) => String::new(),
+    };
     let ipv4 = format_percent(share.ipv4);
     let ipv6 = format_percent(share.ipv6);
-    format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{})", format_percent(share.share), queries.unwrap_or_default())
+    format!("{} (IPv4 {ipv4}, IPv6 {ipv6}{weighted})", format_percent(share.share))
+}
+
+/// Formats the parenthesis that follows a share of addresses.
+pub(super) fn format_size_note(by_size: f64) -> String {
+    format!(" (by address; {} by cluster size)", format_percent(by_size))
 }
 
 /// Formats a share in 0..=1 as a percentage.

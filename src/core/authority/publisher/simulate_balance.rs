@@ -28,7 +28,7 @@ const STABLE_STEPS: usize = 3;
 const DEMAND_TOLERANCE: f64 = 1e-3;
 
 /// Predicts the snapshot a few minutes after the targets that match `is_down` failed, with all others up. If
-/// clusters report load, the busiest one is assumed to have been at `peak_utilization` of its capacity.
+/// clusters report load, each one with clients is assumed to have been at `peak_utilization` of its capacity.
 pub fn predict_snapshot(
     plan: &Arc<Plan>,
     is_down: impl Fn(&ProbeTarget) -> bool,
@@ -55,7 +55,7 @@ pub fn predict_from_state(
     if !is_load_known(&before.plan) {
         return after; // The balancer never moves clients based on assumed load.
     }
-    let baseline = ImpactBaseline::new(before, locations, &DemandModel::AddressSpace, peak_utilization);
+    let baseline = ImpactBaseline::new(before, locations, &DemandModel::ClusterSize, peak_utilization);
     simulate_rebalance(&baseline, before, &after, now).unwrap_or(after)
 }
 

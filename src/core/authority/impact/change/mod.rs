@@ -50,6 +50,9 @@ pub struct ChangeReport {
     /// The share of queries for the services of [`ChangeReport::most_moved_group`] that move to another
     /// cluster, based on a running server's counters. `null` without counters.
     pub queries: Option<f64>,
+    /// The share of clients that move if the clients of each cluster count for its size in the old version, for the
+    /// services of [`ChangeReport::most_moved_group_by_size`].
+    pub by_size: f64,
     /// The zones, services and service record types that are no longer answered.
     pub gone: Vec<String>,
     /// Client moves, by group of services.
@@ -217,6 +220,8 @@ impl ChangeReport {
             change.moved = share;
             change.queries = queries;
         }
+        change.by_size =
+            change.most_moved_group_by_size().and_then(|group| group.moved.by_size).unwrap_or(0.0);
         change
     }
 
@@ -243,9 +248,16 @@ impl ChangeReport {
     /// Returns the group with the largest share of moved clients, weighted by queries if those are known, or
     /// `None` if no client moves.
     pub fn most_moved_group(&self) -> Option<&ServiceMoves> {
-        let weight = |group: &ServiceMoves| group.moved.queries.unwrap_or(group.moved.share);
+        self.find_most_moved(|moved| moved.queries.unwrap_or(moved.share))
+    }
+
+    pub fn most_moved_group_by_size(&self) -> Option<&ServiceMoves> {
+        self.find_most_moved(|moved| moved.by_size.unwrap_or(0.0))
+    }
+
+    fn find_most_moved(&self, weight: fn(&ShareBreakdown) -> f64) -> Option<&ServiceMoves> {
         let moved = self.moves.iter().filter(|group| group.moved.share > 0.0 && !group.is_backup);
-        moved.max_by(|a, b| weight(a).total_cmp(&weight(b)))
+        moved.max_by(|a, b| weight(&a.moved).total_cmp(&weight(&b.moved)))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -8,16 +8,16 @@ use super::answer::{KeyedAssignment, ListAnswer};
 use super::{ConfigMove, DiffSide, OriginShare, ServiceMoves, SpreadChange};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
 use crate::authority::impact::client_weights::ClientShare;
+use crate::authority::impact::cluster_sizes::compute_size_factors;
+use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
 use crate::authority::plan::ChoiceKey;
 use crate::authority::plan::RouteRole;
 use crate::authority::plan::{Plan, RoutingMap, ServiceRoute};
 use crate::dns::wire::name::Name;
-use crate::steering::address_weights::{count_clients, last_key_in_prefix, located_ranges};
-use crate::steering::compile::PolicyMap;
+use crate::steering::address_weights::{count_clients, located_ranges};
 use crate::steering::path_cost::PathCosts;
 use crate::steering::rules::{Policy, RttRow};
-use crate::steering::shares::bucket_fraction;
 use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
 use crate::topology::geo::location_table::{LocationRange, LocationTable};
 use crate::topology::succession::ClusterSuccession;
@@ -74,27 +74,37 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
                 new_assignments: &new_assignments,
                 path_costs: &path_costs,
                 locations: after.locations,
+                old_list_shares: vec![ClientShare::default(); old_assignments.len()],
                 flows: BTreeMap::new(),
             };
             for (family, ranges) in IpFamily::ALL.into_iter().zip(&ranges) {
-                sweep.sweep_family(
-                    family,
-                    [&old.policy_map, &new.policy_map],
-                    ranges,
-                    totals[family as usize],
-                );
+                let maps = [&old.policy_map, &new.policy_map];
+                for_each_overlap(family, maps, ranges, |lists, range, fraction| {
+                    // Scale the share down by scaling the total up.
+                    sweep.compare_answers(family, lists, range, totals[family as usize] / fraction);
+                });
             }
-            let flows = sweep.flows;
+            let MapSweep { flows, old_list_shares, .. } = sweep;
             if flows.is_empty() {
                 return Vec::new();
             }
             let because = describe_rtt_change([(before, old), (after, new)]);
-            let summary = ServiceMoves {
+            let mut summary = ServiceMoves {
                 shares_before: cluster_shares,
                 because,
                 spread_answers: (spread.before.max(spread.after) > 1).then_some(spread),
                 ..summarize_flows(flows, &mut path_costs, (after, route), &assigner, has_clients)
             };
+            let list_shares: Vec<f64> =
+                old_list_shares.iter().map(|share| share.combined_share(has_clients)).collect();
+            add_size_shares(
+                &mut summary,
+                &before.snapshot.plan.inventory,
+                old,
+                &old_assignments,
+                &list_shares,
+            );
+
             // Most services have both types; those with only one are reported separately.
             let mut by_types: BTreeMap<Vec<&'static str>, Vec<String>> = BTreeMap::new();
             for (name, types) in services {
@@ -107,6 +117,38 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
         },
     );
     moves.collect()
+}
+
+/// Fills in the shares by cluster size. The other arguments belong to the old plan.
+fn add_size_shares(
+    group: &mut ServiceMoves,
+    inventory: &Inventory,
+    map: &RoutingMap,
+    answers: &[ListAnswer],
+    list_shares: &[f64],
+) {
+    let homes = answers.iter().map(|answer| match answer.first {
+        ClientAssignment::Healthy(index) => Some(ClusterId(index)),
+        _ => None,
+    });
+    let factors = compute_size_factors(&map.policy_map, &homes.collect::<Vec<_>>(), list_shares, inventory);
+
+    let mut moved = 0.0_f64;
+    let mut lost = 0.0_f64;
+    for movement in &mut group.moves {
+        let mut by_size = 0.0_f64;
+        for (key, share) in &movement.shares_by_first_cluster {
+            by_size += inventory.find_id(key).map_or(0.0, |id| share * factors[usize::from(id.0)]);
+        }
+        movement.part.by_size = Some(by_size.min(1.0));
+        if movement.gets == "answered" {
+            moved += by_size;
+        } else {
+            lost += by_size;
+        }
+    }
+    group.moved.by_size = Some(moved.min(1.0));
+    group.unanswered.by_size = Some(lost.min(1.0));
 }
 
 /// Returns a message if the two maps are based on different RTT tables.
@@ -284,68 +326,23 @@ struct DiffFlow {
     by_first_cluster: BTreeMap<KeyedAssignment, ClientShare>,
 }
 
-/// Walks the old and new map side by side and accumulates the clients whose assignment differs.
+/// Accumulates the clients whose assignment differs between the old and the new map.
 struct MapSweep<'s> {
     old_assignments: &'s [ListAnswer],
     new_assignments: &'s [ListAnswer],
     path_costs: &'s [PathCosts<'s>; 2],
     locations: &'s LocationTable,
+    /// The clients of each old list, whether or not they move.
+    old_list_shares: Vec<ClientShare>,
     flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
 }
 
 impl MapSweep<'_> {
-    /// Records the clients in `ranges` whose cluster changes. `total` is the family's client count.
-    fn sweep_family(
-        &mut self,
-        family: IpFamily,
-        policy_map: [&PolicyMap; 2],
-        ranges: &[(u64, u64)],
-        total: f64,
-    ) {
-        let [old, new] = policy_map.map(|policy_map| policy_map.prefix_map(family));
-        let is_split = policy_map.iter().any(|policy_map| policy_map.split.is_some());
-        for &(first, end) in ranges {
-            let mut key = first;
-            loop {
-                let (from, from_len) = old.get(key);
-                let (to, to_len) = new.get(key);
-                let last = last_key_in_prefix(key, from_len.max(to_len)).min(end);
-                if is_split {
-                    self.add_split_range(family, policy_map, [from, to], (key, last), total);
-                } else {
-                    self.compare_answers(family, [from, to], (key, last), total);
-                }
-                if last == end {
-                    break;
-                }
-                key = last + 1;
-            }
-        }
-    }
-
-    /// For a range whose traffic is split by percentage, compares each old part with the new parts that it
-    /// overlaps. `from` and `to` index its old and new ranked lists.
-    fn add_split_range(
-        &mut self,
-        family: IpFamily,
-        [old, new]: [&PolicyMap; 2],
-        [from, to]: [u32; 2],
-        range: (u64, u64),
-        total: f64,
-    ) {
-        for (old_parts, from) in old.bucket_lists(from) {
-            for (new_parts, to) in new.bucket_lists(to) {
-                let overlap = old_parts.start.max(new_parts.start)..old_parts.end.min(new_parts.end);
-                if !overlap.is_empty() {
-                    // Scale the share down by scaling the total up.
-                    self.compare_answers(family, [from, to], range, total / bucket_fraction(&overlap));
-                }
-            }
-        }
-    }
-
     /// `from` and `to` index the range's old and new ranked lists. `total` is the family's client count.
     fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], range: (u64, u64), total: f64) {
+        *self.old_list_shares[from as usize].family_mut(family) +=
+            count_clients(family, range.0, range.1) / total;
+
         let old_answers = self.old_assignments;
         let new_answers = self.new_assignments;
         let old = &old_answers[from as usize];
@@ -434,6 +431,7 @@ fn summarize_flows(
         ipv4: share.v4,
         ipv6: share.v6,
         queries: None,
+        by_size: None,
     };
     let mut moved = ClientShare::default();
     let mut unanswered = ClientShare::default();

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use super::{
     ChangeReport, ConfigMove, ObjectChange, ObjectChangeKind, OriginShare, ServiceMoves, SpreadChange,
 };
+use crate::authority::impact::report::ShareBreakdown;
 use crate::authority::impact::text::{
     NO_CLUSTER, VISIBLE_SHARE_MIN, describe_outcome, format_heading, format_move, format_percent,
-    format_percentiles, format_share,
+    format_percentiles, format_share, format_size_note,
 };
 use crate::base::markdown::escape_sentence;
 use crate::base::text::format_and_others;
@@ -19,10 +20,35 @@ const LISTED_MAX: usize = 40;
 const LISTED_DETAILS_MAX: usize = 20;
 /// Smaller shares are omitted because they would display as 0%.
 const ORIGIN_SHARE_MIN: f64 = 0.005;
+const SIZE_LEGEND: &str = "Shares of clients count IP addresses. By cluster size, the clients of each cluster count for \
+                           its `capacity` in the old version, or else for the weights of its nodes.";
 
 impl ChangeReport {
-    /// Returns a one-line summary.
+    /// Returns a one-line summary, without shares by cluster size.
     pub fn summary(&self) -> String {
+        self.summarize(self.most_moved_group(), |_| None)
+    }
+
+    /// Like [`ChangeReport::summary`], but also shows shares by cluster size that differ much.
+    fn headline(&self) -> String {
+        let most_moved = self.find_most_moved(|moved| {
+            moved.queries.unwrap_or(moved.share.max(moved.notable_size_share().unwrap_or(0.0)))
+        });
+        self.summarize(most_moved, ShareBreakdown::notable_size_share)
+    }
+
+    fn has_notable_size_share(&self) -> bool {
+        self.moves.iter().any(|group| {
+            let parts = group.moves.iter().map(|movement| &movement.part);
+            parts.chain([&group.moved, &group.unanswered]).any(|part| part.notable_size_share().is_some())
+        })
+    }
+
+    fn summarize(
+        &self,
+        most_moved: Option<&ServiceMoves>,
+        size_share: fn(&ShareBreakdown) -> Option<f64>,
+    ) -> String {
         let mut parts = Vec::new();
         if !self.gone.is_empty() {
             let are = if self.gone.len() == 1 { "is" } else { "are" };
@@ -32,17 +58,23 @@ impl ChangeReport {
         let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && !group.is_backup);
         if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
-            parts.push(format!("{share} of the clients of {} get NO USABLE ANSWER", group.format_names()));
+            let note = size_share(&group.unanswered).map(format_size_note).unwrap_or_default();
+            parts.push(format!(
+                "{share} of the clients of {}{note} get NO USABLE ANSWER",
+                group.format_names()
+            ));
         }
 
-        if let Some(group) = self.most_moved_group() {
-            let queries = self.queries.map(|share| format!(" ({} of queries)", format_percent(share)));
-            let share = format_percent(self.moved);
-            let queries = queries.unwrap_or_default();
+        if let Some(group) = most_moved {
+            let share = format_percent(group.moved.share);
+            let note = match group.moved.queries {
+                Some(queries) => format!(" ({} of queries)", format_percent(queries)),
+                None => size_share(&group.moved).map(format_size_note).unwrap_or_default(),
+            };
             let (bound, verb) =
                 if group.spread_answers.is_some() { ("up to ", "may move") } else { ("", "move") };
             parts.push(format!(
-                "{bound}{share} of the clients of {}{queries} {verb} to another cluster",
+                "{bound}{share} of the clients of {}{note} {verb} to another cluster",
                 group.format_names()
             ));
         }
@@ -72,7 +104,7 @@ impl ChangeReport {
     }
 
     pub fn format_text(&self) -> String {
-        let mut out = format!("{}\n", self.summary());
+        let mut out = format!("{}\n", self.headline());
         for group in &self.moves {
             let _ = writeln!(
                 out,
@@ -114,6 +146,9 @@ impl ChangeReport {
                 let _ = writeln!(out, "              and {others} more, each below 0.1%");
             }
         }
+        if self.has_notable_size_share() {
+            let _ = writeln!(out, "\n{SIZE_LEGEND}");
+        }
 
         for (title, changes) in self.change_sections() {
             let _ = writeln!(out, "\n{title}");
@@ -135,17 +170,23 @@ impl ChangeReport {
     /// Text from the configuration is either escaped or follows a `+` or `-` in a code block, so it cannot
     /// close the block.
     pub fn format_markdown(&self) -> String {
-        let mut out = format!("### {}\n", escape_sentence(&self.summary()));
+        let mut out = format!("### {}\n", escape_sentence(&self.headline()));
         if !self.broken.is_empty() {
             out.push_str("\n**Broken guarantees**\n\n");
             self.broken.iter().for_each(|broken| _ = writeln!(out, "- {}", escape_sentence(broken)));
         }
 
+        let shows_size = self.queries.is_none() && self.has_notable_size_share();
+        let title = match self.queries {
+            Some(_) => " Queries |",
+            None if shows_size => " By cluster size |",
+            None => "",
+        };
         if !self.moves.is_empty() {
-            let (title, rule) = if self.queries.is_some() { (" Queries |", " ---: |") } else { ("", "") };
+            let rule = if title.is_empty() { "" } else { " ---: |" };
             let _ = writeln!(
                 out,
-                "\n| Services | From | To | Clients |{title} Added RTT | Top countries and ASNs |\n\
+                "\n| Services | From | To | Clients by address |{title} Added RTT | Top countries and ASNs |\n\
                  | --- | --- | --- | ---: |{rule} --- | --- |"
             );
         }
@@ -161,22 +202,29 @@ impl ChangeReport {
                 } else {
                     format!(" (**{}**)", describe_outcome(movement.gets))
                 };
-                let queries = movement.part.queries.map(|queries| format!(" {} |", format_percent(queries)));
-                let queries = queries.unwrap_or_default();
+                let weighted = if shows_size { movement.part.by_size } else { movement.part.queries };
+                let weighted = match weighted {
+                    _ if title.is_empty() => String::new(),
+                    Some(share) => format!(" {} |", format_percent(share)),
+                    None => " |".into(),
+                };
                 let added = movement.added_ms.map_or("-".into(), |ms| format_percentiles(ms, "ms"));
                 let share = format_percent(movement.part.share);
                 let origins = escape_sentence(&format_origins(movement));
                 let _ = writeln!(
                     out,
-                    "| {heading} | {from} | {to}{outcome} | {share} |{queries} {added} | {origins} |"
+                    "| {heading} | {from} | {to}{outcome} | {share} |{weighted} {added} | {origins} |"
                 );
             }
             if others > 0 {
-                let none = if self.queries.is_some() { " |" } else { "" };
+                let none = if title.is_empty() { "" } else { " |" };
                 let _ = writeln!(out, "| {heading} | and {others} more | | <0.1% each |{none} | |");
             }
         }
 
+        if shows_size {
+            let _ = writeln!(out, "\n{SIZE_LEGEND}");
+        }
         for group in &self.moves {
             for note in group.because.iter().cloned().chain(group.spread_answers.map(describe_spread)) {
                 let _ = writeln!(out, "\n{}", escape_sentence(&format!("{}: {note}", group.format_names())));
@@ -246,7 +294,12 @@ const SMALL_LISTED: usize = 5;
 fn select_listed_moves(moves: &[ConfigMove]) -> (Vec<&ConfigMove>, usize) {
     let mut listed: Vec<&ConfigMove> = moves
         .iter()
-        .filter(|movement| movement.gets != "answered" || movement.part.share >= VISIBLE_SHARE_MIN)
+        .filter(|movement| {
+            let part = &movement.part;
+            movement.gets != "answered"
+                || part.share >= VISIBLE_SHARE_MIN
+                || part.notable_size_share().is_some()
+        })
         .collect();
     if listed.is_empty() {
         listed.extend(moves.iter().take(SMALL_LISTED));

@@ -1,0 +1,244 @@
+//! Decides how much load the clients of a baseline cause.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use super::{BaselineGroup, ImpactBaseline};
+use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
+use crate::authority::impact::cluster_sizes::{estimate_sizes, find_reference_clusters};
+use crate::authority::impact::map_overlay::for_each_overlap;
+use crate::authority::plan::{Plan, RoutingMap};
+use crate::authority::snapshot::Snapshot;
+use crate::steering::address_weights::{count_clients, located_ranges};
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::geo::location_table::LocationTable;
+
+/// How clients are weighted. Each service is also weighted by its `demand`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DemandModel {
+    /// With all nodes up, each cluster that has its own nodes and clients is at the peak utilization. Falls back to
+    /// [`DemandModel::AddressSpace`] if none of them has a capacity.
+    ClusterSize,
+    /// All client addresses count equally, and the busiest cluster is at the peak utilization.
+    AddressSpace,
+    /// By a server's answer counts per cluster key. A cluster's count is divided among its clients, and the busiest
+    /// cluster is at the peak utilization.
+    AnswerCounts(BTreeMap<Arc<str>, u64>),
+}
+
+impl ImpactBaseline<'_> {
+    pub(super) fn apply_demand_model(&mut self, model: &DemandModel, peak_utilization: f64) {
+        let peak_percent = peak_utilization * 100.0;
+        if *model == DemandModel::ClusterSize && self.weight_by_size() {
+            self.update_cluster_demand();
+            self.load_per_demand = Some(peak_utilization);
+            self.demand_source = format!(
+                "estimated by assuming that each of your clusters with clients is at {peak_percent:.0}% of its \
+                 `capacity` while all nodes are up (`--live` uses a running server's queries instead)"
+            );
+            return;
+        }
+
+        self.update_cluster_demand();
+        let source = match model {
+            DemandModel::ClusterSize | DemandModel::AddressSpace => {
+                "estimated from each service's `demand`, with all client addresses weighted equally"
+            }
+            DemandModel::AnswerCounts(counts) => {
+                self.weight_by_answers(counts);
+                self.update_cluster_demand();
+                "based on the number of queries that the running server routed to each cluster"
+            }
+        };
+
+        let clusters = self.before.plan.inventory.clusters.iter().zip(&self.cluster_demand);
+        let ratios = clusters.filter_map(|(cluster, demand)| Some(demand / cluster.total_capacity()? as f64));
+        let max_ratio = ratios.fold(0.0, f64::max);
+        if max_ratio > 0.0 {
+            self.load_per_demand = Some(peak_utilization / max_ratio);
+            self.demand_source =
+                format!("{source}; the busiest cluster is assumed to be at {peak_percent:.0}% of capacity");
+        } else {
+            self.demand_source =
+                format!("{source}; `capacity` is not set on any cluster that receives traffic");
+        }
+    }
+
+    /// Gives each client the demand that it has in `old`. The clients of a new service are like those of the old
+    /// service with the same map, or else with the most demand.
+    pub(super) fn copy_demand_from(&mut self, old: &ImpactBaseline<'_>, locations: &LocationTable) {
+        self.load_per_demand = old.load_per_demand;
+        self.is_weighted_by_size = old.is_weighted_by_size;
+        if old.is_weighted_by_size {
+            let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
+            let before = self.before;
+            for group in &mut self.groups {
+                group.list_rates = old.translate_rates(group, &before.plan, &ranges);
+            }
+        }
+        self.update_cluster_demand();
+    }
+
+    /// Returns the list rates for `new_group`, which belongs to `new_plan`.
+    fn translate_rates(
+        &self,
+        new_group: &BaselineGroup<'_>,
+        new_plan: &Plan,
+        ranges: &[Vec<(u64, u64)>; 2],
+    ) -> Vec<f64> {
+        let old_plan = &*self.before.plan;
+        let new_map = new_group.map(new_plan);
+
+        // The old groups of these services, each with the part of its demand that they account for.
+        let mut sources = Vec::new();
+        let names: HashSet<&String> = new_group.names.iter().collect();
+        for group in self.groups.iter().filter(|group| group.route.family == new_group.route.family) {
+            let count = group.names.iter().filter(|name| names.contains(*name)).count();
+            if count > 0 {
+                sources.push((group, group.demand * count as f64 / group.names.len() as f64));
+            }
+        }
+        if sources.is_empty() {
+            let same_map = self.groups.iter().find(|group| is_same_map(group.map(old_plan), new_map));
+            let largest = self.groups.iter().max_by(|a, b| a.demand.total_cmp(&b.demand));
+            sources.extend(same_map.or(largest).map(|group| (group, 1.0)));
+        }
+
+        let total_demand: f64 = sources.iter().map(|(_, demand)| demand).sum();
+        let mut rates = vec![0.0; new_group.list_rates.len()];
+        for (group, demand) in sources {
+            let translated = average_rates(&group.list_rates, [group.map(old_plan), new_map], ranges);
+            for (rate, translated) in rates.iter_mut().zip(translated) {
+                *rate += translated * demand / total_demand;
+            }
+        }
+        rates
+    }
+
+    /// Sets the list rates so that each cluster's demand with all nodes up is its size. Returns `false`, and changes
+    /// nothing, if no cluster with its own nodes has both clients and a capacity.
+    fn weight_by_size(&mut self) -> bool {
+        let before = self.before;
+        let plan = &*before.plan;
+        let inventory = &plan.inventory;
+        let healthy = Snapshot::all_up(Arc::clone(&before.plan));
+        let homes: Vec<Vec<Option<ClusterId>>> =
+            self.groups.iter().map(|group| group.find_homes(&healthy)).collect();
+
+        let mut spaces = vec![0.0_f64; inventory.clusters.len()];
+        for (group, homes) in self.groups.iter().zip(&homes) {
+            for (list, home) in homes.iter().enumerate() {
+                if let Some(home) = home {
+                    spaces[usize::from(home.0)] += group.address_share(list, u64::MAX) * group.demand;
+                }
+            }
+        }
+        self.is_weighted_by_size = inventory.clusters.iter().zip(&spaces).any(|(cluster, space)| {
+            *space > 0.0 && cluster.target.is_none() && cluster.total_capacity().is_some()
+        });
+        if !self.is_weighted_by_size {
+            return false;
+        }
+
+        let sizes = estimate_sizes(inventory);
+        for (group, homes) in self.groups.iter_mut().zip(&homes) {
+            let references = find_reference_clusters(&group.map(plan).policy_map, homes, inventory);
+            for (rate, reference) in group.list_rates.iter_mut().zip(references) {
+                *rate = match reference.map(|id| usize::from(id.0)) {
+                    Some(index) if spaces[index] > 0.0 => sizes[index] / spaces[index],
+                    _ => 0.0,
+                };
+            }
+        }
+        true
+    }
+
+    /// `cluster_demand` must be that of the address space.
+    fn weight_by_answers(&mut self, counts: &BTreeMap<Arc<str>, u64>) {
+        let total_count: u64 = counts.values().sum();
+        let total_space: f64 = self.cluster_demand.iter().sum();
+        let mean = total_space / (total_count as f64).max(1.0);
+
+        let clusters = self.before.plan.inventory.clusters.iter().zip(&self.cluster_demand);
+        for (rate, (cluster, space)) in self.query_rates.iter_mut().zip(clusters) {
+            let count = counts.get(&cluster.key).copied().unwrap_or(0) as f64;
+            *rate = if *space > 0.0 { count * mean / space } else { 0.0 };
+        }
+        self.has_query_counts = true;
+    }
+
+    /// Derives the demand of groups and clusters from the list rates and the query rates.
+    fn update_cluster_demand(&mut self) {
+        let before = self.before;
+        self.cluster_demand = vec![0.0; self.query_rates.len()];
+        for group in &mut self.groups {
+            group.relative_demand = 0.0;
+            for id in before.plan.inventory.ids() {
+                let index = usize::from(id.0);
+                let demand = group.weighted_share(id) * self.query_rates[index];
+                group.relative_demand += demand;
+                self.cluster_demand[index] += demand * group.demand;
+            }
+        }
+    }
+}
+
+impl BaselineGroup<'_> {
+    pub(super) fn map<'p>(&self, plan: &'p Plan) -> &'p RoutingMap {
+        &plan.maps[usize::from(self.route.map)]
+    }
+
+    fn find_homes(&self, healthy: &Snapshot) -> Vec<Option<ClusterId>> {
+        let lists = self.map(&healthy.plan).policy_map.lists.iter().zip(0..);
+        let homes = lists.map(|list| match assign_slot(healthy.service_view(self.route), list, 0).0 {
+            ClientAssignment::Healthy(id) => Some(id),
+            _ => None,
+        });
+        homes.collect()
+    }
+
+    /// Bit n of `slots` selects slot n.
+    fn address_share(&self, list: usize, slots: u64) -> f64 {
+        let shares = &self.weights.lists[list];
+        let selected = (0..SLOTS).filter(|slot| slots >> slot & 1 == 1);
+        selected.map(|slot| shares[usize::from(slot)].combined_share(self.weights.has_clients)).sum()
+    }
+
+    /// Returns the share of the clients that get healthy nodes of `cluster`, weighted by their list rates.
+    fn weighted_share(&self, cluster: ClusterId) -> f64 {
+        let mut share = 0.0;
+        for assigned in self.assignments.assigned_slots(cluster) {
+            if assigned.assignment == ClientAssignment::Healthy(cluster) {
+                let list = assigned.list as usize;
+                share += self.address_share(list, assigned.slots) * self.list_rates[list];
+            }
+        }
+        share
+    }
+}
+
+/// Returns whether the maps are known to give each client the same list index.
+pub(super) fn is_same_map(a: &RoutingMap, b: &RoutingMap) -> bool {
+    a.fingerprint.is_some() && a.fingerprint == b.fingerprint && a.policy_map.split == b.policy_map.split
+}
+
+/// Returns, for each list of the `new` map, the mean rate that its clients have in the `old` one.
+fn average_rates(old_rates: &[f64], [old, new]: [&RoutingMap; 2], ranges: &[Vec<(u64, u64)>; 2]) -> Vec<f64> {
+    if is_same_map(old, new) {
+        return old_rates.to_vec();
+    }
+
+    let mut shares = vec![0.0_f64; new.policy_map.lists.len()];
+    let mut demands = shares.clone();
+    for (family, ranges) in IpFamily::ALL.into_iter().zip(ranges) {
+        let total: f64 = ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum();
+        let maps = [&old.policy_map, &new.policy_map];
+        for_each_overlap(family, maps, ranges, |[from, to], (first, last), fraction| {
+            let share = count_clients(family, first, last) * fraction / total;
+            shares[to as usize] += share;
+            demands[to as usize] += share * old_rates[from as usize];
+        });
+    }
+    demands.iter().zip(shares).map(|(demand, share)| if share > 0.0 { demand / share } else { 0.0 }).collect()
+}

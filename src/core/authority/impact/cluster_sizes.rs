@@ -1,0 +1,103 @@
+//! Estimates where the clients are from the sizes of the clusters. Address space is a poor guide: Indonesia has
+//! 0.4% of it, but may have most of a platform's viewers.
+//!
+//! A list's *home* is the cluster that its clients get before a failure or a change.
+
+use crate::steering::compile::PolicyMap;
+use crate::topology::cluster::{Cluster, ClusterId, Inventory, NodeOrigin};
+
+/// Returns each cluster's size by ID: its capacity, or else its node weights, scaled like those of the clusters that
+/// have a capacity. A CDN without a comparable capacity counts as an average cluster.
+pub(super) fn estimate_sizes(inventory: &Inventory) -> Vec<f64> {
+    let mut known_capacity = 0.0;
+    let mut known_weight = 0.0;
+    let mut own_weight = 0.0;
+    let mut own_count = 0.0_f64;
+    for cluster in inventory.clusters.iter().filter(|cluster| cluster.target.is_none()) {
+        let weight = total_node_weight(cluster);
+        own_weight += weight;
+        own_count += 1.0;
+        if let Some(capacity) = cluster.total_capacity() {
+            known_capacity += capacity as f64;
+            known_weight += weight;
+        }
+    }
+
+    let has_capacities = known_capacity > 0.0;
+    let size_per_weight = if has_capacities { known_capacity / known_weight } else { 1.0 };
+    let mean_weight = f64::max(own_weight / own_count.max(1.0), 1.0);
+    let sizes = inventory.clusters.iter().map(|cluster| match cluster.total_capacity() {
+        Some(capacity) if has_capacities && !cluster.is_elastic => capacity as f64,
+        _ if cluster.target.is_some() => mean_weight * size_per_weight,
+        _ => total_node_weight(cluster) * size_per_weight,
+    });
+    sizes.collect()
+}
+
+/// An inventory whose list is not available counts as having its maximum number of nodes. The minimum is 1.
+fn total_node_weight(cluster: &Cluster) -> f64 {
+    let mut weight = cluster.sum_by_machine(|index| match cluster.nodes[index].origin {
+        NodeOrigin::Placeholder | NodeOrigin::Draining => 0.0,
+        _ => f64::from(cluster.nodes[index].weight),
+    });
+    if let Some(discovery) = &cluster.discovery
+        && cluster.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder)
+    {
+        weight += discovery.nodes_max as f64;
+    }
+    weight.max(1.0)
+}
+
+/// Returns, for each list, the cluster with its own nodes whose size tells how many clients the list has. That is its
+/// home, unless that is a CDN. The clients that a traffic share sends to a CDN are like the others in their networks.
+pub(super) fn find_reference_clusters(
+    map: &PolicyMap,
+    homes: &[Option<ClusterId>],
+    inventory: &Inventory,
+) -> Vec<Option<ClusterId>> {
+    let mut references: Vec<Option<ClusterId>> =
+        homes.iter().map(|home| home.filter(|id| inventory.cluster(*id).target.is_none())).collect();
+
+    for parts in map.split_lists() {
+        let own_parts =
+            parts.iter().filter_map(|(buckets, list)| Some((buckets.len(), references[*list as usize]?)));
+        let Some((_, largest)) = own_parts.max_by_key(|(len, _)| *len) else { continue };
+        for (_, list) in parts {
+            references[*list as usize].get_or_insert(largest);
+        }
+    }
+    references
+}
+
+/// Returns, by cluster ID, the factor that converts a share of the addresses that have the cluster as their home into
+/// a share of one service's clients by cluster size. `list_shares` has each list's share of the addresses.
+pub(super) fn compute_size_factors(
+    map: &PolicyMap,
+    homes: &[Option<ClusterId>],
+    list_shares: &[f64],
+    inventory: &Inventory,
+) -> Vec<f64> {
+    let mut lists = Vec::new();
+    let mut address_shares = vec![0.0_f64; inventory.clusters.len()];
+    for (list, (home, &share)) in homes.iter().zip(list_shares).enumerate() {
+        if let Some(home) = home
+            && share > 0.0
+        {
+            address_shares[usize::from(home.0)] += share;
+            lists.push((list, *home, share));
+        }
+    }
+
+    let sizes = estimate_sizes(inventory);
+    let references = find_reference_clusters(map, homes, inventory);
+    let mut clients = vec![0.0_f64; sizes.len()];
+    for (list, home, share) in lists {
+        let reference = usize::from(references[list].unwrap_or(home).0);
+        clients[usize::from(home.0)] +=
+            sizes[reference] * share / f64::max(address_shares[reference], f64::MIN_POSITIVE);
+    }
+
+    let total: f64 = clients.iter().sum();
+    let factors = clients.iter().zip(address_shares);
+    factors.map(|(clients, share)| if share > 0.0 { clients / total / share } else { 0.0 }).collect()
+}

@@ -1,0 +1,225 @@
+//! Tests that predictions judge a market by the size of its cluster. Singapore has only a quarter of the addresses.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{
+    CLUSTERS, SERVICES, assert_near, geofeed_locations, predict_impact, small_plan,
+    snapshots_before_and_after,
+};
+use crate::dns::answer_properties::{ecs_query, send_query};
+use crate::support::sim_server::SimServer;
+use steerdns_config::diagnostic::render;
+use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::plan::Plan;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::health::quality::ReportedLoad;
+
+const PEAK: f64 = 0.6;
+const SIN: usize = 0;
+const FRA: usize = 1;
+const CDN: &str = "[cluster.cdn]\ntarget = 'cdn.example.net'\n";
+const SG_TO_FRA: &str = "rule = [{ from.country = ['SG'], prefer = ['fra'] }]";
+
+/// `capacities` are those of Singapore, which has two nodes, and of Frankfurt, which has one. 0 omits the key.
+fn two_sites(capacities: [u32; 2], policy: &str, more_clusters: &str) -> Arc<Plan> {
+    let [sin, fra] =
+        capacities.map(|value| if value == 0 { String::new() } else { format!("capacity = {value}") });
+    let clusters = format!(
+        "[check.edge]\nkind = 'agent'\nport = 1\n[policy.everywhere]\n{policy}\n\
+         [cluster.sin]\nplace = [1.35, 103.82]\n{sin}\nnode = {{ a = ['192.0.2.11'], b = ['192.0.2.12'] }}\n\
+         [cluster.fra]\nplace = [50.11, 8.68]\n{fra}\nnode = {{ a = ['192.0.2.21'] }}\n{more_clusters}"
+    );
+    small_plan(&clusters, SERVICES)
+}
+
+fn assert_utilization(plan: &Arc<Plan>, kill: &str, down: &[&str], cluster: &str, expected: [f64; 2]) {
+    let impact = predict_impact(plan, &[kill], down);
+    let load = impact.clusters.iter().find(|load| load.cluster == cluster).unwrap();
+    assert_near(load.full_before.unwrap(), expected[0]);
+    assert_near(load.full_at_once.unwrap(), expected[1]);
+}
+
+#[test]
+fn large_cluster_with_few_addresses_overloads_only_a_small_neighbor() {
+    assert_utilization(&two_sites([100, 20], "", ""), "sin", &[], "fra", [0.6, 3.6]);
+    assert_utilization(&two_sites([100, 400], "", ""), "sin", &[], "fra", [0.6, 0.75]);
+
+    let summary = predict_impact(&two_sites([100, 25], "", ""), &["sin"], &[]).summary();
+    assert!(summary.contains("25.0% of clients (by address; 80.0% by cluster size) move"), "{summary}");
+}
+
+#[test]
+fn cluster_without_a_capacity_is_sized_by_its_nodes() {
+    assert_utilization(&two_sites([0, 20], "", ""), "sin", &[], "fra", [0.6, 1.8]);
+    assert_eq!(predict_impact(&two_sites([0, 0], "", ""), &["sin"], &[]).fullest, None);
+}
+
+#[test]
+fn standby_starts_empty_unless_it_has_already_taken_over() {
+    let plan = small_plan(CLUSTERS, SERVICES);
+    assert_utilization(&plan, "fra", &[], "ams", [0.0, 1.2]);
+    assert_utilization(&plan, "sin", &["fra"], "ams", [1.2, 2.4]);
+}
+
+#[test]
+fn cdn_has_only_the_load_that_a_share_gives_it() {
+    let overflow = two_sites([100, 100], "clusters = ['sin', 'fra', 'cdn']", CDN);
+    assert_utilization(&overflow, "sin", &[], "cdn", [0.0, 0.0]);
+
+    let shared = two_sites([100, 100], "share = { own = 50, cdn = 50 }", CDN);
+    assert_utilization(&shared, "cdn", &[], "sin", [0.6, 1.2]);
+
+    let mostly_cdn = two_sites([100, 100], "share = { own = 10, cdn = 90 }", CDN);
+    assert_eq!(predict_impact(&mostly_cdn, &["sin", "fra"], &[]).overloaded_clusters().count(), 0);
+}
+
+#[test]
+fn worst_failure_is_that_of_the_largest_cluster_even_without_an_overload() {
+    for (capacities, is_sin_worse) in [([100, 10], true), ([10, 100], false)] {
+        let plan = two_sites(capacities, "", "");
+        let [sin, fra] = ["sin", "fra"].map(|kill| {
+            let (before, after) = snapshots_before_and_after(&plan, &[kill]);
+            let baseline =
+                ImpactBaseline::new(&before, &geofeed_locations(), &DemandModel::ClusterSize, 0.01);
+            (baseline.compute_score(&after), baseline.compute_impact(&after, None))
+        });
+        assert_eq!(sin.0.cmp_severity(&fra.0).is_gt(), is_sin_worse);
+        assert_eq!(sin.1.cmp_severity(&fra.1).is_gt(), is_sin_worse);
+    }
+}
+
+#[test]
+fn each_client_keeps_its_demand_in_a_new_version() {
+    let locations = geofeed_locations();
+    let old = Snapshot::all_up(two_sites([100, 20], "", ""));
+    let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
+    for (capacities, policy, expected) in [
+        ([100, 20], "", [60.0, 12.0]),
+        ([10, 500], "", [60.0, 12.0]),
+        ([100, 20], SG_TO_FRA, [0.0, 72.0]),
+        ([100, 20], "share = { own = 75, fra = 25 }", [54.0, 18.0]),
+    ] {
+        let new = Snapshot::all_up(two_sites(capacities, policy, ""));
+        let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        assert_near(loads[SIN], expected[SIN]);
+        assert_near(loads[FRA], expected[FRA]);
+    }
+}
+
+fn compare(old: Arc<Plan>, new: Arc<Plan>) -> ChangeReport {
+    let locations = geofeed_locations();
+    let snapshots = [old, new].map(Snapshot::all_up);
+    let [old, new] = snapshots.each_ref().map(|snapshot| DiffSide {
+        snapshot,
+        locations: &locations,
+        zones: &[],
+        format_record: &render::format_record,
+    });
+    ChangeReport::new(&old, &new, None)
+}
+
+#[test]
+fn review_weights_clients_by_the_size_of_their_old_cluster() {
+    // By capacity, by nodes, and by nodes that are scaled like those of Frankfurt.
+    for (capacities, expected) in
+        [([90, 10], 0.9), ([5, 95], 0.05), ([0, 0], 2.0 / 3.0), ([0, 70], 2.0 / 3.0)]
+    {
+        let change = compare(two_sites(capacities, "", ""), two_sites([1, 1000], SG_TO_FRA, ""));
+        assert!((change.by_size - expected).abs() < 0.01, "{capacities:?}: {}", change.by_size);
+        assert_near(change.moved, 0.25);
+    }
+
+    let [old, new] = ["share = { own = 50, cdn = 50 }", "share = { own = 70, cdn = 30 }"]
+        .map(|policy| two_sites([90, 10], policy, CDN));
+    let by_size = compare(old, new).by_size;
+    assert!((by_size - 0.2).abs() < 0.01, "{by_size}");
+}
+
+#[test]
+fn reports_show_both_shares_only_if_they_differ_much() {
+    for (capacities, is_shown) in [([90, 10], true), ([26, 74], false)] {
+        let change = compare(two_sites(capacities, "", ""), two_sites(capacities, SG_TO_FRA, ""));
+        for report in [change.format_text(), change.format_markdown()] {
+            assert_eq!(report.lines().next().unwrap().contains("by cluster size"), is_shown, "{report}");
+            assert_eq!(report.contains("count IP addresses"), is_shown, "{report}");
+        }
+        assert_eq!(
+            change.summary(),
+            "25.0% of the clients of play.live.example.com. move to another cluster"
+        );
+    }
+}
+
+/// Returns each cluster's utilization according to the server's answers, if the viewers in each country fill their
+/// cluster to [`PEAK`].
+fn measure_utilization(sim: &SimServer, capacities: [u32; 2]) -> [f64; 2] {
+    let mut utilization = [0.0; 2];
+    for (market, first_network) in [(SIN, 0), (FRA, 16)] {
+        for network in first_network..first_network + 16 {
+            let query = ecs_query("play.live.example.com.", "A", (IpAddr::from([11, network, 0, 0]), 24));
+            let is_fra = send_query(sim, &query).addresses() == [IpAddr::from([192, 0, 2, 21])];
+            let cluster = if is_fra { FRA } else { SIN };
+            utilization[cluster] +=
+                PEAK * f64::from(capacities[market]) / 16.0 / f64::from(capacities[cluster]);
+        }
+    }
+    utilization
+}
+
+/// Runs the load balancer for 30 seconds on the loads that its own answers cause.
+fn run_balancer(sim: &mut SimServer, reranker: &mut Reranker, capacities: [u32; 2]) {
+    let plan = Arc::clone(&sim.snapshot.plan);
+    for _ in 0..30 {
+        sim.advance(Duration::from_secs(1));
+        let mut loads = Vec::new();
+        for (cluster, used) in plan.inventory.clusters.iter().zip(measure_utilization(sim, capacities)) {
+            loads.extend(cluster.nodes.iter().map(|node| ReportedLoad {
+                cluster: Arc::clone(&cluster.key),
+                node: Arc::clone(&node.key),
+                check: None,
+                used,
+                reported_at: sim.now,
+            }));
+        }
+
+        let measurements = RerankMeasurements { loads, ..RerankMeasurements::default() };
+        let adjustments = reranker.rerank_lists(&sim.snapshot, &measurements, sim.now);
+        sim.handle_event(PublisherEvent::Reranked(Arc::clone(&plan), Arc::new(adjustments)));
+    }
+}
+
+#[test]
+fn drill_and_a_server_whose_clusters_report_the_peak_agree_on_who_overflows() {
+    for (capacities, kill, survivor, overflows) in [
+        ([100, 20], "sin", FRA, true),
+        ([100, 20], "fra", SIN, false),
+        ([100, 400], "sin", FRA, false),
+        ([100, 400], "fra", SIN, true),
+    ] {
+        let plan = two_sites(capacities, "", "");
+        let predicted = predict_impact(&plan, &[kill], &[]).clusters.remove(survivor);
+
+        let mut sim = SimServer::from_plan(plan);
+        let mut reranker = Reranker::default();
+        sim.bring_all_up();
+        run_balancer(&mut sim, &mut reranker, capacities);
+        for utilization in measure_utilization(&sim, capacities) {
+            assert_near(utilization, PEAK);
+        }
+
+        for target in sim.select_targets(kill, None) {
+            sim.bring_down(&target);
+        }
+        run_balancer(&mut sim, &mut reranker, capacities);
+        assert_near(measure_utilization(&sim, capacities)[survivor], predicted.full_after.unwrap());
+
+        let balance = &sim.snapshot.rank_adjustments.cluster_balances[survivor];
+        assert_eq!(balance.assigned > balance.capacity, overflows, "{capacities:?} {kill}: {balance:?}");
+        assert_eq!(predicted.is_overloaded(), overflows, "{capacities:?} {kill}");
+    }
+}
