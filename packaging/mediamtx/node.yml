@@ -1,5 +1,6 @@
 # A MediaMTX node that is both an ingest server and an edge (docs/media-servers.md). It requires ffmpeg.
 # Encoders publish to live/NAME, and viewers play watch/NAME on any node. 198.18.0.10 is the origin. Change both passwords.
+# The relay uses RTMP, which DROPS H.265 AND OPUS TRACKS: see the manual for SRT. RTSP would put the sound behind the picture.
 
 # Ends a connection to an encoder or to the origin that has gone silent. The default is 10s.
 readTimeout: 4s
@@ -28,12 +29,11 @@ paths:
   # Ingest: forwards every other stream to the origin. MediaMTX tries `all_others` last.
   all_others:
     runOnReady: >-
-      ffmpeg -nostdin -v error -analyzeduration 500000 -rtsp_transport tcp -i rtsp://127.0.0.1:$RTSP_PORT/$MTX_PATH
-      -map 0 -c copy -rtsp_transport tcp -f rtsp rtsp://198.18.0.10:8554/$MTX_PATH
+      ffmpeg -nostdin -v error -fpsprobesize 0 -i rtmp://127.0.0.1/$MTX_PATH
+      -c copy -f flv rtmp://198.18.0.10/$MTX_PATH
     runOnReadyRestart: yes
 
   # Edge: pulls a stream from the origin while it has viewers.
   "~^watch/([\\w-]+)$":
-    source: rtsp://198.18.0.10:8554/live/$G1
-    rtspTransport: tcp
+    source: rtmp://198.18.0.10/live/$G1
     sourceOnDemand: yes

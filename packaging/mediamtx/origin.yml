@@ -1,7 +1,6 @@
 # The MediaMTX origin for node.yml (docs/media-servers.md). It receives every stream from one node, and serves it to all nodes.
 
-rtspTransports: [tcp]
-rtmp: no
+rtsp: no
 srt: no
 webrtc: no
 
