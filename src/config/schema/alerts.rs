@@ -111,7 +111,8 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         NonEmptyList(&Text("alert name", "ClusterDown")),
         "",
         "Names of the alerts to send to this receiver. By default, all alerts except `SegmentsDiffer` are \
-         sent. The [runbook](runbook.md) lists the alert names.",
+         sent. With `ClusterDown`, also list `AllDown`, which suppresses it. The [runbook](runbook.md) lists \
+         the alert names.",
     ),
     optional_key(
         "regions",
