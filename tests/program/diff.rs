@@ -106,6 +106,20 @@ const EXPECTATIONS_FILE: &str = "zones/live.example.com.expect.toml";
 const OTHER_ZONE_FILE: &str = "zones/other.example.com.zone";
 
 #[test]
+fn removed_cluster_is_not_reported_as_a_change_of_the_rtt_table() {
+    let repo = small_example_repo();
+    let policy = "[policy.everywhere]\n";
+    replace_in_file(
+        repo.path(),
+        CLUSTERS_FILE,
+        policy,
+        &format!("{policy}clusters = [\"jkt\", \"sin\", \"fra\"]\n"),
+    );
+    let report = stdout_text(&run_diff(repo.path(), &[]));
+    assert!(report.contains("% of the clients") && !report.contains("RTT table"), "{report}");
+}
+
+#[test]
 fn dnssec_changes_are_reported() {
     let repo = small_example_repo();
     let services = repo.path().join(SERVICES_FILE);

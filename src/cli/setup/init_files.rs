@@ -17,7 +17,8 @@ pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p 
         true => Ok(()),
         false => Err(format!(
             "{} would be overwritten: choose another directory with `--output-dir`, or use `--force` to back up \
-             and replace existing files",
+             and replace existing files, including all clusters. To add a zone to this configuration, see \
+             docs/zones.md",
             format_list(&existing, "and")
         )),
     }

@@ -151,14 +151,19 @@ fn add_size_shares(
     group.unanswered.by_size = Some(lost.min(1.0));
 }
 
-/// Returns a message if the two maps are based on different RTT tables.
+/// Returns a message if the two maps have different RTTs for the clusters that both use.
 fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<String> {
     let [old, new] = sides.map(|(side, map)| (&side.snapshot.plan.inventory, side.policy(map)));
+    let is_shared = |key: &str| {
+        [old, new]
+            .iter()
+            .all(|(inventory, policy)| inventory.find_id(key).is_some_and(|id| policy.clusters.contains(&id)))
+    };
     let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
         let row = |row: &RttRow| {
             (row.source, row.country_filter, Arc::clone(&inventory.cluster(row.cluster).key), row.ms)
         };
-        policy.rtt_rows.iter().map(row).collect::<Vec<_>>()
+        policy.rtt_rows.iter().map(row).filter(|(_, _, key, _)| is_shared(key)).collect::<Vec<_>>()
     };
     let count = new.1.rtt_rows.len();
     let file = new.1.rtt_date.as_ref().map(|table| format!(" in {}", table.file));
