@@ -439,9 +439,9 @@ impl AlertManager {
             let AlertPhase::Reported { group, cleared_at: Some(cleared_at), .. } = &alert.phase else {
                 continue;
             };
-            let notifications = cleared_at.saturating_add(timing.resolve_delay_for(key.kind));
-            if notifications <= now {
-                groups.entry(Arc::clone(group)).or_default().push((notifications, key.clone()));
+            let due_at = cleared_at.saturating_add(timing.resolve_delay_for(key.kind));
+            if due_at <= now {
+                groups.entry(Arc::clone(group)).or_default().push((due_at, key.clone()));
             }
         }
 
@@ -449,7 +449,7 @@ impl AlertManager {
         let mut notifications = Vec::new();
         for (group, members) in groups {
             let kind = members[0].1.kind;
-            let first = members.iter().map(|(notifications, _)| *notifications).min().unwrap_or(now);
+            let first = members.iter().map(|(due_at, _)| *due_at).min().unwrap_or(now);
             let is_whole_group = counts.reported.get(&group) == Some(&members.len());
             // There is no need to wait if the whole group has cleared.
             if !is_whole_group && first.saturating_add(timing.group_wait_for(kind)) > now {
