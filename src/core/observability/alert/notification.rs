@@ -178,7 +178,7 @@ pub(super) fn format_summary(
             first.to_owned()
         }
         ([_], Some(scope), Some(AffectedCount { affected, total })) if event != AlertEvent::Resolved => {
-            let CountPhrases { plural_noun, firing_state, .. } = CountPhrases::for_kind(kind);
+            let [plural_noun, firing_state, _] = kind.count_phrases();
             format!("{first}; {scope}: {affected} of {total} {plural_noun} {firing_state}")
         }
         (_, Some(scope), Some(counts)) => {
@@ -202,7 +202,7 @@ fn format_count_summary(
 ) -> String {
     let subjects: BTreeSet<_> =
         conditions.iter().filter_map(|condition| cluster_and_node(condition)).collect();
-    let CountPhrases { plural_noun, firing_state, resolved_state } = CountPhrases::for_kind(kind);
+    let [plural_noun, firing_state, resolved_state] = kind.count_phrases();
     let AffectedCount { affected, total } = counts;
     if event == AlertEvent::Resolved {
         let resolved_state = if is_recovery { resolved_state } else { "no longer alerting" };
@@ -222,76 +222,6 @@ fn format_count_summary(
         String::new()
     };
     format!("{scope}: {affected} of {total} {plural_noun} {firing_state}{alert_count}")
-}
-
-struct CountPhrases {
-    plural_noun: &'static str,
-    firing_state: &'static str,
-    resolved_state: &'static str,
-}
-
-impl CountPhrases {
-    fn for_kind(kind: AlertKind) -> CountPhrases {
-        let [plural_noun, firing_state, resolved_state] = match kind {
-            AlertKind::CertificateLastDays => ["nodes", "very close to certificate expiry", "renewed"],
-            AlertKind::CertificateExpiring => ["nodes", "close to certificate expiry", "renewed"],
-            AlertKind::ClusterShort => ["clusters", "below the minimum number of healthy nodes", "recovered"],
-            AlertKind::NodeDown => ["nodes", "down", "recovered"],
-            AlertKind::NodePartlyFailing => ["nodes", "failing intermittently", "recovered"],
-            AlertKind::ClusterHeldBack => ["clusters", "awaiting manual failback", "failed back"],
-            AlertKind::ClusterLimited => ["clusters", "limited", "no longer limited"],
-            AlertKind::ClusterFlapping => ["clusters", "flapping", "stabilized"],
-            AlertKind::ClusterOverloaded => ["clusters", "overloaded", "recovered"],
-            AlertKind::ClusterDown => ["clusters", "down", "recovered"],
-            AlertKind::CheckBlind => ["clusters", "without load reports", "reporting again"],
-            // These are not counted by cluster or region.
-            AlertKind::AllDown
-            | AlertKind::NamesDown
-            | AlertKind::VantageInDoubt
-            | AlertKind::CapacityShort
-            | AlertKind::ProbesBehind
-            | AlertKind::Ipv6Incomplete
-            | AlertKind::OverrideExpiring
-            | AlertKind::OverrideExpired
-            | AlertKind::ReloadRefused
-            | AlertKind::CommitRefused
-            | AlertKind::ExpectationBroken
-            | AlertKind::RepositoryUnreached
-            | AlertKind::DatabaseTooOld
-            | AlertKind::MeasurementsTooOld
-            | AlertKind::SourceUnusable
-            | AlertKind::InventoryUnusable
-            | AlertKind::EvictionFailed
-            | AlertKind::StateUnwritten
-            | AlertKind::ZoneUntrusted
-            | AlertKind::KeysUnusable
-            | AlertKind::CommitPinned
-            | AlertKind::NameserverAlone
-            | AlertKind::NameserverSilent
-            | AlertKind::NameserverWithdrawn
-            | AlertKind::FleetDiffers
-            | AlertKind::FleetCertificate
-            | AlertKind::ListenerCertificate
-            | AlertKind::ListenerClosed
-            | AlertKind::AddressMissing
-            | AlertKind::RestartRequired
-            | AlertKind::QuestionsRefused
-            | AlertKind::ClockOff
-            | AlertKind::AllOverridden
-            | AlertKind::AnswersRemoved
-            | AlertKind::ReloadHeld
-            | AlertKind::StateLost
-            | AlertKind::SecondaryBehind
-            | AlertKind::SecondaryOldTls
-            | AlertKind::ClientsUnlocated
-            | AlertKind::UpdatesRejected
-            | AlertKind::WildcardMasked
-            | AlertKind::SegmentsDiffer
-            | AlertKind::ReceiverFailing
-            | AlertKind::Test => ["clusters", "affected", "recovered"],
-        };
-        CountPhrases { plural_noun, firing_state, resolved_state }
-    }
 }
 
 pub(super) fn cluster_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {

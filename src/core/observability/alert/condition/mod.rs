@@ -78,9 +78,10 @@ enum AlertScope {
     Server,
 }
 
-/// Defines [`AlertKind`] from rows of `name: severity, scope;`. The last row must be `Test`.
+/// Defines [`AlertKind`] from rows of `name: severity, scope;`. A kind whose alerts are counted by cluster or
+/// region adds its [phrases](AlertKind::count_phrases). The last row must be `Test`.
 macro_rules! alert_kinds {
-    ($($(#[$doc:meta])* $kind:ident: $severity:ident, $scope:ident;)*) => {
+    ($($(#[$doc:meta])* $kind:ident: $severity:ident, $scope:ident $(, $phrases:expr)?;)*) => {
         /// The kinds of alert conditions, in reporting order. A new kind needs a row in the table, code that
         /// detects it, and a section in both docs/runbook.md and docs/zh/runbook.md.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -107,6 +108,14 @@ macro_rules! alert_kinds {
                 }
             }
 
+            /// Returns what a summary such as "2 of 8 nodes down" counts, then its state while the alerts fire,
+            /// and after they resolve.
+            pub(super) fn count_phrases(self) -> [&'static str; 3] {
+                match self {
+                    $(AlertKind::$kind => [$($phrases,)? ["clusters", "affected", "recovered"]][0],)*
+                }
+            }
+
             fn scope(self) -> AlertScope {
                 match self {
                     $(AlertKind::$kind => AlertScope::$scope,)*
@@ -125,29 +134,29 @@ alert_kinds! {
     /// determine whether its own network or all nodes failed.
     VantageInDoubt: Critical, Server;
     /// A cluster has no healthy address of a family under one check.
-    ClusterDown: Critical, Fleet;
+    ClusterDown: Critical, Fleet, ["clusters", "down", "recovered"];
     /// A cluster has healthy nodes, but fewer than `min_nodes`.
-    ClusterShort: Critical, Fleet;
+    ClusterShort: Critical, Fleet, ["clusters", "below the minimum number of healthy nodes", "recovered"];
     /// Demand exceeds the capacity of the healthy clusters that may serve it.
     CapacityShort: Critical, Fleet;
     /// A cluster has recovered, but is waiting for a manual failback.
-    ClusterHeldBack: Warning, Fleet;
+    ClusterHeldBack: Warning, Fleet, ["clusters", "awaiting manual failback", "failed back"];
     /// A cluster has had a client limit for over five minutes.
-    ClusterLimited: Warning, Fleet;
+    ClusterLimited: Warning, Fleet, ["clusters", "limited", "no longer limited"];
     /// An address of a node is down under the check that services use.
-    NodeDown: Warning, Fleet;
+    NodeDown: Warning, Fleet, ["nodes", "down", "recovered"];
     /// An address of a node fails too many probes, but stays in rotation because too few other nodes are up.
-    NodePartlyFailing: Warning, Fleet;
+    NodePartlyFailing: Warning, Fleet, ["nodes", "failing intermittently", "recovered"];
     /// Probes or verdicts are delayed, so failures may be detected too late.
     ProbesBehind: Warning, Server;
     /// This server cannot probe some targets of a check, or gets no load reports from a cluster that should send them.
-    CheckBlind: Warning, Server;
+    CheckBlind: Warning, Server, ["clusters", "without load reports", "reporting again"];
     /// Dynamic names have IPv6 in only some of their clusters, and `ipv6` is not set.
     Ipv6Incomplete: Info, Fleet;
     /// A certificate expires within two days, or has expired.
-    CertificateLastDays: Critical, Fleet;
+    CertificateLastDays: Critical, Fleet, ["nodes", "very close to certificate expiry", "renewed"];
     /// A certificate expires within the check's `expires_within`.
-    CertificateExpiring: Warning, Fleet;
+    CertificateExpiring: Warning, Fleet, ["nodes", "close to certificate expiry", "renewed"];
     /// An override will soon expire.
     OverrideExpiring: Info, Fleet;
     OverrideExpired: Info, Fleet;
@@ -203,9 +212,9 @@ alert_kinds! {
     /// state directory.
     ClockOff: Warning, Server;
     /// A cluster fails repeatedly, so its traffic flaps between clusters.
-    ClusterFlapping: Warning, Fleet;
+    ClusterFlapping: Warning, Fleet, ["clusters", "flapping", "stabilized"];
     /// A cluster's load is far above its capacity, or a cluster or one of its nodes stays full.
-    ClusterOverloaded: Warning, Fleet;
+    ClusterOverloaded: Warning, Fleet, ["clusters", "overloaded", "recovered"];
     /// Overrides cover every node of a service, and at least one of them was set by command.
     AllOverridden: Warning, Fleet;
     /// A new configuration made a destructive change: it removed a quarter of a zone's services, half of the
