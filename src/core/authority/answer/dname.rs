@@ -5,9 +5,9 @@
 //! target, and the others move with the records.
 
 use super::body::{AnswerCursor, RecordHeader, ResponseBody};
+use super::computed::answer_computed;
 use super::context::{QueryContext, has_trusted_subnet};
 use super::steered::answer_steered;
-use super::svcb_srv;
 use super::templates::{patch_serial, truncate_template};
 use crate::dns::wire::compression::{POINTER_OFFSET_MAX, compressible_name_layout};
 use crate::dns::wire::name::{LABEL_LEN_MAX, NAME_LEN_MAX};
@@ -283,7 +283,7 @@ impl AnswerSection {
                     cursor,
                 )
             }
-            SteeredKind::Binding(binding) => svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations),
+            SteeredKind::Binding(binding) => answer_computed(ctx, buf, binding, cursor, rotations),
         }
     }
 

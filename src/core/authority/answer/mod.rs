@@ -4,6 +4,7 @@ mod acme;
 mod alias;
 pub mod auth_failures;
 mod body;
+mod computed;
 pub(crate) mod context;
 pub mod counter_ids;
 pub mod counters;

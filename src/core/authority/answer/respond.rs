@@ -4,7 +4,7 @@
 //! respond   parses the query, looks up the name, and builds the body from what it finds:
 //!             templates   static records: copies a precompiled template
 //!             steered     a service's addresses; multi_cluster: those of several clusters
-//!             svcb_srv    HTTPS, SVCB, SRV; ACME challenges; DNSSEC keys; alias: a service's CNAME
+//!             computed    HTTPS, SVCB, SRV; ACME challenges; DNSSEC keys; alias: a service's CNAME
 //!             dynamic     records written by UPDATE
 //!             dname       a DNAME above the name
 //!             meta_query  a class other than IN, or a meta-type; transfer: AXFR, IXFR
@@ -19,6 +19,7 @@ use std::net::IpAddr;
 
 use super::auth_failures::AuthFailure;
 use super::body::{AnswerCursor, ResponseBody};
+use super::computed::answer_computed;
 use super::context::{QueryContext, QueryOptions, SigningParams, SizeLimit, has_trusted_subnet};
 use super::dname::substitute_dname;
 use super::exchange::{QueryTime, Transport};
@@ -30,7 +31,7 @@ use super::templates::{copy_precompiled, copy_template};
 use super::transfer::MetaResponse;
 use super::why_txt::answer_why;
 use super::worker::{DeferredQuery, ParsedQuery, ReplyAction, UpdateResponse, Worker};
-use super::{dynamic, ede, svcb_srv, tsig};
+use super::{dynamic, ede, tsig};
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
 use crate::dns::wire::name::Name;
@@ -368,7 +369,7 @@ fn answer_cname_target(
 ) -> ResponseBody {
     match end {
         AliasEnd::Steered(SteeredKind::Binding(binding)) => {
-            svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations)
+            answer_computed(ctx, buf, binding, cursor, rotations)
         }
         AliasEnd::Steered(SteeredKind::Addresses(route)) => {
             let QueryContext { snapshot, query, peer, now, size_limit, .. } = *ctx;
@@ -392,7 +393,7 @@ fn answer_special(
     let cursor =
         AnswerCursor { offset: ctx.query.question_end, answer_count: 0, owner: OwnerPointer::QUESTION.bytes };
     match found {
-        LookupResult::Binding(binding) => svcb_srv::answer_computed(ctx, buf, binding, cursor, rotations),
+        LookupResult::Binding(binding) => answer_computed(ctx, buf, binding, cursor, rotations),
         LookupResult::Dname(dname) => answer_below_dname(ctx, scratch, rotations, buf, cursor, dname),
         _ => ResponseBody::from_rcode(ctx.query, rcode::REFUSED).with_error(&ede::NOT_SERVED),
     }

@@ -13,22 +13,18 @@
 
 use std::net::IpAddr;
 
-use super::acme::answer_acme_challenge;
 use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
-use super::dnssec::dnskey::answer_dnskey;
 use super::exchange::SteeringDecision;
 use super::outage::all_down_response;
 use super::steered::extended_error_for;
-use super::{alias, dynamic, multi_cluster};
 use crate::authority::plan::services::{BindingAnswer, OwnerKind};
-use crate::authority::plan::{ClientMapping, ComputedAnswer, ServiceRoute};
+use crate::authority::plan::{ClientMapping, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::division::DividedAnswer;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
-use crate::dns::zone::tree::BindingId;
 use crate::steering::address_sets::AddressSet;
 use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::steering::client::AddressSource;
@@ -155,29 +151,15 @@ impl ResponseClusters {
     }
 }
 
-/// Builds HTTPS, SVCB and SRV records, and delegates the other computed answers to their modules.
-#[cold]
-pub(super) fn answer_computed(
+pub(super) fn answer_binding(
     ctx: &QueryContext<'_>,
     buf: &mut [u8],
-    id: BindingId,
+    binding_answer: &BindingAnswer,
     cursor: AnswerCursor,
     rotations: &mut [u32; 3],
 ) -> ResponseBody {
     let QueryContext { snapshot, query, size_limit, .. } = *ctx;
     let plan = &*snapshot.plan;
-    let binding_answer = match plan.computed_answer(id) {
-        ComputedAnswer::ServiceBinding(binding_answer) => binding_answer,
-        ComputedAnswer::Alias(service) => return alias::answer_alias(ctx, buf, service, cursor, rotations),
-        ComputedAnswer::MultiCluster(multi_cluster) => {
-            return multi_cluster::answer_multi_cluster(ctx, buf, *multi_cluster, cursor, rotations);
-        }
-        ComputedAnswer::Challenge(challenge, zone) => {
-            return ResponseBody { zone: *zone, ..answer_acme_challenge(ctx, buf, challenge, cursor) };
-        }
-        ComputedAnswer::DnssecKeys(zone) => return answer_dnskey(ctx, buf, *zone, cursor),
-        ComputedAnswer::Dynamic(zone) => return dynamic::answer_dynamic(ctx, buf, *zone, cursor, rotations),
-    };
     let rotation = rotations[2];
     rotations[2] = rotation.wrapping_add(1);
     let families = binding_answer

@@ -14,7 +14,8 @@ use crate::dns::wire::name::{Name, is_wildcard, name_and_ancestors};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteId(pub u32);
 
-/// An index into the plan's bindings. A binding answers HTTPS, SVCB or SRV queries for one service.
+/// An index into the plan's computed answers: those that are built for each query, such as a service's HTTPS records,
+/// its CNAME to a CDN, or an ACME challenge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BindingId(pub u32);
 
