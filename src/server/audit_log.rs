@@ -1,6 +1,7 @@
 //! The audit log: records who changed what, from where, and with what result.
 
 use std::collections::VecDeque;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -77,7 +78,7 @@ impl AuditLog {
     }
 
     /// Returns the function that writes the queue.
-    fn queue_entry(&self, entry: &Value) -> impl FnMut() -> Result<(), String> + Send + use<> {
+    fn queue_entry(&self, entry: &Value) -> impl FnMut(&Path) -> io::Result<()> + Send + use<> {
         self.history_writer.record_audit_entry(entry);
 
         let mut entries = lock_ignore_poison(&self.pending.entries);
@@ -85,9 +86,8 @@ impl AuditLog {
         let excess = entries.len().saturating_sub(MAX_PENDING_ENTRIES);
         entries.drain(..excess);
 
-        let state_dir = self.state_dir.clone();
         let pending = Arc::clone(&self.pending);
-        move || pending.append_to_log(&state_dir)
+        move |state_dir: &Path| pending.append_to_log(state_dir)
     }
 
     fn append_blocking(&self, entry: &Value) {
@@ -190,7 +190,7 @@ impl AuditLog {
 
 impl PendingAuditEntries {
     /// Appends the queued entries, oldest first. After an error, they stay queued.
-    fn append_to_log(&self, state_dir: &Path) -> Result<(), String> {
+    fn append_to_log(&self, state_dir: &Path) -> io::Result<()> {
         let _write_guard = lock_ignore_poison(&self.write_lock);
         let mut batch = std::mem::take(&mut *lock_ignore_poison(&self.entries));
         if batch.is_empty() {
@@ -203,7 +203,7 @@ impl PendingAuditEntries {
             batch.append(&mut entries);
             *entries = batch;
         }
-        result.map_err(|error| error.to_string())
+        result
     }
 }
 
@@ -223,7 +223,8 @@ mod tests {
     fn entries_are_written_once_after_the_state_directory_is_released() {
         let directory = tempfile::tempdir().unwrap();
         let stats = Arc::new(ServerStats::new(Instant::now()));
-        let writer = Arc::new(StateWriter::start(&stats, |body| Some(spawn_named("test", body))));
+        let writer =
+            Arc::new(StateWriter::start(directory.path(), &stats, |body| Some(spawn_named("test", body))));
         let audit_log = AuditLog::new(directory.path().to_owned(), Arc::clone(&writer), Arc::default());
         let actor = AuditActor::system("test");
         let rejection = Err("rejected".to_owned());

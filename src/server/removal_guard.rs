@@ -165,11 +165,8 @@ impl RemovalGuard {
                 reduced_since: since,
                 requires_confirmation: must_hold,
             });
-            let state_dir = config.state.clone();
             let baseline = Arc::clone(&self.baseline);
-            let write = move || {
-                state::write_removal_baseline(&state_dir, &baseline).map_err(|error| error.to_string())
-            };
+            let write = move |state_dir: &Path| state::write_removal_baseline(state_dir, &baseline);
             self.state_writer.enqueue(REMOVAL_BASELINE_FILE, write);
         }
 

@@ -1,6 +1,7 @@
 //! The task that samples the counters once per second for the dashboard's graphs and the clusters' shares of
 //! traffic, and saves the graphs' time series.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -61,7 +62,7 @@ pub(crate) async fn record_series(context: ServerContext) {
     }
 
     // A handover has revoked the permit by now, but waits for the state writer before the new process starts.
-    state_writer.enqueue(SERIES_FILE, move || saver.save());
+    state_writer.enqueue(SERIES_FILE, move |_| saver.save());
 }
 
 /// Saves the time series from any thread, one save at a time.
@@ -73,10 +74,9 @@ struct SeriesSaver {
 }
 
 impl SeriesSaver {
-    /// The error is a short reason.
-    fn save(&self) -> Result<(), String> {
+    fn save(&self) -> io::Result<()> {
         let mut file = lock_ignore_poison(&self.file);
-        file.save(&self.stats.series()).map(drop).map_err(|error| error.to_string())
+        file.save(&self.stats.series()).map(drop)
     }
 
     /// Logs the first of consecutive failures. Losing the graphs affects no client, so it raises no alert.

@@ -10,6 +10,8 @@
 //! lists the file for `/status` and the `StateUnwritten` alert.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -27,8 +29,8 @@ use steerdns_io::clock::unix_now;
 /// Initial and maximum delay before retrying a failed write. The delay doubles after each failure.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
-/// Writes one file. The closure owns the content.
-type WriteFn = Arc<Mutex<dyn FnMut() -> Result<(), String> + Send>>;
+/// Writes one file, given the state directory. The closure owns the content.
+type WriteFn = Arc<Mutex<dyn FnMut(&Path) -> io::Result<()> + Send>>;
 /// Called with the result of the first write attempt.
 type WriteCallback = Box<dyn FnOnce(&Result<(), String>) + Send>;
 
@@ -91,21 +93,24 @@ impl std::fmt::Debug for StateWriter {
 impl StateWriter {
     /// `spawn` chooses the writer thread's name and priority.
     pub(crate) fn start(
+        state_dir: &Path,
         stats: &Arc<ServerStats>,
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
     ) -> StateWriter {
-        StateWriter::start_with_timeout(stats, WRITE_TIMEOUT, spawn)
+        StateWriter::start_with_timeout(state_dir, stats, WRITE_TIMEOUT, spawn)
     }
 
     pub(crate) fn start_with_timeout(
+        state_dir: &Path,
         stats: &Arc<ServerStats>,
         timeout: Duration,
         spawn: impl FnOnce(Box<dyn FnOnce() + Send>) -> Option<JoinHandle<()>>,
     ) -> StateWriter {
         let queue = Arc::<WriteQueue>::default();
         let thread_queue = Arc::clone(&queue);
+        let state_dir = Arc::<Path>::from(state_dir);
         let stats = Arc::clone(stats);
-        let thread = spawn(Box::new(move || run_writer(&thread_queue, timeout, &stats)));
+        let thread = spawn(Box::new(move || run_writer(&thread_queue, &state_dir, timeout, &stats)));
         StateWriter { queue, thread: Mutex::new(thread), permit: Arc::default() }
     }
 
@@ -113,7 +118,7 @@ impl StateWriter {
     pub(crate) fn enqueue(
         &self,
         file: &'static str,
-        write: impl FnMut() -> Result<(), String> + Send + 'static,
+        write: impl FnMut(&Path) -> io::Result<()> + Send + 'static,
     ) {
         self.push_write(file, Arc::new(Mutex::new(write)), None);
     }
@@ -122,7 +127,7 @@ impl StateWriter {
     pub(crate) fn enqueue_with_callback(
         &self,
         file: &'static str,
-        write: impl FnMut() -> Result<(), String> + Send + 'static,
+        write: impl FnMut(&Path) -> io::Result<()> + Send + 'static,
         callback: impl FnOnce(&Result<(), String>) + Send + 'static,
     ) {
         self.push_write(file, Arc::new(Mutex::new(write)), Some(Box::new(callback)));
@@ -131,7 +136,7 @@ impl StateWriter {
     pub(crate) fn enqueue_with_handle(
         &self,
         file: &'static str,
-        write: impl FnMut() -> Result<(), String> + Send + 'static,
+        write: impl FnMut(&Path) -> io::Result<()> + Send + 'static,
     ) -> WriteHandle {
         let (sender, receiver) = oneshot::channel();
         self.enqueue_with_callback(file, write, move |result| _ = sender.send(result.clone()));
@@ -142,7 +147,7 @@ impl StateWriter {
     pub(crate) fn write_blocking(
         &self,
         file: &'static str,
-        write: impl FnMut() -> Result<(), String> + Send + 'static,
+        write: impl FnMut(&Path) -> io::Result<()> + Send + 'static,
     ) -> Result<(), String> {
         let (sender, receiver) = mpsc::sync_channel(1);
         self.enqueue_with_callback(file, write, move |result| _ = sender.send(result.clone()));
@@ -206,7 +211,7 @@ impl Drop for WriterExitGuard<'_> {
 }
 
 /// Performs the queued writes and retries failed ones with backoff, until shutdown.
-fn run_writer(queue: &WriteQueue, timeout: Duration, stats: &ServerStats) {
+fn run_writer(queue: &WriteQueue, state_dir: &Arc<Path>, timeout: Duration, stats: &ServerStats) {
     let _exit_guard = WriterExitGuard(queue);
     let mut disk = DiskThread::start();
     let mut state = queue.lock();
@@ -232,10 +237,12 @@ fn run_writer(queue: &WriteQueue, timeout: Duration, stats: &ServerStats) {
                     disk.wait_until_idle();
                 }
                 let write = Arc::clone(&file.write);
-                let attempt =
-                    disk.run(timeout, move || Ok(write.lock().unwrap_or_else(PoisonError::into_inner)()));
+                let state_dir = Arc::clone(state_dir);
+                let attempt = disk.run(timeout, move || {
+                    Ok(write.lock().unwrap_or_else(PoisonError::into_inner)(&state_dir))
+                });
                 queue.lock().is_stalled = attempt.is_err();
-                let result = attempt.unwrap_or_else(|error| Err(error.to_string()));
+                let result = attempt.and_then(|written| written).map_err(|error| error.to_string());
                 report_attempt(name, &mut file, &result, stats);
 
                 let mut state = queue.lock();
@@ -288,24 +295,26 @@ mod tests {
 
     fn start_test_writer() -> (Arc<ServerStats>, StateWriter) {
         let stats = Arc::new(ServerStats::new(Instant::now()));
-        let writer =
-            StateWriter::start_with_timeout(&stats, Duration::MAX, |body| Some(spawn_named("test", body)));
+        let writer = StateWriter::start_with_timeout(Path::new(""), &stats, Duration::MAX, |body| {
+            Some(spawn_named("test", body))
+        });
         (stats, writer)
     }
 
     #[test]
     fn writes_fail_while_the_disk_hangs_and_the_newest_content_is_saved_afterward() {
         let stats = Arc::new(ServerStats::new(Instant::now()));
-        let writer =
-            StateWriter::start_with_timeout(&stats, Duration::ZERO, |body| Some(spawn_named("test", body)));
+        let writer = StateWriter::start_with_timeout(Path::new(""), &stats, Duration::ZERO, |body| {
+            Some(spawn_named("test", body))
+        });
         let (unblock_tx, unblock_rx) = channel::<()>();
-        let hung = writer.write_blocking("a.json", move || unblock_rx.recv().or(Ok(())));
+        let hung = writer.write_blocking("a.json", move |_| unblock_rx.recv().or(Ok(())));
         assert!(hung.is_err() && writer.ensure_responding("test").is_err());
 
         let (written_tx, written_rx) = channel();
         for number in 0..100 {
             let written_tx = written_tx.clone();
-            let write = move || written_tx.send(number).map_err(|error| error.to_string());
+            let write = move |_: &Path| written_tx.send(number).map_err(io::Error::other);
             assert_eq!(writer.write_blocking("b.json", write), hung);
         }
         assert_eq!(stats.state.write_errors.faults().len(), 2);
@@ -319,11 +328,11 @@ mod tests {
     fn slow_write_raises_no_fault_and_counts_as_saved_only_once_it_has_ended() {
         let (stats, writer) = start_test_writer();
         let errors = &stats.state.write_errors;
-        writer.write_blocking("a.json", || Ok(())).unwrap();
+        writer.write_blocking("a.json", |_| Ok(())).unwrap();
 
         let changed_at = Instant::now();
         let (unblock_tx, unblock_rx) = channel::<()>();
-        writer.enqueue("a.json", move || unblock_rx.recv().or(Ok(())));
+        writer.enqueue("a.json", move |_| unblock_rx.recv().or(Ok(())));
         assert!(errors.faults().is_empty() && errors.is_change_unsaved("a.json", changed_at));
 
         drop(unblock_tx);
@@ -336,10 +345,10 @@ mod tests {
         let (stats, writer) = start_test_writer();
         let started_at = Instant::now();
         let (mut failures, (attempt_tx, attempt_rx)) = (1, channel());
-        let write = move || {
+        let write = move |_: &Path| {
             failures -= 1;
             attempt_tx.send(()).unwrap();
-            if failures >= 0 { Err("no space left".into()) } else { Ok(()) }
+            if failures >= 0 { Err(io::Error::other("no space left")) } else { Ok(()) }
         };
         assert_eq!(writer.write_blocking("a.json", write), Err("no space left".into()));
         let faults = stats.state.write_errors.faults();
@@ -358,14 +367,14 @@ mod tests {
         let (_, writer) = start_test_writer();
         let ((unblock_tx, unblock_rx), (written_tx, written_rx)) = (channel::<()>(), channel());
         let (started_tx, started_rx) = channel();
-        writer.enqueue("slow.json", move || {
+        writer.enqueue("slow.json", move |_| {
             started_tx.send(()).unwrap();
-            unblock_rx.recv().map_err(|error| error.to_string())
+            unblock_rx.recv().map_err(io::Error::other)
         });
         started_rx.recv().unwrap();
         let write = |name: &'static str| {
             let written_tx = written_tx.clone();
-            move || written_tx.send(name).map_err(|error| error.to_string())
+            move |_: &Path| written_tx.send(name).map_err(io::Error::other)
         };
         writer.enqueue("alerts.json", write("alerts.json"));
         writer.enqueue_with_callback("overrides.json", write("overrides.json"), |_| ());
@@ -382,11 +391,11 @@ mod tests {
     fn newer_content_replaces_pending_writes_and_is_flushed_on_shutdown() {
         let (_, writer) = start_test_writer();
         let (unblock_tx, unblock_rx) = channel::<()>();
-        writer.enqueue("slow.json", move || unblock_rx.recv().map_err(|error| error.to_string()));
+        writer.enqueue("slow.json", move |_| unblock_rx.recv().map_err(io::Error::other));
         let (written_tx, written_rx) = channel();
         for number in 0..100 {
             let written_tx = written_tx.clone();
-            writer.enqueue("a.json", move || written_tx.send(number).map_err(|error| error.to_string()));
+            writer.enqueue("a.json", move |_| written_tx.send(number).map_err(io::Error::other));
         }
         unblock_tx.send(()).unwrap();
         writer.shutdown();

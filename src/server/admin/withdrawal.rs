@@ -2,6 +2,7 @@
 //!
 //! Unlike overrides, these changes are never sent to the fleet, because that would withdraw every nameserver.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::context::ServerContext;
@@ -56,11 +57,10 @@ pub(super) async fn announce_server(
 /// includes it.
 async fn save_withdrawal(context: &ServerContext, outcome: &str) -> Result<String, AdminError> {
     let stats = Arc::clone(&context.stats);
-    let state_dir = context.state_dir.clone();
     // Read the state at the time of writing, so that concurrent requests cannot leave an outdated file.
-    let write = move || {
+    let write = move |state_dir: &Path| {
         let withdrawal = stats.state.readiness.withdrawal();
-        state::write_withdrawal(&state_dir, withdrawal.as_ref()).map_err(|error| error.to_string())
+        state::write_withdrawal(state_dir, withdrawal.as_ref())
     };
     match context.state_writer.enqueue_with_handle(WITHDRAWAL_FILE, write).wait().await {
         Ok(()) => Ok(outcome.into()),

@@ -402,8 +402,9 @@ impl GitSync {
 
         let mirror = self.mirror.clone();
         let commit = Arc::clone(id);
-        let write = move || mirror.set_active_commit(&commit).map_err(|error| error.to_string());
-        if let Err(error) = self.state_writer.write_blocking(CURRENT_LINK, write) {
+        if let Err(error) =
+            self.state_writer.write_blocking(CURRENT_LINK, move |_| mirror.set_active_commit(&commit))
+        {
             tracing::error!(
                 target: "steerdns::server::following",
                 "failed to record the active commit, so a restart would revert to the previous commit: \
@@ -434,11 +435,9 @@ impl GitSync {
     /// Waits for the first write attempt.
     pub(crate) fn persist_commits(&self) -> Result<(), String> {
         let GitSyncState { good_commits: good, pin, .. } = &self.status;
-        let state_dir = self.state_dir.clone();
         let stored = StoredCommits { known_good: good.clone(), pin: pin.clone() };
-        self.state_writer.write_blocking(COMMITS_FILE, move || {
-            state::write_commits(&state_dir, &stored).map_err(|error| error.to_string())
-        })
+        self.state_writer
+            .write_blocking(COMMITS_FILE, move |state_dir| state::write_commits(state_dir, &stored))
     }
 
     /// Copies the status into the server stats, where `/status` and the metrics read it.

@@ -43,12 +43,12 @@ pub(crate) fn spawn_post_load_work(
         && let Some(LastGoodSource { config, file_versions, commit, unusable_sources }) = source
     {
         let permit = Arc::clone(&last_good_writer.permit);
-        last_good_writer.enqueue(last_good::LAST_GOOD_FILE, move || {
+        last_good_writer.enqueue(last_good::LAST_GOOD_FILE, move |_| {
             let save =
                 || last_good::save_last_good(&config, &file_versions, commit.as_ref(), &unusable_sources);
             let result = permit.run(save).unwrap_or(Ok(()));
             release_free_memory();
-            result
+            result.map_err(std::io::Error::other)
         });
     }
     let permit = Arc::clone(&last_good_writer.permit);

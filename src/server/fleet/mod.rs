@@ -26,7 +26,6 @@ mod records;
 mod status;
 mod sync_state;
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -39,7 +38,6 @@ pub(crate) use self::handle::FleetHandle;
 use crate::alert_inputs::AlertInputs;
 use crate::context::{ServerContext, lock_quality};
 use crate::identity;
-use crate::state_writer::WriteHandle;
 use steerdns_config::server::fleet as files;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -410,12 +408,12 @@ impl Fleet {
                 );
             }
             FleetAction::Persist(stored) => {
-                self.persist_file(state::FLEET_STATE_FILE, move |state| {
-                    state::write_fleet_state(state, &stored)
-                });
+                self.shared
+                    .state_writer
+                    .enqueue(state::FLEET_STATE_FILE, move |state| state::write_fleet_state(state, &stored));
             }
             FleetAction::PersistCommands(commands) => {
-                self.persist_file(state::FLEET_COMMANDS_FILE, move |state| {
+                self.shared.state_writer.enqueue(state::FLEET_COMMANDS_FILE, move |state| {
                     state::write_fleet_commands(state, &commands)
                 });
             }
@@ -459,24 +457,6 @@ impl Fleet {
         }
     }
 
-    /// Queues a background write of `file`. `write` is called with the state directory.
-    fn persist_file(&self, file: &'static str, write: impl Fn(&Path) -> io::Result<()> + Send + 'static) {
-        let state = self.shared.state_dir.clone();
-        self.shared.state_writer.enqueue(file, move || write(&state).map_err(|error| error.to_string()));
-    }
-
-    /// Like [`Fleet::persist_file`], for a caller that needs the result.
-    fn save_file(
-        &self,
-        file: &'static str,
-        write: impl Fn(&Path) -> io::Result<()> + Send + 'static,
-    ) -> WriteHandle {
-        let state = self.shared.state_dir.clone();
-        self.shared
-            .state_writer
-            .enqueue_with_handle(file, move || write(&state).map_err(|error| error.to_string()))
-    }
-
     fn install_certificate(&self, renewed: &Base64Bytes) {
         let readiness = &self.shared.stats.state.readiness;
         match self.mesh.adopt_renewed_certificate(renewed) {
@@ -490,7 +470,9 @@ impl Fleet {
 
     fn save_and_publish_certificate(&self) {
         let text = serde_json::to_string_pretty(&*self.credentials()).unwrap_or_default();
-        self.persist_file(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
+        self.shared
+            .state_writer
+            .enqueue(state::CREDENTIALS_FILE, move |state| state::write_credentials(state, &text));
         self.publish_certificate();
     }
 

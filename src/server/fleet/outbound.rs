@@ -185,8 +185,9 @@ impl<'f> CommandGuard<'f> {
             let subjects = issue(member, issuer, time);
 
             let commands = member.commands_to_store(time);
-            let write = fleet
-                .save_file(FLEET_COMMANDS_FILE, move |state| state::write_fleet_commands(state, &commands));
+            let write = fleet.shared.state_writer.enqueue_with_handle(FLEET_COMMANDS_FILE, move |state| {
+                state::write_fleet_commands(state, &commands)
+            });
             IssuedCommands { fleet, subjects, write }
         })
     }

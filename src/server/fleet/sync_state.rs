@@ -56,7 +56,9 @@ impl Fleet {
         let mut saved = self.update(|member, time| member.propose_sync_state(&inputs, time));
         if let Some(sync) = saved.clone()
             && self
-                .save_file(FLEET_SYNC_FILE, move |state| state::write_fleet_sync(state, &sync))
+                .shared
+                .state_writer
+                .enqueue_with_handle(FLEET_SYNC_FILE, move |state| state::write_fleet_sync(state, &sync))
                 .wait()
                 .await
                 .is_err()

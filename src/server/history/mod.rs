@@ -95,7 +95,7 @@ impl HistoryWriter {
     /// This is separate from `new`, because a second server that is denied the state directory must not write
     /// to it.
     fn start_writing(&self, server: &ServerConfig, stats: &Arc<ServerStats>) {
-        let state_writer = StateWriter::start(stats, |body| {
+        let state_writer = StateWriter::start(&server.state, stats, |body| {
             Some(spawn_named("history", || {
                 lower_thread_priority();
                 body();
@@ -167,8 +167,7 @@ impl HistoryWriter {
         let Some(HistorySink { state_writer, files }) = self.sink.get() else { return };
         let files = Arc::clone(files);
         let queue = Arc::clone(&self.queue);
-        state_writer
-            .enqueue(HISTORY_DIR, move || files.write_queued(&queue).map_err(|error| error.to_string()));
+        state_writer.enqueue(HISTORY_DIR, move |_| files.write_queued(&queue));
     }
 }
 

@@ -6,9 +6,8 @@ use steerdns_io::state::{self, MEMBERSHIPS_FILE};
 
 /// Queues a write of the node lists that `publisher` holds.
 pub(crate) fn persist_memberships(context: &ServerContext, publisher: &Publisher) {
-    let state_dir = context.state_dir.clone();
     let memberships = publisher.memberships().clone();
-    context.state_writer.enqueue(MEMBERSHIPS_FILE, move || {
-        state::write_memberships(&state_dir, &memberships).map_err(|error| error.to_string())
-    });
+    context
+        .state_writer
+        .enqueue(MEMBERSHIPS_FILE, move |state_dir| state::write_memberships(state_dir, &memberships));
 }

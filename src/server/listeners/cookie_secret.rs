@@ -25,10 +25,9 @@ impl LocalCookieSecret {
             );
             return LocalCookieSecret(None);
         }
-        let state_dir = config.state.clone();
         // A failed write is retried until it succeeds.
-        let _ = state_writer.write_blocking(COOKIE_SECRET_FILE, move || {
-            state::write_cookie_secret(&state_dir, &secret).map_err(|error| error.to_string())
+        let _ = state_writer.write_blocking(COOKIE_SECRET_FILE, move |state_dir| {
+            state::write_cookie_secret(state_dir, &secret)
         });
         LocalCookieSecret(Some(secret))
     }

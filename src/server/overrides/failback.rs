@@ -1,6 +1,5 @@
 //! Failback: persists its state, logs client limits, and describes the effect of `clear` on clients.
 
-use std::path::Path;
 use std::time::{Instant, SystemTime};
 
 use crate::state_writer::StateWriter;
@@ -37,13 +36,10 @@ pub(crate) fn describe_failbacks(
 }
 
 /// Queues a write of the failback state, so that a restart does not return clients early.
-pub(crate) fn persist_failbacks(state_writer: &StateWriter, state_dir: &Path, publisher: &Publisher) {
-    let state_dir = state_dir.to_owned();
+pub(crate) fn persist_failbacks(state_writer: &StateWriter, publisher: &Publisher) {
     let stored = publisher.failbacks().to_stored(Instant::now());
     let now = SystemTime::now();
-    state_writer.enqueue(FAILBACKS_FILE, move || {
-        state::write_failbacks(&state_dir, &stored, now).map_err(|error| error.to_string())
-    });
+    state_writer.enqueue(FAILBACKS_FILE, move |state_dir| state::write_failbacks(state_dir, &stored, now));
 }
 
 pub(crate) fn log_client_limit(ClientLimitEvent { cluster, share }: &ClientLimitEvent) {

@@ -450,17 +450,13 @@ fn describe_shortfalls(
 /// Queues a write of all overrides. Sends `pending_reply`, if set, with a handle to that write.
 pub(crate) fn persist_overrides(
     state_writer: &StateWriter,
-    state_dir: &Path,
     publisher: &Publisher,
     pending_reply: Option<(ReplySender<OverrideEffect>, OverrideEffect)>,
 ) {
-    let state_dir = state_dir.to_owned();
     let wall_time = SystemTime::now();
     let instant = Instant::now();
     let overrides = publisher.overrides().to_stored(instant);
-    let write = move || {
-        state::write_overrides(&state_dir, &overrides, wall_time, instant).map_err(|error| error.to_string())
-    };
+    let write = move |state_dir: &Path| state::write_overrides(state_dir, &overrides, wall_time, instant);
     let Some((reply, effect)) = pending_reply else { return state_writer.enqueue(OVERRIDES_FILE, write) };
     let write = Some(state_writer.enqueue_with_handle(OVERRIDES_FILE, write));
     // The operator may have disconnected.

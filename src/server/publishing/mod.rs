@@ -103,12 +103,7 @@ impl PublishingTask {
         self.notify_sender.notify_at_startup(&self.context.snapshot_cell.load());
         report_state_changes(&changes, &self.context.stats, Instant::now());
         if !changes.overrides.is_empty() {
-            overrides::persist_overrides(
-                &self.context.state_writer,
-                &self.context.state_dir,
-                &self.publisher,
-                None,
-            );
+            overrides::persist_overrides(&self.context.state_writer, &self.publisher, None);
         }
 
         loop {
@@ -341,7 +336,7 @@ impl PublishingTask {
         // Write failbacks before overrides, because the operator who ran `clear` gets the reply as soon as
         // the overrides are on disk.
         if changes.failbacks_changed {
-            failback::persist_failbacks(&self.context.state_writer, &self.context.state_dir, &self.publisher);
+            failback::persist_failbacks(&self.context.state_writer, &self.publisher);
         }
         if deferred.override_reply.is_some()
             || deferred.clock_stepped
@@ -350,7 +345,6 @@ impl PublishingTask {
         {
             overrides::persist_overrides(
                 &self.context.state_writer,
-                &self.context.state_dir,
                 &self.publisher,
                 deferred.override_reply,
             );
@@ -361,11 +355,8 @@ impl PublishingTask {
 
     /// Queues a write of the verdicts.
     fn persist_verdicts(&self, prepare: impl FnOnce(Vec<StoredVerdict>, SystemTime) -> VerdictsWrite) {
-        let state_dir = self.context.state_dir.clone();
         let write = prepare(self.publisher.health_table().to_stored(Instant::now()), SystemTime::now());
-        self.context
-            .state_writer
-            .enqueue(write.file_name(), move || write.write(&state_dir).map_err(|error| error.to_string()));
+        self.context.state_writer.enqueue(write.file_name(), move |state_dir| write.write(state_dir));
     }
 }
 

@@ -156,17 +156,18 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
             stats.state.record_corrupt_file(file, &message, unix_now());
         }
     }
-    let state_writer = StateWriter::start(stats, |body| Some(spawn_named("state", body)));
+    let state_writer = StateWriter::start(state_dir, stats, |body| Some(spawn_named("state", body)));
     // At idle priority, a long write does not indicate a failing disk.
-    let last_good_writer = StateWriter::start_with_timeout(stats, std::time::Duration::MAX, |body| {
-        if let Err(error) = spawn_idle("last good", body) {
-            tracing::error!(
-                target: "steerdns::server::start",
-                "failed to start the thread that saves the last known good configuration: {error}"
-            );
-        }
-        None
-    });
+    let last_good_writer =
+        StateWriter::start_with_timeout(state_dir, stats, std::time::Duration::MAX, |body| {
+            if let Err(error) = spawn_idle("last good", body) {
+                tracing::error!(
+                    target: "steerdns::server::start",
+                    "failed to start the thread that saves the last known good configuration: {error}"
+                );
+            }
+            None
+        });
     (Arc::new(state_writer), Arc::new(last_good_writer))
 }
 
@@ -183,7 +184,7 @@ fn apply_stored_state(
     if let Err(errors) = key_manager.attach_signers(&mut loaded.plan, None) {
         errors.iter().for_each(|message| tracing::error!(target: "steerdns::server::start", "{message}"));
     }
-    let serial_store = Arc::new(SerialStore::load(loaded.server.state.clone(), Arc::clone(state_writer)));
+    let serial_store = Arc::new(SerialStore::load(&loaded.server.state, Arc::clone(state_writer)));
     for warning in build_zone_versions(loaded, None, &serial_store) {
         tracing::warn!(target: "steerdns::server::start", "{warning}");
     }

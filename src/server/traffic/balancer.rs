@@ -88,11 +88,11 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         if latencies_saved_at.elapsed() >= latency_save_interval {
             latency_save_interval = (2 * latency_save_interval).min(MAX_LATENCY_SAVE_INTERVAL);
             latencies_saved_at = Instant::now();
-            persist_latencies(&state_writer, &state_dir, &quality);
+            persist_latencies(&state_writer, &quality);
         }
         if loads_saved_at.elapsed() >= LOAD_SAVE_INTERVAL {
             loads_saved_at = Instant::now();
-            persist_loads(&state_writer, &state_dir, learned_loads.clone());
+            persist_loads(&state_writer, learned_loads.clone());
         }
 
         if stats.state.has_operator_reloaded.swap(false, Ordering::Relaxed) {
@@ -160,18 +160,15 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         }
     }
 
-    persist_latencies(&state_writer, &state_dir, &quality);
-    persist_loads(&state_writer, &state_dir, learned_loads);
+    persist_latencies(&state_writer, &quality);
+    persist_loads(&state_writer, learned_loads);
 }
 
 /// Queues a write of the learned demand. Does nothing if no node reports its load.
-fn persist_loads(state_writer: &StateWriter, state_dir: &Path, loads: Vec<(Arc<str>, LearnedDemand)>) {
+fn persist_loads(state_writer: &StateWriter, loads: Vec<(Arc<str>, LearnedDemand)>) {
     if !loads.is_empty() {
-        let state_dir = state_dir.to_owned();
         let now = SystemTime::now();
-        state_writer.enqueue(demand::FILE, move || {
-            demand::write_demand(&state_dir, &loads, now).map_err(|error| error.to_string())
-        });
+        state_writer.enqueue(demand::FILE, move |state_dir| demand::write_demand(state_dir, &loads, now));
     }
 }
 
@@ -199,13 +196,11 @@ fn collect_measurements(snapshot: &Snapshot, quality: &SharedQuality, now: Insta
 }
 
 /// Queues a write of the baseline latencies, so that the next run can recognize latency increases right away.
-fn persist_latencies(state_writer: &StateWriter, state_dir: &Path, quality: &SharedQuality) {
-    let state_dir = state_dir.to_owned();
+fn persist_latencies(state_writer: &StateWriter, quality: &SharedQuality) {
     let quality = Arc::clone(quality);
-    state_writer.enqueue(path_baselines::FILE, move || {
+    state_writer.enqueue(path_baselines::FILE, move |state_dir| {
         let stored = lock_quality(&quality).stored_baselines(Instant::now());
-        path_baselines::write_path_baselines(&state_dir, &stored, SystemTime::now())
-            .map_err(|error| error.to_string())
+        path_baselines::write_path_baselines(state_dir, &stored, SystemTime::now())
     });
 }
 
@@ -272,7 +267,8 @@ mod tests {
         let (shutdown_tx, shutdown) = watch::channel(false);
         let directory = tempfile::tempdir().unwrap();
         let state_dir = directory.path().to_owned();
-        let state_writer = Arc::new(StateWriter::start(&stats, |body| Some(spawn_named("test", body))));
+        let state_writer =
+            Arc::new(StateWriter::start(&state_dir, &stats, |body| Some(spawn_named("test", body))));
         let audit_log = Arc::new(AuditLog::new(state_dir.clone(), Arc::clone(&state_writer), Arc::default()));
         let history_writer = Arc::default();
         let context = ServerContext {

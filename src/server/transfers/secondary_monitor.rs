@@ -51,10 +51,7 @@ pub(crate) async fn monitor_secondaries(context: ServerContext, sources: Vec<IpA
         if is_in_fleet && *stats.state.secondaries().own_secondaries() != saved {
             saved = stats.state.secondaries().own_secondaries().clone();
             let own = saved.clone();
-            let state_dir = state_dir.clone();
-            state_writer.enqueue(SECONDARIES_FILE, move || {
-                write_secondaries(&state_dir, &own).map_err(|error| error.to_string())
-            });
+            state_writer.enqueue(SECONDARIES_FILE, move |state_dir| write_secondaries(state_dir, &own));
         }
 
         // A round takes longer than `SOA_POLL_INTERVAL` if many secondaries do not respond.

@@ -13,7 +13,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -58,19 +58,18 @@ pub(crate) fn unix_secs() -> u64 {
 /// written before a secondary receives it, so that serials never go backward and are never reused unnoticed.
 #[derive(Debug)]
 pub(crate) struct SerialStore {
-    state_dir: PathBuf,
     state_writer: Arc<StateWriter>,
     checkpoints: Mutex<HashMap<Name, ZoneCheckpoint>>,
 }
 
 impl SerialStore {
     /// Starts empty if the previous run's serials cannot be read.
-    pub(crate) fn load(state_dir: PathBuf, state_writer: Arc<StateWriter>) -> SerialStore {
-        let checkpoints = state::read_serials(&state_dir).unwrap_or_else(|error| {
+    pub(crate) fn load(state_dir: &Path, state_writer: Arc<StateWriter>) -> SerialStore {
+        let checkpoints = state::read_serials(state_dir).unwrap_or_else(|error| {
             tracing::warn!(target: "steerdns::server::exporting", "{error}");
             HashMap::new()
         });
-        SerialStore { state_dir, state_writer, checkpoints: Mutex::new(checkpoints) }
+        SerialStore { state_writer, checkpoints: Mutex::new(checkpoints) }
     }
 
     fn checkpoint(&self, origin: &Name) -> Option<ZoneCheckpoint> {
@@ -100,10 +99,8 @@ impl SerialStore {
             }
         }
         if changed {
-            let state_dir = self.state_dir.clone();
             let checkpoints = checkpoints.clone();
-            let write =
-                move || state::write_serials(&state_dir, &checkpoints).map_err(|error| error.to_string());
+            let write = move |state_dir: &Path| state::write_serials(state_dir, &checkpoints);
             // If the disk fails, secondaries still get the new version, and the write is retried.
             let _ = self.state_writer.write_blocking(SERIALS_FILE, write);
         }
