@@ -48,7 +48,7 @@ struct HealthTableEntry {
     status: TargetVerdict,
     certificate: Option<CertificateExpiry>,
     self_report: SelfReport,
-    /// The fleet's verdict, which responses use. If `None`, they use this nameserver's own.
+    /// Replaces this nameserver's own verdict. `None` unless the fleet has voted on the target.
     fleet_verdict: Option<FleetVerdict>,
     /// When the fleet last voted the target from up to down.
     failed_at: Option<Instant>,
@@ -99,7 +99,7 @@ pub(crate) struct SavedTargetStatus(TargetId, HealthTableEntry);
 /// The verdict of a pool's check on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberVerdict {
-    /// The verdict that responses use.
+    /// The [verdict that responses use](super#verdicts).
     pub verdict: Verdict,
     pub without_hold_down: Verdict,
     /// When the member recovered from down. `None` if it was not down before, or if this server's own network
@@ -369,35 +369,13 @@ impl HealthTable {
             entry.inherited_recovery = None;
         }
 
-        let routing_state = |status: &TargetVerdict| {
-            let tracker = &status.tracker;
-            let raw = tracker.raw_verdict().verdict;
-            let recovery = (
-                tracker.recovered_at(),
-                tracker.is_slow(),
-                tracker.is_responding(),
-                tracker.accepts_connections(),
-            );
-            (
-                status.effective,
-                tracker.verdict(),
-                raw,
-                recovery,
-                tracker.is_unconfirmed(),
-                tracker.is_unprobeable(),
-            )
-        };
-        let display_state = |status: &TargetVerdict| {
-            (status.tracker.dated_verdict().current_cause().cloned(), status.tracker.flap_state())
-        };
-        match (
-            routing_state(&previous) == routing_state(status),
-            display_state(&previous) == display_state(status),
-        ) {
-            (false, _) => Some(ChangeEffect::Answers),
-            (true, false) => Some(ChangeEffect::Display),
-            (true, true) => None,
+        if !previous.has_same_routing(&status.tracker, status.effective) {
+            return Some(ChangeEffect::Answers);
         }
+        let has_same_display = previous.tracker.flap_state() == status.tracker.flap_state()
+            && previous.tracker.dated_verdict().current_cause()
+                == status.tracker.dated_verdict().current_cause();
+        (!has_same_display).then_some(ChangeEffect::Display)
     }
 
     /// `verdict` is up or down. Returns the previous status, for [`HealthTable::undo_simulation`].

@@ -85,6 +85,13 @@ fn mostly_failing_cluster_fails_over_only_to_a_healthy_cluster() {
     assert_eq!(slot_counts(&sim)[0], (vec![64, 64], true), "the last working nodes stay in rotation");
 }
 
+#[test]
+fn cluster_fails_over_as_soon_as_its_partial_failures_become_the_majority() {
+    let mut sim = server_with_partial_failures(&[("sin/sin-1", 1), ("sin/sin-2", 1)]);
+    sim.select_targets("sin", None).iter().for_each(|target| sim.simulate_partial_failure(target, 3));
+    assert_eq!(slot_counts(&sim), [(vec![0, 0], false), (vec![64], true)]);
+}
+
 /// Gives each cluster a load in percent, and returns whether Singapore accepts its clients.
 fn is_in_rotation_at(sim: &mut SimServer, loads: &[f64]) -> bool {
     let balance = |load: &f64| ClusterBalance {
