@@ -58,7 +58,6 @@ impl Publisher {
         let inventory = &self.plan.inventory;
         let is_selected = |key: &str| selected.iter().any(|id| *inventory.cluster(*id).key == *key);
         self.changes.failbacks_changed |= !self.failbacks.clear_failed(is_selected, now).is_empty();
-        self.needs_publish |= !selected.is_empty();
         self.dirty.extend(selected);
     }
 

@@ -111,7 +111,6 @@ impl Publisher {
         let is_same_peer = |a: &QuorumPeer, b: &QuorumPeer| a.name == b.name && a.region == b.region;
         let has_same_peers = previous.peers.len() == quorum.peers.len()
             && previous.peers.iter().zip(&quorum.peers).all(|(a, b)| is_same_peer(a, b));
-        let before = self.dirty.len();
         if !has_same_peers || previous.region != quorum.region {
             self.dirty.extend(self.plan.inventory.ids());
         } else {
@@ -128,7 +127,6 @@ impl Publisher {
                 self.dirty.extend(self.plan.inventory.ids().filter(has_new_votes));
             }
         }
-        self.needs_publish |= self.dirty.len() > before;
         self.reconcile_failbacks(now);
         self.reassign_probes(now);
     }
@@ -176,7 +174,6 @@ impl Publisher {
             self.clear_delegated_verdicts(now);
             self.dirty.extend(self.plan.inventory.ids());
             self.changes.probe_list_changed = true;
-            self.needs_publish = true;
         }
     }
 

@@ -32,10 +32,7 @@ impl Publisher {
                 }
                 let cluster = target.cluster;
                 match self.health.update_status(id, state) {
-                    Some(ChangeEffect::Answers) => {
-                        self.dirty.insert(cluster);
-                        self.needs_publish = true;
-                    }
+                    Some(ChangeEffect::Answers) => _ = self.dirty.insert(cluster),
                     Some(ChangeEffect::Display) => _ = self.status_dirty.insert(cluster),
                     None => {}
                 }
@@ -52,7 +49,6 @@ impl Publisher {
 
         if self.isolated_since.is_some() != report.isolated_since.is_some() {
             self.dirty.extend(self.plan.inventory.ids());
-            self.needs_publish = true;
         }
         if self.isolated_since.is_some() && report.isolated_since.is_none() {
             self.isolation_ended_at = Some(now);
@@ -102,6 +98,5 @@ impl Publisher {
             return;
         }
         self.dirty.insert(cluster);
-        self.needs_publish = true;
     }
 }
