@@ -14,8 +14,9 @@ use crate::document::{ParseStatus, SpannedValue};
 use crate::text::networks::warn_long_prefixes;
 use crate::text::wording::format_value;
 use crate::zone_config::{RawService, ServicePolicy};
-use steerdns_core::steering::rules::{Policy, PolicyId, PolicyRule, RuleOrder};
-use steerdns_core::steering::shares::{SHARES_MAX, ShareId, TrafficShare};
+use steerdns_core::steering::rules::{
+    Policy, PolicyId, PolicyRule, RuleOrder, SHARES_MAX, ShareId, TrafficShare,
+};
 use steerdns_core::topology::cluster::ClusterId;
 
 /// The maximum number of distinct policies in use. Each needs a map of the whole address space.

@@ -7,7 +7,7 @@ use crate::clusters::shares::{OWN_GROUP, RawShare};
 use crate::diagnostic::Diagnostic;
 use crate::document::SpannedValue;
 use crate::text::wording::format_value;
-use steerdns_core::steering::shares::{ShareGroup, TrafficShare};
+use steerdns_core::steering::rules::{ShareGroup, TrafficShare};
 use steerdns_core::topology::cluster::ClusterId;
 
 /// Reports unknown names, and clusters that are not among the policy's `clusters` or are in two groups.

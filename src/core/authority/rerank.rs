@@ -24,7 +24,8 @@ use self::reports::{ClusterReports, NodeReports};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{PoolSnapshot, Snapshot};
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};
-use crate::steering::balance::balancer::{LearnedDemand, LoadBalancer, PreviousList};
+use crate::steering::balance::balancer::{LoadBalancer, PreviousList};
+use crate::steering::balance::demand::LearnedDemand;
 use crate::steering::balance::input::{BalanceInput, ClusterCapacity, RANKS_MAX, WeightedList};
 use crate::steering::balance::output::{
     BalanceRole, BalanceSummary, ClusterBalance, StartRanks, share_if_modified,

@@ -8,7 +8,6 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::distance::DistanceModel;
-use super::shares::{ShareId, TrafficShare};
 use crate::base::text::format_coarse_time_span;
 use crate::topology::cluster::ClusterId;
 use crate::topology::geo::location::{Continent, Country, GeoLocation, GeoPoint, Prefix, Subdivision};
@@ -87,6 +86,36 @@ pub struct PolicyRule {
     pub distance_groups: Vec<Range<usize>>,
     /// How the rule splits its clients; `None` uses the policy's split.
     pub share: Option<ShareId>,
+}
+
+/// An index into [`Policy::shares`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ShareId(pub u8);
+
+/// The maximum number of shares in a policy, including those of its rules.
+pub const SHARES_MAX: usize = 255;
+
+/// A percentage [split](super::shares) of clients among groups of clusters.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TrafficShare {
+    /// The groups that have any buckets, in file order. Their ranges are consecutive and cover 0..1000.
+    pub groups: Vec<ShareGroup>,
+}
+
+/// Clusters that a fraction of the clients gets first, ordered by distance.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ShareGroup {
+    /// The group's name in the file: a cluster, a region, or `own`.
+    pub name: Arc<str>,
+    pub clusters: Vec<ClusterId>,
+    /// The buckets of those clients.
+    pub buckets: Range<u16>,
+}
+
+impl TrafficShare {
+    pub(crate) fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
+        self.groups.iter().find(|group| group.buckets.contains(&bucket))
+    }
 }
 
 impl Policy {

@@ -10,38 +10,9 @@ use std::sync::Arc;
 
 use super::client_classes::RankedList;
 use super::compile::PolicyMap;
+use super::rules::TrafficShare;
 use super::slots::SHARE_BUCKETS;
 use crate::topology::cluster::ClusterId;
-
-/// An index into [`Policy::shares`](super::rules::Policy::shares).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ShareId(pub u8);
-
-/// The maximum number of shares in a policy, including those of its rules.
-pub const SHARES_MAX: usize = 255;
-
-/// A percentage split of clients among groups of clusters.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TrafficShare {
-    /// The groups that have any buckets, in file order. Their ranges are consecutive and cover 0..1000.
-    pub groups: Vec<ShareGroup>,
-}
-
-/// Clusters that a fraction of the clients gets first, ordered by distance.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ShareGroup {
-    /// The group's name in the file: a cluster, a region, or `own`.
-    pub name: Arc<str>,
-    pub clusters: Vec<ClusterId>,
-    /// The buckets of those clients.
-    pub buckets: Range<u16>,
-}
-
-impl TrafficShare {
-    pub(crate) fn group_for_bucket(&self, bucket: u16) -> Option<&ShareGroup> {
-        self.groups.iter().find(|group| group.buckets.contains(&bucket))
-    }
-}
 
 /// How the clients of one original list are split: bucket ranges and the list index for each.
 type BucketLists = Box<[(Range<u16>, u32)]>;
@@ -162,6 +133,7 @@ fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::steering::rules::ShareGroup;
     use crate::steering::rules::SpreadPrefixLen;
     use crate::topology::geo::prefix_map::PrefixMap;
 

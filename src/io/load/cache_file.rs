@@ -6,9 +6,9 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Mutex;
 
+use super::database_file::FileChecksum;
 use super::database_file::compute_checksum;
 use super::disk::{open_regular_file, read_with_limit};
-use super::geo_data::FileChecksum;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::topology::geo::codec::ByteSink;
 use steerdns_core::topology::geo::mmdb_file::RandomAccessFile;

@@ -2,9 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
 
 use super::disk::MAX_DATABASE_BYTES;
-use super::geo_data::FileChecksum;
 use steerdns_config::text::file_kind::{FileKind, MMDB_MARKER_WINDOW_BYTES};
 use steerdns_core::topology::geo::mmdb_file::RandomAccessFile;
 
@@ -12,6 +14,27 @@ use steerdns_core::topology::geo::mmdb_file::RandomAccessFile;
 const HEAD_BYTES: u64 = 512;
 /// The read buffer size for computing a checksum.
 const CHUNK_BYTES: usize = 64 << 10;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileChecksum {
+    pub path: PathBuf,
+    /// The CRC-32 of the file's contents (upper 32 bits) and their length (lower 32 bits).
+    #[serde(rename = "number")]
+    pub checksum: u64,
+}
+
+impl FileChecksum {
+    pub(super) fn new(path: &Path, bytes: &[u8]) -> FileChecksum {
+        FileChecksum {
+            path: path.to_owned(),
+            checksum: FileChecksum::pack_checksum(crc32fast::hash(bytes), bytes.len()),
+        }
+    }
+
+    pub(super) fn pack_checksum(crc: u32, len: usize) -> u64 {
+        u64::from(crc) << 32 | len as u64 & u64::from(u32::MAX)
+    }
+}
 
 /// An open .mmdb file.
 pub(super) struct DiskDatabase {

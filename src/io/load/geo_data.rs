@@ -6,10 +6,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use serde::{Deserialize, Serialize};
-
 use super::archive::extract_database;
-use super::database_file::DiskDatabase;
+use super::database_file::{DiskDatabase, FileChecksum};
 use super::disk::{open_regular_file, read_file};
 use super::map_cache::{CachedDatabaseInfo, FileSignature};
 use super::request_tables::RequestTables;
@@ -109,14 +107,6 @@ struct ActiveDatabase {
     /// The signature that the file had when its checksum was last computed, and whether the checksum matched.
     /// Locked while the file is read, because an archive is unpacked in memory.
     last_check: Mutex<Option<(FileSignature, bool)>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FileChecksum {
-    pub path: PathBuf,
-    /// The CRC-32 of the file's contents (upper 32 bits) and their length (lower 32 bits).
-    #[serde(rename = "number")]
-    pub checksum: u64,
 }
 
 impl GeoData {
@@ -397,19 +387,6 @@ impl ActiveGeoSources {
             }
         };
         database.map_err(|error| error.to_string())
-    }
-}
-
-impl FileChecksum {
-    pub(super) fn new(path: &Path, bytes: &[u8]) -> FileChecksum {
-        FileChecksum {
-            path: path.to_owned(),
-            checksum: FileChecksum::pack_checksum(crc32fast::hash(bytes), bytes.len()),
-        }
-    }
-
-    pub(super) fn pack_checksum(crc: u32, len: usize) -> u64 {
-        u64::from(crc) << 32 | len as u64 & u64::from(u32::MAX)
     }
 }
 

@@ -36,9 +36,10 @@ use siphasher::sip::SipHasher13;
 use super::cache_file::{
     MAX_CACHE_BYTES, read_cache_file, read_checksummed, replace_without_sync, write_checksummed,
 };
+use super::database_file::FileChecksum;
 use super::database_file::compute_checksum;
 use super::disk::open_regular_file;
-use super::geo_data::{FileChecksum, GeoData, LoadedGeofeed};
+use super::geo_data::{GeoData, LoadedGeofeed};
 use super::parse_cache::ClustersParseCache;
 use super::request_tables::RequestTables;
 use crate::private_dir;

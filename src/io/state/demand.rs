@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{FORMAT_VERSION, check_version, read_json, time_since, unix_ms_before, write_json};
-use steerdns_core::steering::balance::balancer::LearnedDemand;
+use steerdns_core::steering::balance::demand::LearnedDemand;
 
 pub const FILE: &str = "load.json";
 

@@ -22,7 +22,7 @@ use steerdns_core::health::quality::{QualityMonitor, compute_path_quality};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::event::EventPayload;
-use steerdns_core::steering::balance::balancer::LearnedDemand;
+use steerdns_core::steering::balance::demand::LearnedDemand;
 use steerdns_core::steering::balance::output::ClusterBalance;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{demand, path_baselines, read_alerts};

@@ -8,7 +8,7 @@ use crate::dns::wire::edns::ClientSubnet;
 use crate::steering::client::{AddressSource, SteeringClient, unwrap_embedded_ipv4};
 use crate::steering::client_classes::RankedList;
 use crate::steering::compile::PolicyMap;
-use crate::steering::shares::ShareGroup;
+use crate::steering::rules::ShareGroup;
 use crate::steering::slots;
 
 /// A client's ranked list, slot and scope, as looked up on a map.
