@@ -442,12 +442,11 @@ fn apply_live_state(
 fn slow_detection_services(plan: &Plan) -> BTreeMap<String, String> {
     let services = plan.services.iter().filter(|service| !service.is_exposed);
     let slow = services.filter_map(|service| {
-        let clusters = &plan.policies[usize::from(service.policy.0)].clusters;
+        let clusters = &plan.policy(service.policy).clusters;
         let cluster_checks = clusters.iter().filter_map(|id| plan.inventory.cluster(*id).check);
         let checks = service.check.map_or_else(|| cluster_checks.collect::<Vec<_>>(), |check| vec![check]);
         let probing = checks.into_iter().flat_map(|check| leaf_checks(&plan.checks, check));
-        let worst =
-            probing.map(|id| DetectionBound::worst_case(&plan.checks[usize::from(id.0)]).total()).max()?;
+        let worst = probing.map(|id| DetectionBound::worst_case(plan.check(id)).total()).max()?;
         (worst.as_secs_f64() > f64::from(service.ttl_secs)).then(|| {
             let [name, ttl_secs] = [service.owner.to_string(), service.ttl_secs.to_string()];
             let message = format!(

@@ -165,7 +165,7 @@ impl Reranker {
             .iter()
             .enumerate()
             .map(|(index, group)| {
-                let policy_map = &plan.maps[usize::from(group.map)].policy_map;
+                let policy_map = &plan.map(group.map).policy_map;
                 let is_unpenalized = is_all_zero(&reranking.penalties[index]);
                 let unpenalized_regions: Vec<bool> = reranking
                     .vantage_penalties
@@ -486,12 +486,12 @@ fn find_list_origins(
 }
 
 fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
-    let service = &plan.services[group.services[0].0 as usize];
-    &plan.policies[usize::from(service.policy.0)]
+    let service = plan.service(group.services[0]);
+    plan.policy(service.policy)
 }
 
 fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {
-    &plan.maps[usize::from(group.map)].policy_map.lists
+    &plan.map(group.map).policy_map.lists
 }
 
 /// Returns whether both plans have the same clusters, groups and lists, so that adjustments for one also

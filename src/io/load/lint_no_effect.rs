@@ -103,10 +103,10 @@ fn may_differ_by_former_code(policy: &Policy, rule: u32, earlier: u32, span: &So
 fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut reported = HashSet::new();
     for route in &plan.routes {
-        let policy = usize::from(plan.services[route.service.0 as usize].policy.0);
+        let policy = usize::from(plan.service(route.service).policy.0);
         let (Some(rule_spans), true) = (spans.rules.get(policy), reported.insert(policy)) else { continue };
 
-        let unmatched = &plan.maps[usize::from(route.map)].policy_map.unused_rules;
+        let unmatched = &plan.map(route.map).policy_map.unused_rules;
         let policy = &plan.policies[policy];
         let find_rule_span = |rule: u32| rule_spans.get(rule as usize).cloned();
         for &(rule, reason) in &unmatched.explained {
@@ -317,8 +317,8 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
     let mut reported = HashSet::new();
     let mut counts = HashMap::new();
     for route in &plan.routes {
-        let service = &plan.services[route.service.0 as usize];
-        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+        let service = plan.service(route.service);
+        let lists = &plan.map(route.map).policy_map.lists;
 
         let is_unanswerable = |(list, number): &(&RankedList, u32)| {
             let placed = ClientMapping {

@@ -106,7 +106,7 @@ impl WorldMapBuilder {
         // requested constantly.
         let locations = cache.locations.clone()?;
         cache.last_used = Instant::now();
-        let find = || locations.compute_populations(&plan.maps[usize::from(route.map)].policy_map).into();
+        let find = || locations.compute_populations(&plan.map(route.map).policy_map).into();
         let clients = Arc::clone(cache.clients_by_map.entry(route.map).or_insert_with(find));
         Ok(RouteClients { locations, clients, is_country_level: cache.is_country_level })
     }
@@ -141,7 +141,7 @@ fn find_route<'s>(
         Name::parse(name, Some(&Name::root())).map_err(|error| format!("invalid name `{name}`: {error}"))
     });
     let wanted_name = wanted_name.transpose().map_err(AdminError::invalid)?;
-    let service_for = |route: &ServiceRoute| &plan.services[route.service.0 as usize];
+    let service_for = |route: &ServiceRoute| plan.service(route.service);
     let is_match = |route: &&ServiceRoute| {
         let name_matches =
             wanted_name.as_ref().map_or(route.is_steering(), |name| name == plan.route_name(route));

@@ -101,7 +101,7 @@ fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAd
         let names = snapshot.dynamic_zone(route.zone).into_iter().flat_map(|zone| zone.entries());
         let names = names.filter(|(_, entry)| entry.steered.iter().any(|write| write.addresses().any(fails)));
         let dynamic_name = names.max_by_key(|(name, entry)| (entry.steered.len(), *name));
-        dynamic_name.map_or(&snapshot.plan.services[route.service.0 as usize].owner, |(name, _)| name)
+        dynamic_name.map_or(&snapshot.plan.service(route.service).owner, |(name, _)| name)
     };
     let affected = select_monitored_queries(snapshot, &failing, resolver);
     let queries = affected.iter().map(|affected| DrillTestQuery {

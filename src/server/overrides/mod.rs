@@ -427,7 +427,7 @@ fn describe_shortfalls(
     let format_group = |group: &ServiceGroup| {
         let family = plan.pool_kinds[usize::from(group.kind)].family;
         let services = &group.services;
-        let first = &plan.services[services[0].0 as usize].owner;
+        let first = &plan.service(services[0]).owner;
         let others = format_other_services(services.len());
         format!("{first} {}{others}", family.rtype())
     };

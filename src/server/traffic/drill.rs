@@ -174,7 +174,7 @@ impl DrillRunner {
         let settled = publisher.simulate_failure(|_| false, now);
         let unserved_routes = find_routes_losing_answers(&settled, &after);
         let format_route = |route: &&ServiceRoute| {
-            let owner = &plan.services[route.service.0 as usize].owner;
+            let owner = &plan.service(route.service).owner;
             format!("{owner} {}", route.rtype_name())
         };
         let unserved: Vec<String> = unserved_routes
@@ -192,8 +192,8 @@ impl DrillRunner {
         let affected_routes =
             plan.routes.iter().filter(|route| route.role != RouteRole::Backup).filter(|route| {
                 let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
-                let policy = plan.services[route.service.0 as usize].policy;
-                let clusters = &plan.policies[usize::from(policy.0)].clusters;
+                let policy = plan.service(route.service).policy;
+                let clusters = &plan.policy(policy).clusters;
                 failing.iter().any(|(ip, (key, _))| {
                     IpFamily::from_address(*ip) == route.family
                         && cluster(key).is_some_and(|id| clusters.contains(&id))

@@ -79,7 +79,7 @@ impl CounterRegistry {
             cluster_indexes.iter().copied().map(AnswerCounterId).collect();
         let mut rows = vec![0; plan.services.len()];
         for (row, service) in rows.iter_mut().zip(&plan.services).filter(|(_, service)| !service.is_exposed) {
-            let policy = &plan.policies[usize::from(service.policy.0)];
+            let policy = plan.policy(service.policy);
             if let Some(service_counters) = self.register_service(service, policy, &cluster_indexes) {
                 *row = counter_ids.len() as u32;
                 counter_ids.extend(cluster_indexes.iter().map(|cluster_index| {

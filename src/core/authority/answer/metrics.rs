@@ -121,7 +121,7 @@ impl QueryTotals {
         let mut answers = AnswersByPool::new();
         for (id, reason, count) in self.steered_counts() {
             if let Some((cluster, check)) = pools.get(&id) {
-                let check = check.map(|check| Arc::clone(&plan.checks[usize::from(check.0)].key));
+                let check = check.map(|check| Arc::clone(&plan.check(check).key));
                 answers.entry((Arc::clone(&cluster.key), check)).or_default().add(reason, count);
             }
         }
@@ -139,7 +139,7 @@ impl QueryTotals {
             let row =
                 plan.counter_ids[route.counter_offset as usize..].iter().take(plan.inventory.clusters.len());
             let total: u64 = row.map(|id| counts[usize::from(id.0)]).sum();
-            (plan.services[route.service.0 as usize].owner.clone(), total)
+            (plan.service(route.service).owner.clone(), total)
         });
         totals.collect()
     }

@@ -150,7 +150,7 @@ impl<'p> SubnetLookup<'p> {
     fn new(plan: &'p Plan, parsed: &ParsedQuery, lookup: &PrefetchHint) -> Option<SubnetLookup<'p>> {
         let LookupResult::Steered(route) = lookup.result else { return None };
         let route = plan.route(route);
-        let map = &plan.maps[usize::from(route.map)].policy_map;
+        let map = &plan.map(route.map).policy_map;
         let (prefixes, key) = match parsed.query.edns.as_ref()?.subnet.as_ref()?.address()? {
             IpAddr::V4(v4) => (&map.v4, u64::from(v4.to_bits()) << 32),
             IpAddr::V6(v6) => (&map.v6, (v6.to_bits() >> 64) as u64),

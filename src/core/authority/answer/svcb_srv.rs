@@ -329,7 +329,7 @@ fn write_srv_records(
             .iter()
             .flatten()
             .find_map(|steering| plan.pool_kind(steering.route).effective_check(cluster));
-        let port = port.or_else(|| check.map(|check| plan.checks[usize::from(check.0)].port))?;
+        let port = port.or_else(|| check.map(|check| plan.check(check).port))?;
         for (node_index, node) in cluster.nodes.iter().enumerate() {
             let is_in_answer = families.iter().flatten().any(|steering| {
                 let is_same_family =

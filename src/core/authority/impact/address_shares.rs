@@ -28,7 +28,7 @@ impl AddressSpaceShares {
         let mut weights = vec![0.0; plan.inventory.clusters.len()];
         for group in &groups {
             let service = group.view(snapshot);
-            let map = &plan.maps[usize::from(group.route.map)].policy_map;
+            let map = &plan.map(group.route.map).policy_map;
             for (index, list) in map.lists.iter().enumerate() {
                 let [v4, v6] = IpFamily::ALL
                     .map(|family| map.list_weights[family as usize].get(index).copied().unwrap_or(0.0));

@@ -87,7 +87,7 @@ impl<'s> SlotAssigner<'s> {
 
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
         let ServiceView { snapshot, route, .. } = service;
-        let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
+        let candidates = &snapshot.plan.map(route.map).candidates;
         let mut pools = snapshot
             .all_regional_pools()
             .flat_map(|pools| candidates.iter().map(move |id| service.cluster_state(pools, *id).pool));
@@ -142,7 +142,7 @@ impl RouteAssignments {
         weights: &ClientWeights,
     ) -> RouteAssignments {
         let plan = &*snapshot.plan;
-        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+        let lists = &plan.map(route.map).policy_map.lists;
         let mut clusters = vec![None; plan.inventory.clusters.len()];
         let mut served: Vec<Vec<AssignedSlots>> = vec![Vec::new(); clusters.len()];
         let chooser = SlotAssigner::new(snapshot, route);

@@ -118,7 +118,7 @@ impl<'s> ImpactBaseline<'s> {
         let mut rtt_cache = HashMap::new();
 
         for route in &plan.routes {
-            let service = &plan.services[route.service.0 as usize];
+            let service = plan.service(route.service);
             // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already
             // chosen it.
             if !route.is_steering() {
@@ -136,7 +136,7 @@ impl<'s> ImpactBaseline<'s> {
             let weights = weight_cache.entry((route.map, route.ecs)).or_insert_with(|| {
                 let slot_source =
                     if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
-                let map = &plan.maps[usize::from(route.map)];
+                let map = plan.map(route.map);
                 find_weights(map, route.ecs).unwrap_or_else(|| {
                     Arc::new(ClientWeights::new(&map.policy_map, slot_source, &mut ranges))
                 })
@@ -215,7 +215,7 @@ impl<'s> ImpactBaseline<'s> {
         let plan = &*self.before.plan;
         let mut demand = vec![0.0; plan.inventory.clusters.len()];
         for group in &self.groups {
-            let lists = &plan.maps[usize::from(group.route.map)].policy_map.lists;
+            let lists = &plan.map(group.route.map).policy_map.lists;
             let assigner = SlotAssigner::new(snapshot, group.route);
             for (list_index, slots) in group.slot_demand.get_or_init(|| self.compute_slot_demand(group)) {
                 assigner.for_each_slot(
@@ -235,7 +235,7 @@ impl<'s> ImpactBaseline<'s> {
     /// Returns the group's demand by list index and slot. Counts only clients that get an answer before the
     /// failure.
     fn compute_slot_demand(&self, group: &BaselineGroup<'_>) -> Vec<(u32, [f64; SLOTS as usize])> {
-        let lists = self.before.plan.maps[usize::from(group.route.map)].policy_map.lists.iter().zip(0..);
+        let lists = self.before.plan.map(group.route.map).policy_map.lists.iter().zip(0..);
         let assigner = SlotAssigner::new(self.before, group.route);
         let list_demand = |((list, list_index), shares): ((_, u32), &[ClientShare; SLOTS as usize])| {
             let mut slot_demand = [0.0; SLOTS as usize];
@@ -452,7 +452,7 @@ impl<'s> ImpactBaseline<'s> {
         }
 
         let mut flows: BTreeMap<(ClientAssignment, ClientAssignment), ClientFlow> = BTreeMap::new();
-        let lists = &plan.maps[usize::from(route.map)].policy_map.lists;
+        let lists = &plan.map(route.map).policy_map.lists;
         let assigner = SlotAssigner::new(after, route);
         for AssignedSlots { list: list_index, slots, assignment: from } in served {
             let list = &lists[*list_index as usize];
@@ -492,8 +492,8 @@ impl<'s> ImpactBaseline<'s> {
         let route = group.route;
         let has_clients = group.weights.has_clients;
         let plan = &*before.plan;
-        let service = &plan.services[route.service.0 as usize];
-        let policy = &plan.policies[usize::from(service.policy.0)];
+        let service = plan.service(route.service);
+        let policy = plan.policy(service.policy);
         let group_demand = group.relative_demand;
 
         let query_share = |share: ClientShare, from: ClientAssignment| match from {

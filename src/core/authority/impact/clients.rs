@@ -41,7 +41,7 @@ pub fn select_monitored_queries<'s>(
     failed: &[IpAddr],
     resolver: IpAddr,
 ) -> Vec<MonitoredQuery<'s>> {
-    let is_exposed = |route: &&ServiceRoute| snapshot.plan.services[route.service.0 as usize].is_exposed;
+    let is_exposed = |route: &&ServiceRoute| snapshot.plan.service(route.service).is_exposed;
     let (exposed, services) =
         snapshot.plan.routes.iter().filter(|route| route.role != RouteRole::Backup).partition(is_exposed);
     let queries = select_queries_for_routes(snapshot, services, failed, resolver);
@@ -59,7 +59,7 @@ fn select_queries_for_routes<'s>(
     let mut service_count = 0;
     let mut seen = HashSet::new();
     for route in routes {
-        let is_wildcard = snapshot.plan.services[route.service.0 as usize].owner.is_wildcard();
+        let is_wildcard = snapshot.plan.service(route.service).owner.is_wildcard();
         if service_count == SERVICES_MAX || is_wildcard || !seen.insert((route.map, route.kind)) {
             continue;
         }
@@ -104,7 +104,7 @@ fn find_affected_clients(
         return check_client(None).map(|_| None).into_iter().collect();
     }
 
-    let policy_map = &plan.maps[usize::from(route.map)].policy_map;
+    let policy_map = &plan.map(route.map).policy_map;
     let find_subnets = |family| {
         find_client_subnets(policy_map, family, |subnet| {
             matches!(check_client(Some(subnet)), Some(AddressSource::Subnet { .. }))
@@ -204,7 +204,7 @@ pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec
 
 /// Returns whether some clients of a service get a healthy cluster in the state `before` but none in `after`.
 fn loses_answer(before: ServiceView<'_>, after: ServiceView<'_>) -> bool {
-    let lists = &before.snapshot.plan.maps[usize::from(before.route.map)].policy_map.lists;
+    let lists = &before.snapshot.plan.map(before.route.map).policy_map.lists;
     // All slots of a list agree on whether any cluster answers.
     lists.iter().zip(0..).any(|list| {
         let [had_answer, has_answer] = [before, after]

@@ -201,7 +201,7 @@ impl CoverageMap {
         let mut list_totals: HashMap<u32, AreaTotals> = HashMap::new();
         let mut best: HashMap<ClusterId, f64> = HashMap::new();
         for population in populations {
-            let list = &plan.maps[usize::from(route.map)].policy_map.lists[population.list as usize];
+            let list = &plan.map(route.map).policy_map.lists[population.list as usize];
             if let Some(first) = list.clusters.first() {
                 *best.entry(*first).or_default() += population.share;
             }
@@ -235,7 +235,7 @@ impl CoverageMap {
             }
         }
 
-        let candidates = &plan.maps[usize::from(route.map)].candidates;
+        let candidates = &plan.map(route.map).candidates;
         let served = candidates.iter().map(|id| {
             let cluster = plan.inventory.cluster(*id);
             let location = cluster.location.map(|location| [location.lat(), location.lon()]);

@@ -103,7 +103,7 @@ impl ClientGroup {
                 groups.push(ClientGroup::from_route(route));
                 groups.len() - 1
             });
-            let service = &plan.services[route.service.0 as usize];
+            let service = plan.service(route.service);
             groups[index].demand += service.demand;
             *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
             match &mut groups[index] {
@@ -125,7 +125,7 @@ impl ClientGroup {
             route,
             services: names.iter().map(ToString::to_string).collect(),
             unlisted_count: count - names.len(),
-            demand: snapshots[0].plan.services[route.service.0 as usize].demand * count as f64 / total as f64,
+            demand: snapshots[0].plan.service(route.service).demand * count as f64 / total as f64,
             counter_rows: BTreeMap::from([(route.counter_offset, count)]),
             nodes: Some(nodes),
         };
@@ -140,7 +140,7 @@ impl ClientGroup {
     /// nodes for these services do not count.
     pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
         let service = self.view(snapshot);
-        let policy_map = &snapshot.plan.maps[usize::from(self.route.map)].policy_map;
+        let policy_map = &snapshot.plan.map(self.route.map).policy_map;
         let mut shares = BTreeMap::new();
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
             if let Some(home) = list.clusters.iter().find(|id| service.has_nodes(**id)) {
@@ -152,7 +152,7 @@ impl ClientGroup {
 
     /// Returns the clusters whose down nodes are served to some of these clients.
     pub(crate) fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
-        let lists = snapshot.plan.maps[usize::from(self.route.map)].policy_map.lists.iter().zip(0..);
+        let lists = snapshot.plan.map(self.route.map).policy_map.lists.iter().zip(0..);
         let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
             ClientAssignment::FailOpen(cluster) => Some(cluster),
             ClientAssignment::Healthy(_) | ClientAssignment::OtherFamily | ClientAssignment::ServFail => None,
@@ -215,7 +215,7 @@ pub(super) fn find_displacements_in(
     for (client_group, service) in
         client_groups.iter().map(|client_group| client_group.view(snapshot)).enumerate()
     {
-        let policy_map = &snapshot.plan.maps[usize::from(service.route.map)].policy_map;
+        let policy_map = &snapshot.plan.map(service.route.map).policy_map;
         let chooser = SlotAssigner::from_service(service);
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
             let share = list_address_share(policy_map, list_index);

@@ -30,7 +30,7 @@ pub(crate) fn find_diversions(snapshot: &Snapshot) -> Vec<Diversion> {
     let has_partly_open_pool = |route: &&ServiceRoute| {
         let is_partly_open =
             |id: &ClusterId| !matches!(snapshot.pool(*id, route).pool.open_slots, 0 | u64::MAX);
-        let candidates = &snapshot.plan.maps[usize::from(route.map)].candidates;
+        let candidates = &snapshot.plan.map(route.map).candidates;
         candidates.iter().chain(&route.all_down.fallback_cluster()).any(is_partly_open)
     };
     let routes = snapshot.plan.distinct_routes().filter(|route| route.is_steering());

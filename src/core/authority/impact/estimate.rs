@@ -73,7 +73,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
     let mut staying = vec![MoveTotals::default(); plan.inventory.clusters.len()];
 
     for client_group in &client_groups {
-        let policy_map = &plan.maps[usize::from(client_group.route.map)].policy_map;
+        let policy_map = &plan.map(client_group.route.map).policy_map;
         let old = SlotAssigner::from_service(client_group.view(before));
         let new = SlotAssigner::from_service(client_group.view(after));
         for (list_index, list) in (0..).zip(&policy_map.lists) {

@@ -112,7 +112,7 @@ impl RemovalBaseline {
         let routes = plan.routes.iter().filter(|route| route.is_steering());
         // The routes of a service are adjacent.
         for route in routes.filter(|route| last.replace(route.service) != Some(route.service)) {
-            let service = &plan.services[route.service.0 as usize];
+            let service = plan.service(route.service);
             // If a name pattern is removed, its names fall back to the zone's default service.
             if plan
                 .dynamic_config(route.zone)
@@ -122,7 +122,7 @@ impl RemovalBaseline {
             }
             zones.entry(route.zone).or_default().extend(service.names().map(|name| name.to_string().into()));
             baseline.backup_names.extend(service.backup.iter().map(|name| name.to_string().into()));
-            used.extend(&plan.policies[usize::from(service.policy.0)].clusters);
+            used.extend(&plan.policy(service.policy).clusters);
             used.extend(service.all_down.fallback_cluster());
         }
 

@@ -51,8 +51,8 @@ impl RttSample {
         locations: &LocationTable,
         clients: &[SampledClient],
     ) -> RttSample {
-        let map = &plan.maps[usize::from(route.map)];
-        let policy = &plan.policies[usize::from(plan.services[route.service.0 as usize].policy.0)];
+        let map = plan.map(route.map);
+        let policy = plan.policy(plan.service(route.service).policy);
         let mut costs = PathCosts::new(policy, &map.candidates, &plan.inventory);
 
         let mut indexes = HashMap::new();

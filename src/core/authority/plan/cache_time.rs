@@ -43,7 +43,7 @@ impl Plan {
     /// Returns `false` only if the check shows which protocols a service uses, and browsers support none.
     fn may_serve_browsers(&self, check: CheckId) -> bool {
         let supported = leaf_checks(&self.checks, check).into_iter().filter_map(|id| {
-            let check = &self.checks[usize::from(id.0)];
+            let check = self.check(id);
             match check.kind.properties().clients {
                 ServedClients::HttpClients | ServedClients::MaybeBrowsers => Some(true),
                 ServedClients::NoBrowsers => Some(false),

@@ -39,7 +39,7 @@ impl Plan {
         peer: IpAddr,
     ) -> SteeringClient {
         let subnet = subnet.filter(|_| route.ecs && !self.is_ecs_ignored_from(peer));
-        let map = &self.maps[usize::from(route.map)];
+        let map = self.map(route.map);
         SteeringClient::new(subnet, peer, &map.located_networks)
     }
 
@@ -69,7 +69,7 @@ impl Plan {
         client: &SteeringClient,
         peer: &IpAddr,
     ) -> ClientMapping<'_> {
-        let policy_map = &self.maps[usize::from(route.map)].policy_map;
+        let policy_map = &self.map(route.map).policy_map;
         match client.source {
             AddressSource::Resolver | AddressSource::Unroutable(_) => {
                 let list_index = policy_map.list_for_resolver(client.address);
@@ -121,7 +121,7 @@ impl Plan {
         route: &ServiceRoute,
         client: &SteeringClient,
     ) -> Option<SteeringClient> {
-        let policy_map = &self.maps[usize::from(route.map)].policy_map;
+        let policy_map = &self.map(route.map).policy_map;
         let scope_entry = matches!(client.source, AddressSource::Subnet { .. })
             .then(|| policy_map.lookup(client.address))?;
         let resolver = SteeringClient {
@@ -152,7 +152,7 @@ impl Plan {
         route: &ServiceRoute,
         client: &SteeringClient,
     ) -> Option<(u16, &ShareGroup)> {
-        let policy_map = &self.maps[usize::from(route.map)].policy_map;
+        let policy_map = &self.map(route.map).policy_map;
         policy_map.split.as_ref()?;
         let (list, bucket) = match client.source {
             AddressSource::Subnet { .. } => {
@@ -168,7 +168,7 @@ impl Plan {
             ),
         };
         let share = usize::from(*policy_map.shares.get(list as usize)?);
-        let policy = &self.policies[usize::from(self.services[route.service.0 as usize].policy.0)];
+        let policy = self.policy(self.service(route.service).policy);
         Some((bucket, policy.shares.get(share)?.group_for_bucket(bucket)?))
     }
 }

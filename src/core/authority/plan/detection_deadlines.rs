@@ -20,10 +20,10 @@ impl Plan {
         }
         let mut deadlines = HashMap::new();
         for ((policy, fallback, check), deadline) in by_service_kind {
-            let clusters = self.policies[usize::from(policy.0)].clusters.iter().copied().chain(fallback);
+            let clusters = self.policy(policy).clusters.iter().copied().chain(fallback);
             let checks = clusters.filter_map(|id| check.or(self.inventory.cluster(id).check));
             for id in checks.flat_map(|check| leaf_checks(&self.checks, check)) {
-                let shortest = deadlines.entry(Arc::clone(&self.checks[usize::from(id.0)].key));
+                let shortest = deadlines.entry(Arc::clone(&self.check(id).key));
                 shortest
                     .and_modify(|shortest: &mut Duration| *shortest = deadline.min(*shortest))
                     .or_insert(deadline);

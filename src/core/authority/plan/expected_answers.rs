@@ -31,9 +31,9 @@ impl Plan {
     }
 
     fn expected_answer(&self, route: &ServiceRoute) -> Option<SurveyQuery> {
-        let service = &self.services[route.service.0 as usize];
+        let service = self.service(route.service);
         let alias = self.find_service_alias(route.service);
-        let clusters = self.policies[usize::from(service.policy.0)].clusters.iter().copied();
+        let clusters = self.policy(service.policy).clusters.iter().copied();
         let mut addresses = Vec::new();
         let mut aliases = BTreeSet::new();
         for id in clusters.chain(service.all_down.fallback_cluster()) {

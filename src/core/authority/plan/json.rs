@@ -42,13 +42,13 @@ impl Plan {
     }
 
     fn check_name(&self, check: Option<CheckId>) -> Option<&str> {
-        check.map(|id| &*self.checks[usize::from(id.0)].key)
+        check.map(|id| &*self.check(id).key)
     }
 
     fn service_to_json(&self, service: &Service) -> Value {
         let mut json = json!({
             "service": service.owner.to_string(),
-            "policy": &*self.policies[usize::from(service.policy.0)].key,
+            "policy": &*self.policy(service.policy).key,
             "check": self.check_name(service.check),
             "ttl_s": service.ttl_secs,
             "answers": service.answers.max_addresses,

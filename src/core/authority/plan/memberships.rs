@@ -26,7 +26,7 @@ impl Plan {
     /// Returns whether a service of `zone` can choose a cluster that has an inventory.
     pub(crate) fn has_inventory_services(&self, zone: u32) -> bool {
         self.routes.iter().filter(|route| route.zone == zone).any(|route| {
-            let candidates = self.maps[usize::from(route.map)].candidates.iter().copied();
+            let candidates = self.map(route.map).candidates.iter().copied();
             let mut clusters = candidates.chain(route.all_down.fallback_cluster());
             clusters.any(|id| self.inventory.cluster(id).discovery.is_some())
         })

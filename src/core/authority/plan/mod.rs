@@ -49,7 +49,7 @@ use crate::steering::balance::settings as balance;
 use crate::steering::client::LocatedNetworks;
 use crate::steering::compile::PolicyMap;
 use crate::steering::node_assignment::{AnswerSize, AssignmentCache, NodeAssignment};
-use crate::steering::rules::Policy;
+use crate::steering::rules::{Policy, PolicyId};
 use crate::steering::service::{AllDownAction, Service, ServiceId};
 use crate::topology::cluster::{
     AnswerCounterId, CheckId, Cluster, ClusterId, FAMILY_ADDRESSES_MAX, FailbackMode, Inventory, IpFamily,
@@ -302,6 +302,27 @@ impl Plan {
         &self.routes[id.0 as usize]
     }
 
+    #[inline]
+    pub fn service(&self, id: ServiceId) -> &Service {
+        &self.services[id.0 as usize]
+    }
+
+    #[inline]
+    pub fn policy(&self, id: PolicyId) -> &Policy {
+        &self.policies[usize::from(id.0)]
+    }
+
+    #[inline]
+    pub fn check(&self, id: CheckId) -> &Arc<HealthCheck> {
+        &self.checks[usize::from(id.0)]
+    }
+
+    /// `index` is the `map` of a route or group.
+    #[inline]
+    pub fn map(&self, index: u16) -> &Arc<RoutingMap> {
+        &self.maps[usize::from(index)]
+    }
+
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
@@ -310,7 +331,7 @@ impl Plan {
 
     /// Returns the name that `route` answers: the service's own, or its backup name.
     pub fn route_name(&self, route: &ServiceRoute) -> &Name {
-        let service = &self.services[route.service.0 as usize];
+        let service = self.service(route.service);
         match &service.backup {
             Some(backup) if route.role == RouteRole::Backup => backup,
             _ => &service.owner,

@@ -36,7 +36,7 @@ impl Plan {
         plan.targets.sort_by_key(|target| target.cluster);
         for route in plan.routes.iter_mut().filter(|route| self.dynamic_config(route.zone).is_some()) {
             // A family without any node has no clients, and so no outage.
-            let candidates = &self.maps[usize::from(route.map)].candidates;
+            let candidates = &self.map(route.map).candidates;
             let has_nodes = candidates.iter().any(|id| plan.inventory.cluster(*id).has_family(route.family));
             route.role = if has_nodes { RouteRole::Steering } else { RouteRole::Passive };
             route.group = NO_GROUP;

@@ -98,7 +98,7 @@ impl Plan {
             }),
             LookupResult::Binding(binding) => Err(match self.computed_answer(binding) {
                 ComputedAnswer::MultiCluster(MultiClusterAnswer { route, .. }) => {
-                    let service = &self.services[self.route(*route).service.0 as usize].owner;
+                    let service = &self.service(self.route(*route).service).owner;
                     format!(
                         "`{name}` is a generated name for one cluster of a service; use the service name `{service}` instead"
                     )

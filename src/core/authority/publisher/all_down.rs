@@ -50,7 +50,7 @@ impl Publisher {
 
             let group = &self.plan.groups[index];
             self.changes.all_down.push(AllDownEvent {
-                service: self.plan.services[group.services[0].0 as usize].owner.clone(),
+                service: self.plan.service(group.services[0]).owner.clone(),
                 other_count: group.services.len() - 1,
                 family: self.plan.pool_kinds[usize::from(group.kind)].family,
                 is_down,
@@ -100,8 +100,7 @@ impl Publisher {
                     first = Some(first.map_or(recovered_at, |first: Instant| first.min(recovered_at)));
                 }
             }
-            let checks =
-                leaf_checks(&plan.checks, check).into_iter().map(|id| &plan.checks[usize::from(id.0)]);
+            let checks = leaf_checks(&plan.checks, check).into_iter().map(|id| plan.check(id));
             longest = checks.map(|check| check.interval + check.timeout).fold(longest, Duration::max);
         }
         // Overloaded clusters share the clients meanwhile, and recover only after those have moved.
@@ -133,7 +132,7 @@ impl Publisher {
     ) -> Vec<Option<T>> {
         let names = |plan: &Plan, group: &ServiceGroup| -> Vec<(Name, IpFamily)> {
             let family = plan.pool_kinds[usize::from(group.kind)].family;
-            group.services.iter().map(|id| (plan.services[id.0 as usize].owner.clone(), family)).collect()
+            group.services.iter().map(|id| (plan.service(*id).owner.clone(), family)).collect()
         };
         let groups = self.plan.groups.iter().enumerate();
         let by_service: HashMap<(Name, IpFamily), T> = groups

@@ -19,7 +19,7 @@ pub(super) fn manual_failback_pool(plan: &Plan, cluster: &Cluster, kind: &PoolKi
 
     let check = kind.effective_check(cluster)?;
     let cluster = cluster.key.clone();
-    let check = plan.checks[usize::from(check.0)].key.clone();
+    let check = plan.check(check).key.clone();
     Some(PoolName { cluster, check, family: kind.family })
 }
 

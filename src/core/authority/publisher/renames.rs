@@ -134,13 +134,13 @@ fn service_kinds(plan: &Plan) -> impl Iterator<Item = ((&Name, IpFamily), usize)
     plan.groups.iter().flat_map(move |group| {
         let kind = usize::from(group.kind);
         let family = plan.pool_kinds[kind].family;
-        group.services.iter().map(move |id| ((&plan.services[id.0 as usize].owner, family), kind))
+        group.services.iter().map(move |id| ((&plan.service(*id).owner, family), kind))
     })
 }
 
 fn pool_name(plan: &Plan, cluster: ClusterId, kind: &PoolKind) -> Option<PoolName> {
     let cluster = plan.inventory.cluster(cluster);
-    let check = &plan.checks[usize::from(kind.effective_check(cluster)?.0)];
+    let check = plan.check(kind.effective_check(cluster)?);
     Some(PoolName { cluster: Arc::clone(&cluster.key), check: Arc::clone(&check.key), family: kind.family })
 }
 

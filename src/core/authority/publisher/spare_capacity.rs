@@ -35,7 +35,7 @@ impl RecentServiceAnswers {
 
     /// Returns `None` unless all services of the group are counted.
     fn group_demand(&self, plan: &Plan, group: &ServiceGroup) -> Option<f64> {
-        let services = group.services.iter().map(|id| &plan.services[id.0 as usize]);
+        let services = group.services.iter().map(|id| plan.service(*id));
         services.map(|service| self.0.get(&service.owner).map(|(_, recent)| recent * service.demand)).sum()
     }
 }

@@ -98,7 +98,7 @@ struct ServiceGroupKey<'p> {
 impl<'p> ServiceGroupKey<'p> {
     fn new(plan: &'p Plan, group: &ServiceGroup) -> ServiceGroupKey<'p> {
         let kind = &plan.pool_kinds[usize::from(group.kind)];
-        let check = kind.check.map(|id| &*plan.checks[usize::from(id.0)].key);
+        let check = kind.check.map(|id| &*plan.check(id).key);
         ServiceGroupKey {
             policy: &group_policy(plan, group).key,
             check,
@@ -155,7 +155,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
     let remapped = RankAdjustments { penalties, vantage_penalties: regional, ..RankAdjustments::default() };
 
     let group = |(index, group): (usize, &ServiceGroup)| {
-        let policy_map = &new.maps[usize::from(group.map)].policy_map;
+        let policy_map = &new.map(group.map).policy_map;
         let previous = remap.groups[index]
             .and_then(|previous| Some((&old.groups[previous], reranking.groups.get(previous)?)));
         let lists = policy_map.lists.iter().enumerate().map(|(list_index, list)| {

@@ -142,7 +142,7 @@ impl Snapshot {
         if owner_kind == OwnerKind::Wildcard
             && list.iter().all(|id| self.plan.inventory.cluster(*id).target.is_some())
         {
-            list = &self.plan.maps[usize::from(route.map)].candidates;
+            list = &self.plan.map(route.map).candidates;
             first = 0;
         }
         match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {

@@ -24,7 +24,7 @@ impl Snapshot {
     ) -> ([ClusterChoice; SPREAD_CLUSTERS_MAX], usize) {
         let mut chosen = [choice; SPREAD_CLUSTERS_MAX];
         let mut count = 1;
-        let spread_answers = self.plan.services[route.service.0 as usize].spread_answers;
+        let spread_answers = self.plan.service(route.service).spread_answers;
         let max_clusters = usize::from(spread_answers).min(SPREAD_CLUSTERS_MAX);
         // When all nodes are down, one cluster is as good as several.
         if max_clusters > 1 && choice.reason != ChoiceReason::ServeAll {

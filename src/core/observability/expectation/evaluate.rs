@@ -188,7 +188,7 @@ impl ExpectationEvaluator<'_> {
         client_set: &ClientSet,
         partitions: &mut PartitionsByMap,
     ) -> Vec<ClientOutcome> {
-        let map = &self.plan.maps[usize::from(route.map)].policy_map;
+        let map = &self.plan.map(route.map).policy_map;
         let to_outcome = |ClientPartition { list: number, share, example }| {
             let list = &map.lists[number as usize];
             let placement = ClientMapping {

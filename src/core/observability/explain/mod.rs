@@ -133,8 +133,8 @@ pub fn explain_name(
 ) -> AnswerExplanation {
     let ServiceView { snapshot, route, nodes } = view;
     let plan = &*snapshot.plan;
-    let service = &plan.services[route.service.0 as usize];
-    let policy = &plan.policies[usize::from(service.policy.0)];
+    let service = plan.service(route.service);
+    let policy = plan.policy(service.policy);
 
     let client = plan.identify_client(route, subnet, peer);
     let placement = plan.map_client(route, &client);
@@ -182,7 +182,7 @@ pub fn explain_name(
             vicinity,
             &locating_resolver.unwrap_or(client),
             policy,
-            &plan.maps[usize::from(route.map)].policy_map,
+            &plan.map(route.map).policy_map,
             rank,
         )
     });
@@ -346,7 +346,7 @@ fn describe_rule(plan: &Plan, service: &Service, ranking: &ClientRanking, number
         return "none (no rule matches, so the default ranking applies)".into();
     };
 
-    let rule = &plan.policies[usize::from(service.policy.0)].rules[index];
+    let rule = &plan.policy(service.policy).rules[index];
     let (keyword, clusters) = match &rule.order {
         RuleOrder::Prefer(clusters) => ("prefer", clusters),
         RuleOrder::Only(clusters) => ("only", clusters),

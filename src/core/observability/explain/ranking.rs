@@ -187,16 +187,15 @@ pub(super) fn explain_ranked_list(
     let skipped_count =
         clusters.iter().take_while(|id| choice.is_none_or(|choice| choice.cluster != **id)).count();
     let chosen = choice.map(|choice| choice.reason);
-    let vantage =
-        snapshot.plan.maps[usize::from(route.map)].policy_map.vantage_for_list(placement.list_index);
+    let vantage = snapshot.plan.map(route.map).policy_map.vantage_for_list(placement.list_index);
     let pools = snapshot.pools_for_client(route, placement);
 
     let cost = |id: &ClusterId| {
         let rank = placement.list.clusters.iter().position(|candidate| candidate == id);
         rank.map_or(0.0, |rank| placement.list.costs_ms[rank])
     };
-    let policy = snapshot.plan.services[route.service.0 as usize].policy;
-    let distance = snapshot.plan.policies[usize::from(policy.0)].distance;
+    let policy = snapshot.plan.service(route.service).policy;
+    let distance = snapshot.plan.policy(policy).distance;
 
     let mut explained = Vec::with_capacity(clusters.len());
     for (rank, id) in clusters.iter().enumerate() {

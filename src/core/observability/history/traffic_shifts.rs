@@ -246,7 +246,7 @@ impl TrafficShiftTracker {
             let added_ms = displaced.added_ms;
             let state = TrafficShiftState { key: key.clone(), since_ms, at_ms, share, query_share, added_ms };
             self.ongoing.insert(key, (state.clone(), lists));
-            let map = Arc::clone(&snapshot.plan.maps[usize::from(audience.route.map)]);
+            let map = Arc::clone(snapshot.plan.map(audience.route.map));
             let clients = (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists });
             changes.push(TrafficShiftChange { state, clients });
         }

@@ -55,8 +55,7 @@ impl ResponseSigner<'_> {
             (encloser_offset > 0).then_some(next_closer).into_iter().collect();
 
         if header.answer_count() > 0 {
-            let service =
-                body.decision.map(|decision| &self.snapshot.plan.services[decision.service.0 as usize]);
+            let service = body.decision.map(|decision| self.snapshot.plan.service(decision.service));
             let zone_ttl_secs = service.map_or(rrset[0].ttl_secs, |service| service.ttl_secs);
             sections.answer = self.append_rrsigs(signed_zone, rrset, &source, zone_ttl_secs)?;
         } else if has_records && let Some(record) = record_for_dnssec_qtype(signed_zone, zone, &source, qtype)

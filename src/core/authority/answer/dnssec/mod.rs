@@ -140,8 +140,7 @@ impl<'q> ResponseSigner<'q> {
         }
 
         // The TTL in a response may be lower than the service's TTL, which is the one that was signed.
-        let service =
-            body.decision.as_ref().map(|decision| &snapshot.plan.services[decision.service.0 as usize]);
+        let service = body.decision.as_ref().map(|decision| snapshot.plan.service(decision.service));
         let ttl_secs = service.map_or(u32::from_be_bytes([s0, s1, s2, s3]), |service| service.ttl_secs);
         let name_exists = snapshot.plan.zones.has_exact_name(name);
         // If RDATA has compressed names, the same bytes may mean different names after another record or in a

@@ -186,7 +186,7 @@ impl ImpactBaseline<'_> {
 
 impl BaselineGroup<'_> {
     pub(super) fn map<'p>(&self, plan: &'p Plan) -> &'p RoutingMap {
-        &plan.maps[usize::from(self.route.map)]
+        plan.map(self.route.map)
     }
 
     fn find_homes(&self, healthy: &Snapshot) -> Vec<Option<ClusterId>> {

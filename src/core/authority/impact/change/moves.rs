@@ -57,8 +57,8 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
             (route, services),
         )| {
             let route = &ServiceRoute { role, ..*route };
-            let [old, new] = [(before, maps[0]), (after, maps[1])]
-                .map(|(side, map)| &side.snapshot.plan.maps[usize::from(map)]);
+            let [old, new] =
+                [(before, maps[0]), (after, maps[1])].map(|(side, map)| side.snapshot.plan.map(map));
             let has_same_split = old.policy_map.split == new.policy_map.split;
             if old_assignments == new_assignments
                 && old.fingerprint.is_some()
@@ -176,7 +176,7 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
 
 impl DiffSide<'_> {
     fn spread_answers(&self, route: &ServiceRoute) -> u8 {
-        self.snapshot.plan.services[route.service.0 as usize].spread_answers
+        self.snapshot.plan.service(route.service).spread_answers
     }
 
     fn policy(&self, map: &RoutingMap) -> &Policy {
@@ -254,7 +254,7 @@ impl<'s> DiffAssigner<'s> {
         let snapshot = sides[side].snapshot;
         let spread = sides[side].spread_answers(route);
         let assignments = cache.entry((side, snapshot.plan.choice_key(route), spread)).or_insert_with(|| {
-            let lists = &snapshot.plan.maps[usize::from(route.map)].policy_map.lists;
+            let lists = &snapshot.plan.map(route.map).policy_map.lists;
             let key_index = |id: ClusterId| key_indexes[side][usize::from(id.0)];
             let answers = lists.iter().zip(0..).map(|list| {
                 let others = snapshot.clusters_in_answer(route, list).into_iter().skip(1);
@@ -430,7 +430,7 @@ fn summarize_flows(
     has_clients: [bool; 2],
 ) -> ServiceMoves {
     let plan = &*after.snapshot.plan;
-    let service = &plan.services[route.service.0 as usize];
+    let service = plan.service(route.service);
     let to_report_share = |share: ClientShare| ShareBreakdown {
         share: share.combined_share(has_clients),
         ipv4: share.v4,
@@ -529,7 +529,7 @@ pub(super) fn total_cluster_shares(side: &DiffSide<'_>) -> BTreeMap<String, f64>
     let mut totals = BTreeMap::new();
     for route in steered_routes(plan).values().filter(|route| route.is_steering()) {
         let assignments = assigner.assign_lists(0, route);
-        for (key, share) in assigner.cluster_shares(&plan.maps[usize::from(route.map)], &assignments) {
+        for (key, share) in assigner.cluster_shares(plan.map(route.map), &assignments) {
             *totals.entry(key).or_default() += share;
         }
     }

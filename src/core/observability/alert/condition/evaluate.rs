@@ -470,7 +470,7 @@ fn all_down_condition(
     since: Duration,
 ) -> AlertCondition {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
-    let service = snapshot.plan.services[group.services[0].0 as usize].owner.to_string();
+    let service = snapshot.plan.service(group.services[0]).owner.to_string();
     let name = service.trim_end_matches('.');
     let subject = match group.services.len() - 1 {
         0 => format!("service {name}"),

@@ -26,7 +26,7 @@ impl FailoverTargets {
             if !group.candidates.iter().any(|id| is_down(&id)) {
                 continue;
             }
-            let map = &snapshot.plan.maps[usize::from(group.map)].policy_map;
+            let map = &snapshot.plan.map(group.map).policy_map;
             for (list_index, list) in map.lists.iter().enumerate() {
                 if let Some(&failed) = list.clusters.first().filter(is_down)
                     && let Some(choice) = choose_cluster(&list.clusters, 0, 0, pool)

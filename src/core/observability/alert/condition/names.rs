@@ -32,7 +32,7 @@ pub(super) fn names_down_conditions(
     for (route, _) in analyzer.services_down_by_rule() {
         if !has_cluster_alert(&snapshot.plan.groups[usize::from(route.group)]) {
             let down = by_zone.entry((route.zone, route.family)).or_default();
-            down.services.insert(&snapshot.plan.services[route.service.0 as usize].owner);
+            down.services.insert(&snapshot.plan.service(route.service).owner);
             down.is_by_rule = true;
             down.needs_alert = true;
         }

@@ -147,7 +147,7 @@ impl<'s> PoolEvaluation<'s> {
     }
 
     pub(super) fn check_key(&self) -> &'s Arc<str> {
-        &self.plan.checks[usize::from(self.check.0)].key
+        &self.plan.check(self.check).key
     }
 
     /// Returns the addresses in configuration order, without discovered ones that have never been up.
@@ -214,7 +214,7 @@ impl<'s> PoolEvaluation<'s> {
     /// Recursively combines the components of a composite check. Returns `None` if any of them does not probe
     /// `member`.
     fn combined_verdict(&self, check: CheckId, member: u8) -> Option<Verdict> {
-        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
+        let CheckKind::Composite(several) = &self.plan.check(check).kind else {
             return Some(self.target_states.get(&(check, member))?.effective_verdict);
         };
         let layers: Option<Vec<_>> =
@@ -229,7 +229,7 @@ impl<'s> PoolEvaluation<'s> {
 
     /// Returns whether the check is a composite of other checks.
     pub(super) fn is_layered(&self) -> bool {
-        matches!(self.plan.checks[usize::from(self.check.0)].kind, CheckKind::Composite(_))
+        matches!(self.plan.check(self.check).kind, CheckKind::Composite(_))
     }
 
     /// Returns the nodes that are down, unknown or removed by an override, in the order in which they became
@@ -275,7 +275,7 @@ impl<'s> PoolEvaluation<'s> {
         member: u8,
         predicate: &impl Fn(&TargetState) -> bool,
     ) -> Option<Instant> {
-        let CheckKind::Composite(several) = &self.plan.checks[usize::from(check.0)].kind else {
+        let CheckKind::Composite(several) = &self.plan.check(check).kind else {
             let state = self.target_states.get(&(check, member))?;
             return predicate(state).then_some(state.health.status.since);
         };

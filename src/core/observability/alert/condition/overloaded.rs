@@ -72,7 +72,7 @@ pub(super) fn full_node_conditions(
 /// With `sticky`, a drain would only move the same resolver to the next node.
 fn suggest_full_node_fix(plan: &Plan, cluster: ClusterId) -> &'static str {
     let groups = plan.groups.iter().filter(|group| group.candidates.contains(&cluster));
-    if groups.flat_map(|group| &group.services).any(|id| plan.services[id.0 as usize].sticky) {
+    if groups.flat_map(|group| &group.services).any(|id| plan.service(*id).sticky) {
         "check whether `sticky` sends it all clients of a large resolver"
     } else {
         "drain it until its load has fallen"

@@ -72,7 +72,7 @@ fn format_summary(snapshot: &Snapshot, key: &AlertKey, services: &BTreeSet<Servi
     let label = |label| key.label(label).map_or("", |value| value);
     let target = label(AlertLabel::Target);
     let verdict = label(AlertLabel::Verdict);
-    let first = services.first().map(|id| snapshot.plan.services[id.0 as usize].owner.to_string());
+    let first = services.first().map(|id| snapshot.plan.service(*id).owner.to_string());
     let first = first.unwrap_or_default();
     let effect = match verdict {
         "down" => "health checks are ignored",

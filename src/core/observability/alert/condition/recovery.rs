@@ -20,7 +20,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
 
     if key.kind == AlertKind::AllDown {
         let is_subject = |group: &ServiceGroup| {
-            let mut owners = group.services.iter().map(|id| &plan.services[id.0 as usize].owner);
+            let mut owners = group.services.iter().map(|id| &plan.service(*id).owner);
             plan.pool_kinds[usize::from(group.kind)].family.label() == label(AlertLabel::Family)
                 && owners.any(|owner| owner.to_string() == label(AlertLabel::Service))
         };

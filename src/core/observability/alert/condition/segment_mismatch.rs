@@ -46,12 +46,12 @@ impl SegmentMismatches {
         // Routes with the same key return the same nodes together, so each group is compared once.
         let mut groups: BTreeMap<_, (&ServiceRoute, usize)> = BTreeMap::new();
         for route in plan.routes.iter().filter(|route| route.is_steering()) {
-            let spread = plan.services[route.service.0 as usize].spread_answers;
+            let spread = plan.service(route.service).spread_answers;
             let key = (route.map, route.kind, spread, is_dynamic(snapshot, route));
             groups.entry(key).or_insert((route, 0)).1 += 1;
         }
         for (route, service_count) in groups.into_values() {
-            let service = &plan.services[route.service.0 as usize];
+            let service = plan.service(route.service);
             for (target, peer) in find_differing_targets(snapshot, route, &by_cluster) {
                 mismatches.add_mismatch(service, service_count - 1, &target.spec.key, &peer.spec.key);
             }
@@ -152,7 +152,7 @@ fn playlists_in_rotation<'s>(
 ) -> BTreeMap<ClusterId, Vec<ListedSegments<'s>>> {
     let plan = &*snapshot.plan;
     let mut members = BTreeMap::new();
-    for &id in &plan.maps[usize::from(route.map)].candidates {
+    for &id in &plan.map(route.map).candidates {
         let cluster = plan.inventory.cluster(id);
         let check = plan.pool_kinds[usize::from(route.kind)].effective_check(cluster);
         let (Some(playlists), Some(check)) = (by_cluster.get(&id), check) else { continue };
@@ -182,10 +182,10 @@ fn clusters_returned_together(
     route: &ServiceRoute,
 ) -> BTreeMap<ClusterId, BTreeSet<ClusterId>> {
     let plan = &*snapshot.plan;
-    let map = &plan.maps[usize::from(route.map)];
+    let map = plan.map(route.map);
     let mut together: BTreeMap<ClusterId, BTreeSet<ClusterId>> =
         map.candidates.iter().map(|id| (*id, BTreeSet::from([*id]))).collect();
-    if plan.services[route.service.0 as usize].spread_answers > 1 {
+    if plan.service(route.service).spread_answers > 1 {
         for list in map.policy_map.lists.iter().zip(0..) {
             let clusters = snapshot.clusters_in_answer(route, list);
             for &id in &clusters {

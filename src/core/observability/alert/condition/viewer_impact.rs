@@ -264,7 +264,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     }
 
     fn has_nodes_in_cluster(&self, group: &NameGroup, id: ClusterId) -> bool {
-        self.snapshot.plan.maps[usize::from(group.route.map)].candidates.contains(&id)
+        self.snapshot.plan.map(group.route.map).candidates.contains(&id)
             && group.service_view(self.snapshot).has_nodes(id)
     }
 
@@ -393,7 +393,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         let plan = &self.snapshot.plan;
         let groups = plan.groups.iter().zip(self.group_impacts()).filter(|(group, _)| {
             plan.pool_kinds[usize::from(group.kind)].family.label() == family
-                && plan.services[group.services[0].0 as usize].owner.to_string() == service
+                && plan.service(group.services[0]).owner.to_string() == service
         });
         groups.map(|(_, impact)| *impact).max().unwrap_or(ViewerImpact::DownNodes)
     }
@@ -420,7 +420,7 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
 fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<ViewerImpact> {
     let plan = &snapshot.plan;
     let service = group.service_view(snapshot);
-    let policy = &plan.policies[usize::from(plan.services[group.route.service.0 as usize].policy.0)];
+    let policy = plan.policy(plan.service(group.route.service).policy);
     let is_up = |id: &ClusterId| {
         service.has_nodes(*id)
             && (!group.is_impaired || service.cluster_state(&snapshot.pools, *id).pool.accepts_slot(0))
@@ -437,7 +437,7 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     let first = services.first()?;
     let snapshot = first.snapshot;
     let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
-    let lists = &snapshot.plan.maps[usize::from(first.route.map)].policy_map.lists;
+    let lists = &snapshot.plan.map(first.route.map).policy_map.lists;
 
     let list_impact = |(list, group_index): (&RankedList, u32)| {
         let placement = ClientMapping {
