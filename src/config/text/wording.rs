@@ -18,7 +18,7 @@ const PATH_CHARS_MAX: usize = 400;
 /// The maximum length of a key, because keys are also used as DNS labels (RFC 1035 §2.3.4).
 const KEY_BYTES_MAX: usize = 63;
 
-/// Returns the shortest candidate that starts with `input`, or else the most similar one by edit distance, or
+/// Returns the shortest candidate that `input` abbreviates, or else the most similar one by edit distance, or
 /// `None` if none is close.
 pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let input_chars = input.chars().count();
@@ -34,7 +34,7 @@ pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a s
             continue;
         }
         let lowercase = candidate.to_lowercase();
-        let is_completion = input_chars >= COMPLETION_CHARS_MIN && lowercase.starts_with(&input);
+        let is_completion = is_abbreviation(&input, &lowercase);
         let distance = strsim::damerau_levenshtein(&input, &lowercase);
         // Allow a third of the characters to differ, so that `fra2` matches `fra-2` but `sin` does not match
         // `bkk`.
@@ -44,6 +44,18 @@ pub fn closest_match<'a>(input: &str, candidates: impl IntoIterator<Item = &'a s
         }
     }
     similar.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, candidate)| candidate)
+}
+
+/// Returns whether `name` starts with `input`, as a whole or in each part: `sin-1` abbreviates `singapore-1`.
+fn is_abbreviation(input: &str, name: &str) -> bool {
+    fn is_start(input: &str, name: &str) -> bool {
+        input == name || input.chars().count() >= COMPLETION_CHARS_MIN && name.starts_with(input)
+    }
+    let input_parts: Vec<&str> = input.split(['-', '/']).collect();
+    let name_parts: Vec<&str> = name.split(['-', '/']).collect();
+    is_start(input, name)
+        || input_parts.len() == name_parts.len()
+            && input_parts.into_iter().zip(name_parts).all(|(input, name)| is_start(input, name))
 }
 
 /// Formats a value for a message: truncated, on one line, and with invisible characters shown as code points.
@@ -152,6 +164,7 @@ mod tests {
     #[test]
     fn name_that_starts_with_the_input_is_preferred_to_a_similar_spelling() {
         assert_eq!(closest_match("sin", ["sgn", "singapore/node-1", "singapore"]), Some("singapore"));
+        assert_eq!(closest_match("sin-1", ["sgn-1", "singapore-2", "singapore-1"]), Some("singapore-1"));
         assert_eq!(closest_match("SIN", ["singapore", "sin"]), Some("sin"));
         assert_eq!(closest_match("sng", ["singapore", "sgn"]), Some("sgn"));
         assert_eq!(closest_match("s", ["singapore"]), None);
