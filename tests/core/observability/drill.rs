@@ -334,11 +334,11 @@ fn predicted_load_matches_the_converged_load_balancer() {
         assert!(describe_load_reporting(&plan).unwrap().contains(expected));
 
         let mut reranker = Reranker::default();
-        let mut carried = Vec::new();
+        // A server balances as soon as a cluster fails, so that step still has the earlier reports.
+        let mut carried = baseline.cluster_loads(&before);
         for initial in [&before, &after] {
             let mut snapshot = initial.clone();
             for _ in 0..1200 {
-                carried = baseline.cluster_loads(&snapshot);
                 let nodes = plan.inventory.clusters.iter().zip(&carried).filter(|_| reports_load);
                 let loads = nodes.flat_map(|(cluster, carried)| {
                     let used = carried / cluster.capacity.unwrap() as f64;
@@ -357,6 +357,7 @@ fn predicted_load_matches_the_converged_load_balancer() {
                     loads: loads.collect(),
                 };
                 snapshot.rank_adjustments = Arc::new(reranker.rerank_lists(&snapshot, &measurements, now));
+                carried = baseline.cluster_loads(&snapshot);
                 now += Duration::from_secs(1);
             }
         }

@@ -107,6 +107,8 @@ pub struct SimulatedBalancer {
     settings: BalanceConfig,
     reporting: Vec<bool>,
     reranker: Reranker,
+    /// The load of each cluster in the last step.
+    cluster_loads: Vec<f64>,
     now: Instant,
 }
 
@@ -118,6 +120,7 @@ impl SimulatedBalancer {
             settings,
             reporting: load_reporting_clusters(&before.plan),
             reranker: Reranker::default(),
+            cluster_loads: baseline.cluster_loads(before),
             now,
         };
         balancer.run_to_convergence(baseline, before, 0);
@@ -142,14 +145,13 @@ impl SimulatedBalancer {
             clusters.iter().map(|cluster| cluster.total_capacity().unwrap_or(1) as f64).collect();
 
         let mut stable_steps = 0;
-        let mut cluster_loads = baseline.cluster_loads(&snapshot);
         for step in 0..short_steps + STEPS_MAX {
             let BalanceConfig { hold_time, follow_time, .. } = self.settings;
             let is_short = step < short_steps && stable_steps == 0;
             let wait = if is_short { follow_time / 3 } else { hold_time.max(follow_time) };
             self.now += wait.max(Duration::from_secs(1));
 
-            let loads = self.simulate_load_reports(&snapshot, &cluster_loads, &capacities);
+            let loads = self.simulate_load_reports(&snapshot, &self.cluster_loads, &capacities);
             let measurements = RerankMeasurements {
                 paths: vec![[None; 2]; capacities.len()],
                 regional_paths: Vec::new(),
@@ -168,8 +170,9 @@ impl SimulatedBalancer {
             // The capacities of the nodes that are up.
             capacities = reranking.cluster_balances.iter().map(|share| share.capacity).collect();
             snapshot.rank_adjustments = Arc::new(reranking);
-            if has_moves {
-                cluster_loads = baseline.cluster_loads(&snapshot);
+            // As on a server, the first step after a failure comes before any report shows its effect.
+            if has_moves || step == 0 {
+                self.cluster_loads = baseline.cluster_loads(&snapshot);
             }
             if stable_steps == STABLE_STEPS || capacities.is_empty() {
                 break;

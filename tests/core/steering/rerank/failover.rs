@@ -2,7 +2,6 @@
 
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::publisher::simulate_balance::simulate_rebalance;
-use steerdns_core::topology::geo::location_table::LocationTable;
 
 use super::platform::{Nameserver, Platform};
 use super::*;
@@ -115,7 +114,7 @@ fn clients_of_a_cluster_without_reports_avoid_only_a_full_neighbor() {
 #[test]
 fn drill_predicts_the_loads_after_a_failover() {
     let mut sim = start_all_up(&config_files("FR"));
-    let (before, locations) = (sim.snapshot.clone(), LocationTable::new_empty());
+    let (before, locations) = (sim.snapshot.clone(), sim.geography.build_location_table());
     let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.7);
     let failed = sim.publisher().simulate_failure(|target| target.cluster.0 == 0, sim.now);
     let predicted =
