@@ -1,7 +1,10 @@
 //! Merges the A and AAAA routing of one name into one service, in which each family keeps its own answers.
 //!
-//! An IPv4 site and an IPv6 site become one dual-stack cluster only if they clearly match: see [`SiteRole`].
-//! All other sites stay separate, and queries skip those that lack their address family.
+//! An IPv4 site and an IPv6 site become one dual-stack cluster only if they have the same [`SiteRole`], no other
+//! site has it, and both families agree on the failover order. All other sites stay separate, and queries skip those
+//! that lack their address family.
+
+use std::collections::BTreeSet;
 
 use super::merge::SiteRouting;
 use super::model::{ImportedRule, ImportedService, ImportedSite, add_node};
@@ -9,16 +12,20 @@ use steerdns_config::diagnostic::Diagnostic;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::location::GeoPoint;
 
-/// What identifies a site across address families. Two sites match if they have the same role, and no other
-/// site has it.
+/// What identifies a site across address families.
 #[derive(PartialEq)]
 struct SiteRole {
     name: String,
     location: Option<GeoPoint>,
     has_addresses: bool,
-    /// The index of each rule that uses the site, and of the site's tier in that rule.
-    tiers: Vec<(usize, usize)>,
+    /// The indexes of the rules that use the site.
+    rules: Vec<usize>,
+    /// The site's tier in each of these rules. Empty if the other fields identify the site.
+    tiers: Vec<usize>,
 }
+
+/// Indexes of sites, in failover tiers.
+type Tiers = Vec<Vec<usize>>;
 
 /// Adds `service`, or merges it into the one with the same name for the other address family. Warns and drops
 /// it if the merge needs too many rules.
@@ -64,7 +71,7 @@ fn to_routing(service: &ImportedService) -> SiteRouting {
     SiteRouting { sites: service.sites.clone(), rules }
 }
 
-/// Merges `other`, whose rules match the same clients, into `service`, tier by tier.
+/// Merges `other`, whose rules match the same clients, into `service`.
 fn merge_matching_rules(
     service: &mut ImportedService,
     other: ImportedService,
@@ -72,29 +79,31 @@ fn merge_matching_rules(
 ) {
     let roles = site_roles(service);
     let other_roles = site_roles(&other);
+    let mut matches: Vec<Option<usize>> = other_roles
+        .iter()
+        .map(|role| find_unique(&other_roles, role).and(find_unique(&roles, role)))
+        .collect();
 
-    let mut new_indexes = Vec::new();
+    let tiers = loop {
+        let rules = service.rules.iter().zip(&other.rules);
+        let merged: Result<Vec<Tiers>, usize> = rules
+            .map(|(ours, theirs)| merge_tiers(&ours.tiers, &theirs.tiers, &matches, roles.len()))
+            .collect();
+        match merged {
+            Ok(tiers) => break tiers,
+            Err(misplaced) => matches[misplaced] = None,
+        }
+    };
+    service.rules.iter_mut().zip(tiers).for_each(|(rule, tiers)| rule.tiers = tiers);
+
     let mut conflicts = Vec::new();
-    for (site, role) in other.sites.into_iter().zip(&other_roles) {
-        match (find_unique(&roles, role), find_unique(&other_roles, role)) {
-            (Some(index), Some(_)) => {
-                conflicts.extend(find_conflicts(&service.sites[index], &site));
-                merge_site(&mut service.sites[index], site);
-                new_indexes.push(index);
-            }
-            _ => {
-                new_indexes.push(service.sites.len());
-                service.sites.push(site);
-            }
-        }
-    }
-
-    for (rule, other_rule) in service.rules.iter_mut().zip(other.rules) {
-        rule.tiers.resize(rule.tiers.len().max(other_rule.tiers.len()), Vec::new());
-        for (tier, other_tier) in rule.tiers.iter_mut().zip(other_rule.tiers) {
-            let indexes = other_tier.into_iter().map(|site| new_indexes[site]);
-            tier.extend(indexes.filter(|index| *index >= roles.len()));
-        }
+    for (site, matching) in other.sites.into_iter().zip(matches) {
+        let Some(index) = matching else {
+            service.sites.push(site);
+            continue;
+        };
+        conflicts.extend(find_conflicts(&service.sites[index], &site));
+        merge_site(&mut service.sites[index], site);
     }
 
     conflicts.sort_unstable();
@@ -106,21 +115,66 @@ fn merge_matching_rules(
     }
 }
 
-fn site_roles(service: &ImportedService) -> Vec<SiteRole> {
-    let mut roles: Vec<SiteRole> = service
-        .sites
-        .iter()
-        .map(|site| SiteRole {
-            name: site.name.clone(),
-            location: site.location,
-            has_addresses: site.nodes.iter().any(|node| !node.addresses.is_empty()),
-            tiers: Vec::new(),
-        })
-        .collect();
-    for (rule_index, rule) in service.rules.iter().enumerate() {
-        for (tier_index, tier) in rule.tiers.iter().enumerate() {
-            tier.iter().for_each(|site| roles[*site].tiers.push((rule_index, tier_index)));
+/// Interleaves the tiers of one rule, so that each family keeps its order. `matches` has our index for each of their
+/// sites that is shared. Their other sites are numbered from `site_count`.
+///
+/// Fails with their index of a shared site that the families order differently.
+fn merge_tiers(
+    ours: &[Vec<usize>],
+    theirs: &[Vec<usize>],
+    matches: &[Option<usize>],
+    site_count: usize,
+) -> Result<Tiers, usize> {
+    let mut merged = Vec::new();
+    let mut ours = ours.iter().peekable();
+    let mut theirs = theirs.iter().peekable();
+    while ours.peek().is_some() || theirs.peek().is_some() {
+        let our_sites = ours.peek().copied().into_iter().flatten();
+        let our_shared: BTreeSet<usize> = our_sites
+            .filter_map(|site| matches.iter().position(|matching| *matching == Some(*site)))
+            .collect();
+        let their_sites = theirs.peek().copied().into_iter().flatten();
+        let their_shared: BTreeSet<usize> =
+            their_sites.copied().filter(|site| matches[*site].is_some()).collect();
+
+        // A tier with shared sites waits until the other family reaches them.
+        let (our_tier, their_tier) = match our_shared.symmetric_difference(&their_shared).next() {
+            None => (ours.next(), theirs.next()),
+            Some(_) if our_shared.is_empty() && ours.peek().is_some() => (ours.next(), None),
+            Some(_) if their_shared.is_empty() && theirs.peek().is_some() => (None, theirs.next()),
+            Some(misplaced) => return Err(*misplaced),
+        };
+
+        let mut tier = our_tier.cloned().unwrap_or_default();
+        for &site in their_tier.into_iter().flatten().filter(|site| matches[**site].is_none()) {
+            tier.push(site_count + matches[..site].iter().filter(|matching| matching.is_none()).count());
         }
+        merged.push(tier);
+    }
+    Ok(merged)
+}
+
+fn site_roles(service: &ImportedService) -> Vec<SiteRole> {
+    let mut roles = Vec::new();
+    for site in &service.sites {
+        let has_addresses = site.nodes.iter().any(|node| !node.addresses.is_empty());
+        let name = site.name.clone();
+        roles.push(SiteRole {
+            name,
+            location: site.location,
+            has_addresses,
+            rules: Vec::new(),
+            tiers: Vec::new(),
+        });
+    }
+    for (index, rule) in service.rules.iter().enumerate() {
+        rule.site_indexes().for_each(|site| roles[site].rules.push(index));
+    }
+
+    let is_ambiguous: Vec<bool> =
+        roles.iter().map(|role| role.name.is_empty() || find_unique(&roles, role).is_none()).collect();
+    for (index, tier) in service.rules.iter().flat_map(|rule| rule.tiers.iter().enumerate()) {
+        tier.iter().filter(|site| is_ambiguous[**site]).for_each(|site| roles[*site].tiers.push(index));
     }
     roles
 }

@@ -82,6 +82,33 @@ fn clients_leave_their_region_only_when_its_standby_is_down_too() {
 }
 
 #[test]
+fn sites_stay_dual_stack_if_only_ipv4_has_a_standby() {
+    let europe = json!({ "GeoLocation": { "ContinentCode": "EU" } });
+    let elsewhere = json!({ "GeoLocation": { "CountryCode": "*" } });
+    let primary = json!({ "Failover": "PRIMARY" });
+    let with_ipv6 = |policy: &Value, address: Option<&str>| {
+        let mut record = policy.clone();
+        record["Type"] = json!("AAAA");
+        if let Some(address) = address {
+            record["ResourceRecords"] = json!([{ "Value": address }]);
+        }
+        record
+    };
+    let records = record_sets_json(&[
+        ("play", "eu", with_ipv6(&europe, None)),
+        ("play", "192.0.2.9", with_ipv6(&elsewhere, Some("2001:db8::9"))),
+        ("eu", "192.0.2.1", with_ipv6(&primary, Some("2001:db8::1"))),
+        ("play", "eu", europe),
+        ("play", "192.0.2.9", elsewhere),
+        ("eu", "192.0.2.1", primary),
+        ("eu", "192.0.2.2", json!({ "Failover": "SECONDARY" })),
+    ]);
+    let imported = import_in_memory(ImportFormat::Route53, &[("z.json", &records)]);
+    let nodes = [r#"["192.0.2.1", "2001:db8::1"]"#, r#"["192.0.2.9", "2001:db8::9"]"#];
+    assert_contains_all(&generated_file(&imported, "clusters.toml"), &nodes);
+}
+
+#[test]
 fn latency_records_below_latency_records_are_reported() {
     let records = [
         ("play", "eu", json!({ "Region": "eu-central-1" })),
