@@ -125,7 +125,7 @@ pub(crate) struct PoolAdmission {
     /// Whether a [noticeable part](super::failover_load) of the pool's clients prefer a cluster that cannot serve them.
     is_failover_active: bool,
     limit: Option<ClientLimit>,
-    /// The slots of the limit that the pool had when it was last in rotation.
+    /// See [`PoolAdmission::applied_limit`].
     applied_limit: Option<u8>,
     /// The values of `flaps` and `limit` before `flapped_at`.
     before_flap: (u8, Option<ClientLimit>),
@@ -158,8 +158,8 @@ impl PoolAdmission {
         }
     }
 
-    /// Returns the limit to report, or all slots. A limit that was set during a failure counts only from the pool's
-    /// return, because it may still be [reverted](PoolAdmission::revert_limit).
+    /// Returns the limit to report, or all slots. A new limit may still be [reverted](PoolAdmission::revert_limit), so it
+    /// counts only once the pool is in rotation after the [`SIMULTANEOUS_FAILURE_WINDOW`].
     pub(crate) fn applied_limit(&self) -> u8 {
         self.applied_limit.unwrap_or(SLOTS)
     }
@@ -179,8 +179,10 @@ impl PoolAdmission {
         }
 
         let limit = self.limit?;
-        let prolonged_at = limit.since.map(|since| since + PROLONGED_AFTER).filter(|time| *time > now);
-        prolonged_at.into_iter().chain([limit.next_step_at]).min()
+        let prolonged_at = limit.since.map(|since| since + PROLONGED_AFTER);
+        let applied_at = self.flapped_at.map(|time| time + SIMULTANEOUS_FAILURE_WINDOW);
+        let upcoming = [prolonged_at, applied_at].into_iter().flatten().filter(|time| *time > now);
+        upcoming.chain([limit.next_step_at]).min()
     }
 
     /// Returns whether the pool is in rotation, but has a limit or is in slow start.
@@ -226,7 +228,9 @@ impl PoolAdmission {
         self.raise_limit(hold_down, now);
         self.slots = pool.slots.max(self.slots).min(self.bounds().max);
         self.last_slots = self.slots;
-        self.applied_limit = self.limit.map(|limit| limit.slots);
+        if !is_within(self.flapped_at, SIMULTANEOUS_FAILURE_WINDOW, now) {
+            self.applied_limit = self.limit.map(|limit| limit.slots);
+        }
         self
     }
 

@@ -102,6 +102,18 @@ fn cluster_that_fails_again_gets_half_and_then_more() {
 }
 
 #[test]
+fn no_limit_is_logged_if_the_nodes_of_all_clusters_keep_failing_together() {
+    let mut sim = start_server(&init_files(&REFERENCE));
+    for _ in 0..4 {
+        set_up(&mut sim, "all", false);
+        sim.advance(Duration::from_secs(8));
+        set_up(&mut sim, "all", true);
+        run_with_latency(&mut sim, 12, 10);
+    }
+    assert!(sim.changes.iter().all(|changes| changes.client_limits.is_empty()));
+}
+
+#[test]
 fn clusters_get_no_limit_if_all_fail_at_once() {
     for (spacing_secs, layer, is_overload) in
         [(1, "connect", false), (6, "playlist", false), (6, "request", true), (6, "status", true)]
