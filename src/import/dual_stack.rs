@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 
+use super::guess_location::registered_country;
 use super::merge::SiteRouting;
 use super::model::{ImportedRule, ImportedService, ImportedSite, add_node};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_core::steering::rules::ClientMatch;
-use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::geo::location::{Country, GeoPoint};
 
 /// What identifies a site across address families.
 #[derive(PartialEq)]
@@ -22,6 +23,8 @@ struct SiteRole {
     rules: Vec<usize>,
     /// The site's tier in each of these rules. Empty if the other fields identify the site.
     tiers: Vec<usize>,
+    /// Where the addresses are registered. `None` if the other fields identify the site.
+    country: Option<Country>,
 }
 
 /// Indexes of sites, in failover tiers.
@@ -165,6 +168,7 @@ fn site_roles(service: &ImportedService) -> Vec<SiteRole> {
             has_addresses,
             rules: Vec::new(),
             tiers: Vec::new(),
+            country: None,
         });
     }
     for (index, rule) in service.rules.iter().enumerate() {
@@ -175,6 +179,15 @@ fn site_roles(service: &ImportedService) -> Vec<SiteRole> {
         roles.iter().map(|role| role.name.is_empty() || find_unique(&roles, role).is_none()).collect();
     for (index, tier) in service.rules.iter().flat_map(|rule| rule.tiers.iter().enumerate()) {
         tier.iter().filter(|site| is_ambiguous[**site]).for_each(|site| roles[*site].tiers.push(index));
+    }
+
+    // The sites of `pickclosest` share a tier. A site in an unknown country could be any of them.
+    let alike: Vec<usize> =
+        (0..roles.len()).filter(|site| find_unique(&roles, &roles[*site]).is_none()).collect();
+    let countries: Option<Vec<Country>> =
+        alike.iter().map(|site| registered_country(&service.sites[*site])).collect();
+    for (site, country) in alike.into_iter().zip(countries.unwrap_or_default()) {
+        roles[site].country = Some(country);
     }
     roles
 }

@@ -1,8 +1,11 @@
 //! Guesses the locations of clusters that have no coordinates in the source.
 
+use std::sync::LazyLock;
+
 use super::external_targets::provider_name;
-use super::model::{ImportedRule, ImportedService};
-use steerdns_core::topology::geo::location::{Continent, GeoPoint};
+use super::model::{ImportedRule, ImportedService, ImportedSite};
+use steerdns_core::topology::geo::embedded::BuiltinTable;
+use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint};
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::geo::places::PlaceMatch;
 use steerdns_core::topology::geo::{countries, places};
@@ -31,11 +34,7 @@ pub(super) struct LocationGuess {
 /// 5. The center of the first continent whose rule prefers the site.
 ///
 /// For an external host name, such as a CDN's, only the imported coordinates are used.
-pub(super) fn guess_site_location(
-    service: &ImportedService,
-    site_index: usize,
-    locations: &LocationTable,
-) -> LocationGuess {
+pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) -> LocationGuess {
     let site = &service.sites[site_index];
     let named = places::find_place(&site.name);
     if let Some(target) = site.target() {
@@ -63,11 +62,7 @@ pub(super) fn guess_site_location(
         }
     });
     let continent = client_matches().find_map(|clients| clients.continents.first().copied());
-    let registered = site
-        .nodes
-        .iter()
-        .flat_map(|node| &node.addresses)
-        .find_map(|address| locations.lookup(*address).country);
+    let registered = registered_country(site);
 
     let code =
         preferred_area.as_ref().map(|(code, _)| code.clone()).or_else(|| Some(registered?.to_string()));
@@ -113,6 +108,13 @@ pub(super) fn guess_site_location(
             .unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: set the cluster's location".into())),
         true,
     )
+}
+
+/// Returns the first country in which an address of the site is registered.
+pub(super) fn registered_country(site: &ImportedSite) -> Option<Country> {
+    static COUNTRIES: LazyLock<LocationTable> = LazyLock::new(|| BuiltinTable::Countries.load_locations());
+    let mut addresses = site.nodes.iter().flat_map(|node| &node.addresses);
+    addresses.find_map(|address| COUNTRIES.lookup(*address).country)
 }
 
 /// Returns the name of the first city in `named` that is near `location`, or an empty string.

@@ -65,7 +65,6 @@ use steerdns_config::read::FileSystem;
 use steerdns_config::text::wording::format_value;
 use steerdns_core::base::text::format_list;
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::topology::geo::embedded::BuiltinTable;
 
 const NO_ZONE_MESSAGE: &str = "no importable zones found in the input files";
 
@@ -204,8 +203,7 @@ pub fn import_config(
 
     let mut service_sources: Vec<ServiceSource> =
         model.zones.iter().flat_map(|zone| &zone.services).map(ServiceSource::new).collect();
-    let mut config =
-        lower::lower_model(model, *port, &BuiltinTable::Countries.load_locations(), &mut diagnostics);
+    let mut config = lower::lower_model(model, *port, &mut diagnostics);
     shared_policies::merge_equivalent_policies(&mut config);
 
     let source_path = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));

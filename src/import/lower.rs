@@ -18,7 +18,6 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_core::topology::geo::location::GeoPoint;
-use steerdns_core::topology::geo::location_table::LocationTable;
 
 const MAX_ANSWERS: usize = 64;
 const MAX_TTL_SECS: u32 = 86_400;
@@ -111,7 +110,6 @@ pub(super) struct OutputService {
 pub(super) fn lower_model(
     mut model: ImportModel,
     default_port: u16,
-    locations: &LocationTable,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> OutputConfig {
     for service in model.zones.iter_mut().flat_map(|zone| &mut zone.services) {
@@ -137,9 +135,8 @@ pub(super) fn lower_model(
         let services = std::mem::take(&mut zone.services);
         first_span = first_span.or_else(|| services.first().map(|service| service.span.clone()));
         let output_services = services.iter().filter(|service| !service.sites.is_empty());
-        let output_services = output_services
-            .map(|service| config.add_service(service, &checks, locations, diagnostics))
-            .collect();
+        let output_services =
+            output_services.map(|service| config.add_service(service, &checks, diagnostics)).collect();
         config.zones.push((zone, output_services));
     }
 
@@ -157,14 +154,13 @@ impl OutputConfig {
         &mut self,
         service: &ImportedService,
         checks: &OutputChecks,
-        locations: &LocationTable,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> OutputService {
         let keys: Vec<String> = service.sites.iter().map(|site| checks.key_for_site(site)).collect();
         let check = keys.first().filter(|first| keys.iter().all(|key| key == *first)).cloned();
         let clusters = (0..).zip(&keys).map(|(index, key)| {
             let cluster_check = check.is_none().then_some(key);
-            self.find_or_add_cluster(service, index, cluster_check, locations)
+            self.find_or_add_cluster(service, index, cluster_check)
         });
         let clusters: Vec<usize> = clusters.collect();
         let unique_clusters = dedup_in_order(clusters.iter().copied());
@@ -237,7 +233,6 @@ impl OutputConfig {
         service: &ImportedService,
         site_index: usize,
         check: Option<&String>,
-        locations: &LocationTable,
     ) -> usize {
         let site = &service.sites[site_index];
         let same = self.clusters.iter().position(|cluster| {
@@ -258,7 +253,7 @@ impl OutputConfig {
         }
 
         let LocationGuess { location, comment, default_name, is_guessed } =
-            guess_site_location(service, site_index, locations);
+            guess_site_location(service, site_index);
         let service_name = service.owner.to_string();
         self.clusters.push(OutputCluster {
             key: sanitize_key(if site.name.is_empty() { &default_name } else { &site.name }, "site"),

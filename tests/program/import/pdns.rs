@@ -228,7 +228,11 @@ fn closest_ipv6_address_does_not_depend_on_the_order_of_the_ipv4_addresses() {
         "{ZONE_HEADER}www LUA A \"pickclosest({{'91.0.0.1', '8.8.8.8'}})\"\n\
          www LUA AAAA \"pickclosest({{'2600:1700::1', '2003::1'}})\"\n"
     );
-    let (sim, _) = serve_imported(import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]));
+    let imported = import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]);
+    let clusters = generated_file(&imported, "clusters.toml");
+    assert!(clusters.contains(r#"["91.0.0.1", "2003::1"]"#), "{clusters}");
+
+    let (sim, _) = serve_imported(imported);
     let www = "www.example.com";
     assert_answers(&sim, &[(www, "AAAA", CLIENT_DE, "2003::1"), (www, "AAAA", CLIENT_US, "2600:1700::1")]);
 }
