@@ -250,6 +250,7 @@ impl Route53Converter<'_> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> SiteRouting {
         let mut merged = ImportedSite::default();
+        let mut nested_standbys = Vec::new();
         for record in records {
             let mut record_routing = self.convert_record(owner, record, depth, diagnostics);
             let [site] = &mut record_routing.sites[..] else {
@@ -279,8 +280,8 @@ impl Route53Converter<'_> {
                 ));
             }
 
-            let standbys = split_off_standby(site).map(|standby| standby.nodes).unwrap_or_default();
-            if !standbys.is_empty() {
+            if let Some(standby) = split_off_standby(site) {
+                nested_standbys.extend(standby.nodes);
                 let message = format!("`{owner}` has a record with weight 0 below another weighted record");
                 let hint = "Route 53 uses that record when its own group is down, but steerdns uses it only \
                      when all weighted records are down";
@@ -307,14 +308,14 @@ impl Route53Converter<'_> {
             if !node.addresses.is_empty() || node.target.is_some() {
                 add_node(&mut merged.nodes, node);
             }
-            for standby in standbys {
-                add_node(&mut merged.nodes, ImportedNode { weight: 0, ..standby });
-            }
         }
 
         // Otherwise the weights of the other address family could drain all of these nodes.
         if merged.nodes.iter().all(|node| node.weight == 0) {
             merged.nodes.iter_mut().for_each(|node| node.weight = 1);
+        }
+        for standby in nested_standbys {
+            add_node(&mut merged.nodes, ImportedNode { weight: 0, ..standby });
         }
         SiteRouting::from_failover_order(if merged.nodes.is_empty() { Vec::new() } else { vec![merged] })
     }
