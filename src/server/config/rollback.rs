@@ -110,7 +110,7 @@ impl GitSync {
             let _ = self.apply_commit(&self.status.active_commit.clone(), ExpectationMode::ReportOnly);
         }
 
-        let newest = self.find_newest_commit();
+        let newest = self.find_newest_commit()?;
         let warnings = match self.activate_newest(newest) {
             Ok(warnings) => warnings,
             Err(error) => return Err(self.keep_pin(error)),
@@ -138,24 +138,59 @@ impl GitSync {
     /// Performs [`GitSyncCommand::FollowFleet`](crate::requests::git_sync::GitSyncCommand::FollowFleet). A rejected commit
     /// is no error, because it raises an alert as after any other fetch.
     pub(super) fn follow_fleet(&mut self, who: &str, confirmed: Option<&str>) -> Result<String, AdminError> {
+        let was_pinned = self.status.pin.is_some();
         let saved = self.unpin(who);
         self.publish_status();
 
-        let newest = self.find_newest_commit();
-        if newest.as_deref() == confirmed {
-            self.confirmation = OperatorConfirmation::Accepted;
+        let newest = self.find_newest_commit().unwrap_or_default();
+        let is_confirmed = newest.as_deref() == confirmed;
+        if !is_confirmed {
+            let _ = self.activate_newest(newest.clone());
         }
-        if self.activate_newest(newest).is_ok() {
+
+        // A later commit may be destructive only compared with the pinned one, and not with the confirmed one.
+        if newest.as_ref() == Some(&self.status.active_commit) {
             self.record_good_commit();
+        } else if let Some(confirmed) = confirmed
+            && (was_pinned || is_confirmed)
+            && self.activate_confirmed(confirmed)
+        {
+            let _ = self.activate_newest(newest);
         }
-        self.confirmation = OperatorConfirmation::Unconfirmed;
         saved.map(|()| String::new()).map_err(AdminError::storage)
     }
 
-    /// If the fetch fails, returns the newest commit that was fetched before.
-    fn find_newest_commit(&mut self) -> Option<Arc<str>> {
-        let fetched = self.fetch_branch(INTERACTIVE_GIT_TIMEOUT);
-        fetched.or_else(|| self.mirror.branch_tip(self.git_limit()).ok().map(Arc::from))
+    /// Returns whether the server has moved to commit `id`, which an operator confirmed on another member.
+    fn activate_confirmed(&mut self, id: &str) -> bool {
+        if *self.status.active_commit == *id || self.mirror.resolve_commit(id, self.git_limit()).is_err() {
+            return false;
+        }
+
+        self.confirmation = OperatorConfirmation::Accepted;
+        let result = self.advance_to(&Arc::from(id));
+        self.confirmation = OperatorConfirmation::Unconfirmed;
+        result.is_ok()
+    }
+
+    /// If the fetch fails, returns the newest commit that was fetched before, or an error if that commit was rolled back.
+    fn find_newest_commit(&mut self) -> Result<Option<Arc<str>>, AdminError> {
+        if let Some(newest) = self.fetch_branch(INTERACTIVE_GIT_TIMEOUT) {
+            return Ok(Some(newest));
+        }
+        let Ok(cached) = self.mirror.branch_tip(self.git_limit()) else { return Ok(None) };
+        let cached: Arc<str> = cached.into();
+
+        let GitSyncState { good_commits, active_commit, fetch_failure, .. } = &self.status;
+        if cached == *active_commit || !good_commits.contains(&cached) {
+            return Ok(Some(cached));
+        }
+        Err(AdminError::unavailable(format!(
+            "cannot fetch the Git repository ({}), and the last fetched commit, {}, was rolled back; commit {} is \
+             still pinned; run `steerdns rollback --resume` again when the repository is reachable",
+            fetch_failure.as_ref().map_or("interrupted", |failure| &*failure.message),
+            short_commit_id(&cached),
+            short_commit_id(active_commit)
+        )))
     }
 
     /// Returns the warnings, each after a line break.

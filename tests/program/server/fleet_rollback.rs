@@ -150,6 +150,42 @@ fn resume_activates_only_the_destructive_commit_that_was_confirmed() {
 }
 
 #[test]
+fn member_that_missed_a_confirmed_resume_reaches_the_later_commits() {
+    let (mut fleet, _) = GitFleet::start();
+    let pinned = fleet.commit_services(&["play", "ingest"]);
+    fleet.assert_serves(&pinned, false);
+    fleet.run(0, &["rollback", &pinned, "--reason", "freeze"]).unwrap();
+    fleet.assert_serves(&pinned, true);
+
+    assert!(fleet.servers.remove(1).stop().success());
+    fleet.commit_services(&["play"]);
+    fleet.run(0, &["rollback", "--resume", "--accept-losses"]).unwrap();
+    let later = commit_marker(&fleet.fixture, &fleet.repository, "later");
+    fleet.servers.push(ServerProcess::start(&fleet.config_path(1)));
+    fleet.assert_serves(&later, false);
+    fleet.assert_no_alert_about_the_configuration();
+}
+
+#[test]
+fn resume_without_the_repository_does_not_return_to_the_commit_that_was_rolled_back() {
+    let (fleet, good) = GitFleet::start();
+    let bad = commit_marker(&fleet.fixture, &fleet.repository, "bad");
+    fleet.assert_serves(&bad, false);
+    fleet.run(0, &["rollback", "--reason", "bad record"]).unwrap();
+    fleet.assert_serves(&good, true);
+
+    fs::rename(fleet.fixture.path("upstream"), fleet.fixture.path("away")).unwrap();
+    let error = fleet.run(1, &["rollback", "--resume"]).unwrap_err();
+    assert!(error.contains("still pinned"), "{error}");
+    fleet.assert_serves(&good, true);
+
+    fs::rename(fleet.fixture.path("away"), fleet.fixture.path("upstream")).unwrap();
+    let fixed = commit_marker(&fleet.fixture, &fleet.repository, "fixed");
+    fleet.run(1, &["rollback", "--resume"]).unwrap();
+    fleet.assert_serves(&fixed, false);
+}
+
+#[test]
 fn one_resume_on_any_member_heals_a_fleet_in_which_only_some_are_pinned() {
     let (fleet, mut newest) = GitFleet::start();
     for member in [0, 1] {
