@@ -27,6 +27,14 @@ pub enum DemandModel {
     AnswerCounts(BTreeMap<Arc<str>, u64>),
 }
 
+/// A result of [`average_rates`], which is slow. Services and address families mostly share their maps and rates.
+struct TranslatedRates {
+    /// The indexes of the old and the new map.
+    maps: [u16; 2],
+    old: Vec<f64>,
+    new: Vec<f64>,
+}
+
 impl ImpactBaseline<'_> {
     pub(super) fn apply_demand_model(&mut self, model: &DemandModel, peak_utilization: f64) {
         let peak_percent = peak_utilization * 100.0;
@@ -72,9 +80,10 @@ impl ImpactBaseline<'_> {
         self.is_weighted_by_size = old.is_weighted_by_size;
         if old.is_weighted_by_size {
             let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
+            let mut cache = Vec::new();
             let before = self.before;
             for group in &mut self.groups {
-                group.list_rates = old.translate_rates(group, &before.plan, &ranges);
+                group.list_rates = old.translate_rates(group, &before.plan, &ranges, &mut cache);
             }
         }
         self.update_cluster_demand();
@@ -86,6 +95,7 @@ impl ImpactBaseline<'_> {
         new_group: &BaselineGroup<'_>,
         new_plan: &Plan,
         ranges: &[Vec<(u64, u64)>; 2],
+        cache: &mut Vec<TranslatedRates>,
     ) -> Vec<f64> {
         let old_plan = &*self.before.plan;
         let new_map = new_group.map(new_plan);
@@ -108,8 +118,15 @@ impl ImpactBaseline<'_> {
         let total_demand: f64 = sources.iter().map(|(_, demand)| demand).sum();
         let mut rates = vec![0.0; new_group.list_rates.len()];
         for (group, demand) in sources {
-            let translated = average_rates(&group.list_rates, [group.map(old_plan), new_map], ranges);
-            for (rate, translated) in rates.iter_mut().zip(translated) {
+            let maps = [group.route.map, new_group.route.map];
+            let cached = cache.iter().position(|entry| entry.maps == maps && entry.old == group.list_rates);
+            let index = cached.unwrap_or(cache.len());
+            if cached.is_none() {
+                let new = average_rates(&group.list_rates, [group.map(old_plan), new_map], ranges);
+                cache.push(TranslatedRates { maps, old: group.list_rates.clone(), new });
+            }
+
+            for (rate, translated) in rates.iter_mut().zip(&cache[index].new) {
                 *rate += translated * demand / total_demand;
             }
         }
