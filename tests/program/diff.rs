@@ -268,6 +268,7 @@ fn gates_see_a_large_market_with_few_addresses() {
             broken,
             Some("cluster jkt is at 360% of its capacity (previously 180%)"),
         ),
+        ("capacity = 100", "capacity = 50", broken, Some("with all nodes up, cluster jkt is at 120%")),
         ("capacity = 100", "capacity = 110", broken, None),
         ("fra", "rhine", broken, None),
     ] {
@@ -543,7 +544,8 @@ fn adopting_an_edition_lists_every_default_that_changes() {
     replace_in_file(directory.path(), "steerdns.toml", "edition = 2", "edition = 1");
     let repo = init_repo(directory);
     replace_in_file(repo.path(), "steerdns.toml", "edition = 1", "edition = 2");
-    let output = run_diff(repo.path(), &["--fail-if-broken"]);
+    // The new `distance` moves whole countries, which would overload clusters at the default peak.
+    let output = run_diff(repo.path(), &["--fail-if-broken", "--peak", "10%"]);
     let report = stdout_text(&output);
     assert!(output.status.success(), "{report}");
     for line in [

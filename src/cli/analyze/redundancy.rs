@@ -38,6 +38,13 @@ pub(super) fn find_worse_failures(
         }
     }
 
+    let healthy = new_simulator.compute_impact(&[]);
+    if healthy.clusters.iter().any(ClusterLoadImpact::exceeds_capacity) {
+        let before = old_simulator.compute_impact(&[]);
+        let overloads = healthy.clusters.iter().filter(|load| load.exceeds_capacity());
+        messages.extend(describe_overloads("all nodes up", overloads, Some(&before), &old_keys));
+    }
+
     new_failures.retain(|failure| failure.sums.overload > 0.0);
     for killed in new_simulator.most_severe(new_failures) {
         let old_target = old_keys.target(&killed);
@@ -47,18 +54,35 @@ pub(super) fn find_worse_failures(
         let before = old_failure.map(|old| old_simulator.compute_impact(std::slice::from_ref(&old.target)));
 
         let impact = new_simulator.compute_impact(std::slice::from_ref(&killed));
-        for load in impact.overloaded_clusters() {
-            let old_key = old_keys.cluster(&load.cluster);
-            let old_load =
-                before.iter().flat_map(|before| &before.clusters).find(|old| old.cluster == old_key);
-            if is_worse(load, old_load, before.as_ref()) {
-                messages.push(format!(
-                    "with {killed} down, cluster {} is at {} of its capacity (previously {})",
-                    load.cluster,
-                    format_load(load.full_after),
-                    format_load(old_load.and_then(|old| old.full_after)),
-                ));
-            }
+        let situation = format!("{killed} down");
+        messages.extend(describe_overloads(
+            &situation,
+            impact.overloaded_clusters(),
+            before.as_ref(),
+            &old_keys,
+        ));
+    }
+    messages
+}
+
+/// Describes the `overloads` that are new or much worse. `before` is the same situation in the old version.
+fn describe_overloads<'i>(
+    situation: &str,
+    overloads: impl Iterator<Item = &'i ClusterLoadImpact>,
+    before: Option<&ImpactReport>,
+    old_keys: &OldKeys,
+) -> Vec<String> {
+    let mut messages = Vec::new();
+    for load in overloads {
+        let old_key = old_keys.cluster(&load.cluster);
+        let old_load = before.and_then(|before| before.clusters.iter().find(|old| old.cluster == old_key));
+        if is_worse(load, old_load, before) {
+            messages.push(format!(
+                "with {situation}, cluster {} is at {} of its capacity (previously {})",
+                load.cluster,
+                format_load(load.full_after),
+                format_load(old_load.and_then(|old| old.full_after)),
+            ));
         }
     }
     messages
@@ -77,7 +101,7 @@ fn is_worse(
 ) -> bool {
     match old {
         Some(old) => {
-            !old.is_overloaded()
+            !old.exceeds_capacity()
                 || overload.full_after > old.full_after.map(|load| load * OVERLOAD_GROWTH_MAX)
         }
         None => before.is_none_or(|before| before.overloaded_clusters().next().is_none()),

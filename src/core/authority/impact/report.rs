@@ -165,6 +165,11 @@ pub struct ClusterLoadImpact {
 }
 
 impl ClusterLoadImpact {
+    /// Returns whether this cluster ends up above its capacity, whatever the cause.
+    pub fn exceeds_capacity(&self) -> bool {
+        !self.is_elastic && causes_overload(None, self.full_after)
+    }
+
     /// Returns whether the failure raises this cluster's utilization to above its capacity.
     pub fn is_overloaded(&self) -> bool {
         !self.is_elastic && causes_overload(self.full_before, self.full_after)
@@ -173,7 +178,7 @@ impl ClusterLoadImpact {
 
 /// Returns whether utilization rises and ends up above 1. `None` means that it is unknown.
 pub(super) fn causes_overload(before: Option<f64>, after: Option<f64>) -> bool {
-    after.is_some_and(|utilization| utilization > FULL_UTILIZATION) && after > before
+    after.is_some_and(|after| after > before.unwrap_or(0.0).max(1.0) + UTILIZATION_TOLERANCE)
 }
 
 /// The figures of an [`ImpactReport`] that rank failures by severity. Each is 0..=1, except times in ms and
@@ -226,8 +231,8 @@ impl ServiceImpact {
     }
 }
 
-/// Full utilization, with a margin for rounding errors.
-const FULL_UTILIZATION: f64 = 1.0 + 1e-9;
+/// A smaller difference is a rounding error.
+const UTILIZATION_TOLERANCE: f64 = 1e-9;
 
 impl DegradedCluster {
     /// Returns the remaining node whose share grows the most, and the growth factor.
