@@ -6,6 +6,15 @@
 use crate::steering::compile::PolicyMap;
 use crate::topology::cluster::{Cluster, ClusterId, Inventory, NodeOrigin};
 
+/// The smallest share of the addresses that can fill a cluster: about one IPv4 /16. Small countries and carriers have
+/// more, and an office that a rule sends to a standby has far less.
+const MARKET_SHARE_MIN: f64 = 1e-5;
+
+/// Returns the fraction of a cluster that this share of the addresses can fill.
+pub(super) fn fill_fraction(address_share: f64) -> f64 {
+    (address_share / MARKET_SHARE_MIN).min(1.0)
+}
+
 /// Returns each cluster's size by ID: its capacity, or else its node weights, scaled like those of the clusters that
 /// have a capacity. A CDN without a comparable capacity counts as an average cluster.
 pub(super) fn estimate_sizes(inventory: &Inventory) -> Vec<f64> {
@@ -49,7 +58,7 @@ fn total_node_weight(cluster: &Cluster) -> f64 {
 }
 
 /// Returns, for each list, the cluster with its own nodes whose size tells how many clients the list has. That is its
-/// home, unless that is a CDN. The clients that a traffic share sends to a CDN are like the others in their networks.
+/// home, unless that is a CDN. A traffic share is a known split, so all of its parts have the cluster of the largest.
 pub(super) fn find_reference_clusters(
     map: &PolicyMap,
     homes: &[Option<ClusterId>],
@@ -63,7 +72,7 @@ pub(super) fn find_reference_clusters(
             parts.iter().filter_map(|(buckets, list)| Some((buckets.len(), references[*list as usize]?)));
         let Some((_, largest)) = own_parts.max_by_key(|(len, _)| *len) else { continue };
         for (_, list) in parts {
-            references[*list as usize].get_or_insert(largest);
+            references[*list as usize] = Some(largest);
         }
     }
     references
@@ -93,8 +102,8 @@ pub(super) fn compute_size_factors(
     let mut clients = vec![0.0_f64; sizes.len()];
     for (list, home, share) in lists {
         let reference = usize::from(references[list].unwrap_or(home).0);
-        clients[usize::from(home.0)] +=
-            sizes[reference] * share / f64::max(address_shares[reference], f64::MIN_POSITIVE);
+        let size = sizes[reference] * fill_fraction(address_shares[reference]);
+        clients[usize::from(home.0)] += size * share / address_shares[reference].max(f64::MIN_POSITIVE);
     }
 
     let total: f64 = clients.iter().sum();

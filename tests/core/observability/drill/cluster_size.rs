@@ -26,15 +26,18 @@ const CDN: &str = "[cluster.cdn]\ntarget = 'cdn.example.net'\n";
 const SG_TO_FRA: &str = "rule = [{ from.country = ['SG'], prefer = ['fra'] }]";
 
 /// `capacities` are those of Singapore, which has two nodes, and of Frankfurt, which has one. 0 omits the key.
-fn two_sites(capacities: [u32; 2], policy: &str, more_clusters: &str) -> Arc<Plan> {
+fn two_sites_toml(capacities: [u32; 2], policy: &str, more_clusters: &str) -> String {
     let [sin, fra] =
         capacities.map(|value| if value == 0 { String::new() } else { format!("capacity = {value}") });
-    let clusters = format!(
+    format!(
         "[check.edge]\nkind = 'agent'\nport = 1\n[policy.everywhere]\n{policy}\n\
          [cluster.sin]\nplace = [1.35, 103.82]\n{sin}\nnode = {{ a = ['192.0.2.11'], b = ['192.0.2.12'] }}\n\
          [cluster.fra]\nplace = [50.11, 8.68]\n{fra}\nnode = {{ a = ['192.0.2.21'] }}\n{more_clusters}"
-    );
-    small_plan(&clusters, SERVICES)
+    )
+}
+
+fn two_sites(capacities: [u32; 2], policy: &str, more_clusters: &str) -> Arc<Plan> {
+    small_plan(&two_sites_toml(capacities, policy, more_clusters), SERVICES)
 }
 
 fn assert_utilization(plan: &Arc<Plan>, kill: &str, down: &[&str], cluster: &str, expected: [f64; 2]) {
@@ -64,6 +67,39 @@ fn standby_starts_empty_unless_it_has_already_taken_over() {
     let plan = small_plan(CLUSTERS, SERVICES);
     assert_utilization(&plan, "fra", &[], "ams", [0.0, 1.2]);
     assert_utilization(&plan, "sin", &["fra"], "ams", [1.2, 2.4]);
+}
+
+#[test]
+fn standby_with_an_office_or_a_small_service_is_nearly_empty() {
+    let standby = "[[policy.everywhere.rule]]\nonly = ['sin', 'fra']\n";
+    let office = "[[policy.everywhere.rule]]\nfrom.prefix = ['2a00::/48']\nonly = ['fra', 'sin']\n";
+    let ingest = "[service.ingest]\ncheck = 'edge'\nipv6 = 'off'\ndemand = 0.01\n";
+    // The policy, another service, and the standby's utilization.
+    for (policy, service, expected) in [
+        (format!("{office}{standby}"), String::new(), 0.0),
+        (standby.to_owned(), ingest.to_owned(), 0.006),
+        // A cluster that only the small service can use is as full as any other.
+        ("clusters = ['sin']".to_owned(), format!("{ingest}clusters = ['fra']\n"), PEAK),
+    ] {
+        let plan = small_plan(&two_sites_toml([100, 100], &policy, ""), &format!("{SERVICES}{service}"));
+        let loads = predict_impact(&plan, &["sin"], &[]).clusters;
+        assert_near(loads[SIN].full_before.unwrap(), PEAK);
+        assert!((loads[FRA].full_before.unwrap() - expected).abs() < 1e-3, "{policy}: {loads:?}");
+    }
+}
+
+#[test]
+fn share_keeps_its_proportions_and_fills_no_cluster_beyond_the_peak() {
+    for (capacities, share, expected) in [
+        ([100, 100], "sin = 96, fra = 4", [0.6, 0.025]),
+        ([100, 100], "own = 80, fra = 20", [0.6, 0.15]),
+        ([1000, 100], "sin = 60, fra = 40", [0.09, 0.6]),
+    ] {
+        let plan = two_sites(capacities, &format!("share = {{ {share} }}"), "");
+        let loads = predict_impact(&plan, &["sin"], &[]).clusters;
+        assert_near(loads[SIN].full_before.unwrap(), expected[SIN]);
+        assert_near(loads[FRA].full_before.unwrap(), expected[FRA]);
+    }
 }
 
 #[test]

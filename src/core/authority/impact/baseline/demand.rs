@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{BaselineGroup, ImpactBaseline};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
-use crate::authority::impact::cluster_sizes::{estimate_sizes, find_reference_clusters};
+use crate::authority::impact::cluster_sizes::{estimate_sizes, fill_fraction, find_reference_clusters};
 use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::plan::{Plan, RoutingMap};
 use crate::authority::snapshot::Snapshot;
@@ -17,7 +17,8 @@ use crate::topology::geo::location_table::LocationTable;
 /// How clients are weighted. Each service is also weighted by its `demand`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DemandModel {
-    /// With all nodes up, each cluster that has its own nodes and clients is at the peak utilization. Falls back to
+    /// With all nodes up, each cluster that has its own nodes and clients is at the peak utilization, unless a
+    /// traffic share, a tiny rule or a small `demand` shows that it has less. Falls back to
     /// [`DemandModel::AddressSpace`] if none of them has a capacity.
     ClusterSize,
     /// All client addresses count equally, and the busiest cluster is at the peak utilization.
@@ -42,8 +43,9 @@ impl ImpactBaseline<'_> {
             self.update_cluster_demand();
             self.load_per_demand = Some(peak_utilization);
             self.demand_source = format!(
-                "estimated by assuming that each of your clusters with clients is at {peak_percent:.0}% of its \
-                 `capacity` while all nodes are up (`--live` uses a running server's queries instead)"
+                "estimated by assuming that each of your clusters with a market of its own is at \
+                 {peak_percent:.0}% of its `capacity` while all nodes are up (`--live` uses a running \
+                 server's queries instead)"
             );
             return;
         }
@@ -133,7 +135,7 @@ impl ImpactBaseline<'_> {
         rates
     }
 
-    /// Sets the list rates so that each cluster's demand with all nodes up is its size. Returns `false`, and changes
+    /// Sets the list rates so that each cluster's demand with all nodes up is at most its size. Returns `false`, and changes
     /// nothing, if no cluster with its own nodes has both clients and a capacity.
     fn weight_by_size(&mut self) -> bool {
         let before = self.before;
@@ -143,14 +145,7 @@ impl ImpactBaseline<'_> {
         let homes: Vec<Vec<Option<ClusterId>>> =
             self.groups.iter().map(|group| group.find_homes(&healthy)).collect();
 
-        let mut spaces = vec![0.0_f64; inventory.clusters.len()];
-        for (group, homes) in self.groups.iter().zip(&homes) {
-            for (list, home) in homes.iter().enumerate() {
-                if let Some(home) = home {
-                    spaces[usize::from(home.0)] += group.address_share(list, u64::MAX) * group.demand;
-                }
-            }
-        }
+        let spaces = self.sum_demand_by_home(&homes);
         self.is_weighted_by_size = inventory.clusters.iter().zip(&spaces).any(|(cluster, space)| {
             *space > 0.0 && cluster.target.is_none() && cluster.total_capacity().is_some()
         });
@@ -159,16 +154,78 @@ impl ImpactBaseline<'_> {
         }
 
         let sizes = estimate_sizes(inventory);
+        let fills = self.estimate_fills(&homes);
         for (group, homes) in self.groups.iter_mut().zip(&homes) {
             let references = find_reference_clusters(&group.map(plan).policy_map, homes, inventory);
             for (rate, reference) in group.list_rates.iter_mut().zip(references) {
                 *rate = match reference.map(|id| usize::from(id.0)) {
-                    Some(index) if spaces[index] > 0.0 => sizes[index] / spaces[index],
+                    Some(index) if spaces[index] > 0.0 => sizes[index] * fills[index] / spaces[index],
                     _ => 0.0,
                 };
             }
         }
+        self.limit_traffic_shares(&homes);
         true
+    }
+
+    /// Returns the demand by cluster ID with the current list rates. `homes` has each group's home clusters by list.
+    fn sum_demand_by_home(&self, homes: &[Vec<Option<ClusterId>>]) -> Vec<f64> {
+        let mut demand = vec![0.0; self.query_rates.len()];
+        for (group, homes) in self.groups.iter().zip(homes) {
+            for (list, home) in homes.iter().enumerate() {
+                if let Some(home) = home {
+                    let rate = group.list_rates[list] * group.demand;
+                    demand[usize::from(home.0)] += group.address_share(list, u64::MAX) * rate;
+                }
+            }
+        }
+        demand
+    }
+
+    /// Returns the fraction of each cluster that its own clients fill. It is below 1 for a standby whose only clients
+    /// are a few networks, or those of a service with less `demand` than the one that it stands by for.
+    fn estimate_fills(&self, homes: &[Vec<Option<ClusterId>>]) -> Vec<f64> {
+        let mut served = vec![0.0_f64; self.query_rates.len()];
+        let mut largest = vec![f64::MIN_POSITIVE; served.len()];
+        for (group, homes) in self.groups.iter().zip(homes) {
+            let mut shares = vec![0.0; served.len()];
+            for (list, home) in homes.iter().enumerate() {
+                if let Some(home) = home {
+                    shares[usize::from(home.0)] += group.address_share(list, u64::MAX);
+                }
+            }
+
+            for (served, share) in served.iter_mut().zip(shares) {
+                *served = served.max(group.demand * fill_fraction(share));
+            }
+            for id in group.map(&self.before.plan).candidates.iter() {
+                let index = usize::from(id.0);
+                largest[index] = largest[index].max(group.demand);
+            }
+        }
+        served.iter().zip(largest).map(|(served, largest)| (served / largest).min(1.0)).collect()
+    }
+
+    /// Lowers the rates of all parts of a traffic share if one part would fill its cluster beyond the peak.
+    fn limit_traffic_shares(&mut self, homes: &[Vec<Option<ClusterId>>]) {
+        let before = self.before;
+        let clusters = before.plan.inventory.clusters.iter().zip(self.sum_demand_by_home(homes));
+        let limits: Vec<f64> = clusters
+            .map(|(cluster, demand)| match cluster.total_capacity() {
+                Some(capacity) if cluster.target.is_none() => (capacity as f64 / demand).min(1.0),
+                _ => 1.0,
+            })
+            .collect();
+
+        for (group, homes) in self.groups.iter_mut().zip(homes) {
+            for parts in group.map(&before.plan).policy_map.split_lists() {
+                let part_homes = parts.iter().filter_map(|(_, list)| homes[*list as usize]);
+                let limit = part_homes.map(|id| limits[usize::from(id.0)]).fold(1.0, f64::min);
+                for (_, list) in parts {
+                    group.list_rates[*list as usize] *= limit;
+                }
+            }
+        }
     }
 
     /// `cluster_demand` must be that of the address space.
