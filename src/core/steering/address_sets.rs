@@ -1,7 +1,6 @@
 //! Stores each pool's address sets in wire format, ready to be copied into answers.
 
 use std::net::IpAddr;
-use std::ops::Range;
 use std::time::Instant;
 
 use crate::steering::node_assignment::SlotTable;
@@ -44,10 +43,9 @@ impl<'s> AddressSet<'s> {
         self.bytes
     }
 
-    /// `range` is in bytes.
-    #[inline]
-    pub(crate) fn slice(&self, range: Range<usize>) -> AddressSet<'s> {
-        AddressSet { bytes: &self.bytes[range], ..*self }
+    /// Returns other addresses with the TTL of this set.
+    pub(crate) fn with_bytes(self, bytes: &'s [u8]) -> AddressSet<'s> {
+        AddressSet { bytes, ..self }
     }
 
     /// Returns the total length of the addresses in bytes.

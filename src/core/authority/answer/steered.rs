@@ -67,15 +67,18 @@ pub(super) fn answer_service_addresses(
     let counter = &mut rotations[route.family as usize];
     let rotation = *counter;
     *counter = rotation.wrapping_add(1);
-    if let Some(division) = service.find_division(&mapping, client.source)
-        && let Some(divided) = division.compose_answer(rotation)
+    if service.may_be_divided(&mapping, client.source)
+        && let Some(body) = answer_divided(
+            service,
+            query,
+            RecordWriter { buf, offset: cursor.offset, limit },
+            peer,
+            rotation,
+            now,
+            cursor,
+        )
     {
-        let out = RecordWriter { buf, offset: cursor.offset, limit };
-        return ResponseBody {
-            scope_len: mapping.scope_len,
-            decision: Some(SteeringDecision::new(plan, route, &mapping, divided.choice)),
-            ..write_address_sets(query, out, cursor, route, divided.address_sets(), rotation, now)
-        };
+        return body;
     }
 
     let pools = snapshot.pools_for_client(route, &mapping);
@@ -154,15 +157,42 @@ pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static Extend
     }
 }
 
-/// Writes the addresses of several sets as one RRset. The result has no ECS scope and no decision.
+/// Returns `None` if the client gets the answer of its own slot. This looks up the client again, which keeps the fast
+/// path from storing its result.
 #[cold]
 #[inline(never)]
+pub(super) fn answer_divided(
+    service: ServiceView<'_>,
+    query: &Query,
+    out: RecordWriter<'_>,
+    peer: IpAddr,
+    rotation: u32,
+    now: QueryTime,
+    cursor: AnswerCursor,
+) -> Option<ResponseBody> {
+    let ServiceView { snapshot, route, .. } = service;
+    let plan = &*snapshot.plan;
+    let client = plan.identify_client(route, query.edns.as_ref().and_then(|edns| edns.subnet.as_ref()), peer);
+    let mapping = plan.map_client(route, &client);
+
+    let mut buffer = None;
+    let answer =
+        service.find_division(&mapping, client.source)?.compose_answer(rotation, now.instant, &mut buffer)?;
+    Some(ResponseBody {
+        scope_len: mapping.scope_len,
+        decision: Some(SteeringDecision::for_any_route(plan, route, &mapping, answer.choice)),
+        ..write_address_sets(query, out, cursor, route, std::iter::once(answer.addresses), rotation, now)
+    })
+}
+
+/// Writes the addresses of several sets as one RRset. The result has no ECS scope and no decision.
+#[inline]
 pub(super) fn write_address_sets<'s>(
     query: &Query,
     RecordWriter { buf, mut offset, limit }: RecordWriter<'_>,
     cursor: AnswerCursor,
     route: &ServiceRoute,
-    sets: impl Iterator<Item = AddressSet<'s>> + Clone,
+    mut sets: impl Iterator<Item = AddressSet<'s>> + Clone,
     rotation: u32,
     now: QueryTime,
 ) -> ResponseBody {
@@ -176,7 +206,7 @@ pub(super) fn write_address_sets<'s>(
     let rr_header = RecordHeader { owner: cursor.owner, rtype, ttl_secs, rdata_len }.to_bytes();
 
     let mut answer_count = cursor.answer_count;
-    let result = sets.filter(|set| set.len() > 0).try_for_each(|set| {
+    let result = sets.try_for_each(|set| {
         let (end, added) = match route.family {
             IpFamily::V4 => {
                 write_address_records::<4>(buf, offset, limit, rr_header, set.as_bytes(), rotation)

@@ -21,7 +21,7 @@ use super::steered::extended_error_for;
 use crate::authority::plan::services::{BindingAnswer, OwnerKind};
 use crate::authority::plan::{ClientMapping, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
-use crate::authority::snapshot::division::DividedAnswer;
+use crate::authority::snapshot::division::DividedBuffer;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
@@ -46,7 +46,7 @@ struct FamilySteering<'s> {
     address_source: AddressSource,
     choice: Option<ClusterChoice>,
     /// The hints of the first record, if they are from several clusters.
-    divided: Option<DividedAnswer<'s>>,
+    divided: Option<AddressSet<'s>>,
 }
 
 impl<'s> FamilySteering<'s> {
@@ -55,6 +55,7 @@ impl<'s> FamilySteering<'s> {
         route: &'s ServiceRoute,
         answer: &BindingAnswer,
         rotation: u32,
+        buffer: &'s mut DividedBuffer,
     ) -> FamilySteering<'s> {
         let (client, mapping) = ctx.map_client(route);
         let pools = ctx.snapshot.pools_for_client(route, &mapping);
@@ -62,7 +63,7 @@ impl<'s> FamilySteering<'s> {
         let has_hints = matches!(answer.binding.records, BindingRecords::Svcb { .. });
         let divided = match ctx.snapshot.service_view(route).find_division(&mapping, client.source) {
             Some(division) if has_hints && answer.owner_kind == OwnerKind::Service => {
-                division.compose_answer(rotation)
+                division.compose_answer(rotation, ctx.now.instant, buffer)
             }
             _ => None,
         };
@@ -70,6 +71,7 @@ impl<'s> FamilySteering<'s> {
             Some(divided) => Some(divided.choice),
             None => ctx.snapshot.choose_cluster_for_owner(answer.owner_kind, pools, route, &mapping).ok(),
         };
+        let divided = divided.map(|divided| divided.addresses);
         FamilySteering { route, mapping, address_source: client.source, choice, divided }
     }
 
@@ -81,14 +83,11 @@ impl<'s> FamilySteering<'s> {
         rank: usize,
         id: ClusterId,
         rotation: u32,
-    ) -> impl Iterator<Item = AddressSet<'s>> + Clone {
-        let (divided, cluster) = match (rank, &self.divided) {
-            (0, Some(divided)) => (Some(divided), None),
-            (0, None) => (None, self.choice.map(|choice| choice.cluster)),
-            _ => (None, Some(id)),
-        };
-        let single = cluster.and_then(|id| self.cluster_addresses(snapshot, id, rotation));
-        divided.into_iter().flat_map(DividedAnswer::address_sets).chain(single)
+    ) -> Option<AddressSet<'s>> {
+        match rank {
+            0 => self.divided.or_else(|| self.cluster_addresses(snapshot, self.choice?.cluster, rotation)),
+            _ => self.cluster_addresses(snapshot, id, rotation),
+        }
     }
 
     /// For the chosen cluster, returns the A or AAAA answer. For another, returns what the client would get
@@ -115,7 +114,7 @@ impl<'s> FamilySteering<'s> {
         let chosen = self.choice.map(|choice| choice.cluster);
         let others = listed.iter().copied().filter(|id| Some(*id) != chosen);
         let sets = others.chain(chosen).filter_map(|id| self.cluster_addresses(ctx.snapshot, id, rotation));
-        let sets = sets.chain(self.divided.iter().flat_map(DividedAnswer::address_sets));
+        let sets = sets.chain(self.divided);
         sets.map(|set| set.effective_ttl_secs(self.route.ttl_secs, ctx.now.instant)).min()
     }
 
@@ -162,9 +161,12 @@ pub(super) fn answer_binding(
     let plan = &*snapshot.plan;
     let rotation = rotations[2];
     rotations[2] = rotation.wrapping_add(1);
-    let families = binding_answer
-        .routes
-        .map(|route| Some(FamilySteering::new(ctx, plan.route(route?), binding_answer, rotation)));
+    let mut ipv4_buffer = None;
+    let mut ipv6_buffer = None;
+    let [ipv4, ipv6] = binding_answer.routes;
+    let families = [(ipv4, &mut ipv4_buffer), (ipv6, &mut ipv6_buffer)].map(|(route, buffer)| {
+        Some(FamilySteering::new(ctx, plan.route(route?), binding_answer, rotation, buffer))
+    });
     let each_family = || families.iter().flatten();
     let scope_len = each_family().map(|steering| steering.mapping.scope_len).max().unwrap_or(0);
     let Some(choice) = each_family().find_map(|steering| steering.choice) else {
@@ -291,13 +293,12 @@ fn write_svcb_records(
             }?;
             out.write_bytes(params)?;
             for (steering, key) in families.iter().zip([IPV4_HINT, IPV6_HINT]) {
-                let Some(steering) = steering else { continue };
-                let mut hints = steering.hints(snapshot, rank, id, rotation);
-                let len: usize = hints.clone().map(|set| set.len()).sum();
-                if len > 0 {
+                let hints =
+                    steering.as_ref().and_then(|steering| steering.hints(snapshot, rank, id, rotation));
+                if let Some(hints) = hints.filter(|hints| hints.len() > 0) {
                     out.write_bytes(&key.to_be_bytes())?;
-                    out.write_bytes(&(len as u16).to_be_bytes())?;
-                    hints.try_for_each(|set| out.write_bytes(set.as_bytes()))?;
+                    out.write_bytes(&(hints.len() as u16).to_be_bytes())?;
+                    out.write_bytes(hints.as_bytes())?;
                 }
             }
             Some(())

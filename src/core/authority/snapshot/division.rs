@@ -5,6 +5,7 @@
 //! One random slot for each query would not be enough, because a crowd reconnects within one TTL.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::view::ServiceView;
 use super::{ClusterPools, has_rotating_slot};
@@ -17,11 +18,21 @@ use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// The number of different answers for one division, whichever resolver queries. Each costs a DNSSEC signature.
-const VARIANTS: u32 = 512;
+pub(crate) const VARIANTS: u32 = 512;
 /// Odd, and near the golden section of [`VARIANTS`], so that any few consecutive queries get very different variants.
 const VARIANT_STEP: u32 = 317;
 /// The maximum number of clusters in an answer.
-const PARTS_MAX: usize = 8;
+const CLUSTERS_MAX: usize = 8;
+/// The slot numbers with their six bits reversed. Any prefix is spread over the whole range.
+const BIT_REVERSED: [u8; SLOTS as usize] = {
+    let mut table = [0; SLOTS as usize];
+    let mut slot = 0;
+    while slot < SLOTS {
+        table[slot as usize] = (slot << 2).reverse_bits();
+        slot += 1;
+    }
+    table
+};
 
 /// A ranking that the load balancer divides, as one resolver sees it.
 #[derive(Clone, Copy)]
@@ -36,23 +47,32 @@ pub(crate) struct Division<'s> {
 }
 
 /// Addresses from several clusters.
-pub(crate) struct DividedAnswer<'s> {
-    /// The choice for the first address. Over all variants, it is proportional to the clusters' slots.
+pub(crate) struct DividedAnswer<'b> {
+    /// The choice for the first slot. Over all variants, it is proportional to the clusters' slots.
     pub(crate) choice: ClusterChoice,
-    parts: [Option<AnswerPart<'s>>; PARTS_MAX],
-    address_len: usize,
-    variant: u32,
+    /// With the lowest TTL of the clusters.
+    pub(crate) addresses: AddressSet<'b>,
 }
 
+/// Holds one address of either family for each slot. It is `None` until a query needs it.
+pub(crate) type DividedBuffer = Option<[u8; 16 * SLOTS as usize]>;
+
+/// The addresses of one cluster that are not in the answer yet: first those in `next`, then those in `later`.
 #[derive(Clone, Copy)]
-struct AnswerPart<'s> {
+struct UnusedAddresses<'s> {
     cluster: ClusterId,
-    addresses: AddressSet<'s>,
-    /// The length of the addresses that the answer takes from the set, in bytes.
-    used_len: usize,
+    next: &'s [u8],
+    later: &'s [u8],
 }
 
 impl<'s> ServiceView<'s> {
+    /// A cheap test for the fast path, which is `true` whenever [`Self::find_division`] finds one.
+    #[inline(always)]
+    pub(crate) fn may_be_divided(self, mapping: &ClientMapping<'_>, source: AddressSource) -> bool {
+        let reranked = self.snapshot.rank_adjustments.reranked_list(self.route.group, mapping.list_index);
+        reranked.is_some_and(|list| list.divided_slots.is_some() && has_rotating_slot(self.route, source))
+    }
+
     /// Returns `None` if the client gets the answer of its own slot.
     #[inline(always)]
     pub(crate) fn find_division(
@@ -112,40 +132,62 @@ impl<'s> Division<'s> {
     ///
     /// The answer ends at the first slot whose cluster has no further address. Skipping that slot instead would give the
     /// other clusters too many clients. The slots are taken in bit-reversed order, so the first few are spread out too.
-    #[inline(never)]
-    pub(crate) fn compose_answer(&self, rotation: u32) -> Option<DividedAnswer<'s>> {
+    pub(crate) fn compose_answer<'b>(
+        &self,
+        rotation: u32,
+        now: Instant,
+        buffer: &'b mut DividedBuffer,
+    ) -> Option<DividedAnswer<'b>>
+    where
+        's: 'b,
+    {
         let variant = variant_for(rotation);
         let first = first_position(variant);
-        let mut answer = DividedAnswer {
-            choice: self.choose_at(first)?,
-            parts: [None; PARTS_MAX],
-            address_len: if self.route.family == IpFamily::V4 { 4 } else { 16 },
-            variant,
-        };
-        answer.add_address(self, answer.choice.cluster)?;
-
         let count = u32::from(self.max_addresses);
         let bits = count.next_power_of_two().ilog2();
-        for index in (1..1_u32 << bits).map(|index| index.reverse_bits() >> (u32::BITS - bits)) {
-            if index < count {
-                let choice = self.choose_at(first + index * u32::from(SLOTS) / count);
-                if choice.and_then(|choice| answer.add_address(self, choice.cluster)).is_none() {
-                    break;
+        let address_len = if self.route.family == IpFamily::V4 { 4 } else { 16 };
+
+        let bytes = buffer.insert([0; 16 * SLOTS as usize]);
+        let mut len = 0;
+        let mut unused = [UnusedAddresses { cluster: ClusterId(0), next: &[], later: &[] }; CLUSTERS_MAX];
+        let mut cluster_count = 0;
+        let mut lowest_ttl = (self.route.ttl_secs, AddressSet::new(&[], None));
+        for reversed in &BIT_REVERSED[..1 << bits] {
+            let index = u32::from(*reversed) >> (SLOTS.ilog2() - bits);
+            if index >= count {
+                continue;
+            }
+
+            let Some(ClusterChoice { cluster, .. }) =
+                self.choose_at(first + index * u32::from(SLOTS) / count)
+            else {
+                break;
+            };
+            let known = unused[..cluster_count].iter().position(|entry| entry.cluster == cluster);
+            let Some(entry) = unused.get_mut(known.unwrap_or(cluster_count)) else { break };
+            if known.is_none() {
+                let set = self.pools[cluster].pool(self.route.kind).sets.get(variant as u16);
+                let start = (variant as usize * address_len).checked_rem(set.len()).unwrap_or(0);
+                let (later, next) = set.as_bytes().split_at(start);
+                *entry = UnusedAddresses { cluster, next, later };
+                cluster_count += 1;
+
+                let ttl_secs = set.effective_ttl_secs(self.route.ttl_secs, now);
+                if ttl_secs < lowest_ttl.0 {
+                    lowest_ttl = (ttl_secs, set);
                 }
             }
-        }
-        Some(answer)
-    }
 
-    /// Returns every variant of the answer, starting with one whose first address is from `first`.
-    pub(crate) fn all_answers(&self, first: Option<ClusterChoice>) -> Vec<DividedAnswer<'s>> {
-        let mut answers: Vec<_> =
-            (0..VARIANTS).filter_map(|rotation| self.compose_answer(rotation)).collect();
-        let is_first =
-            |answer: &DividedAnswer<'_>| first.is_some_and(|first| first.cluster == answer.choice.cluster);
-        let position = answers.iter().position(is_first);
-        answers.rotate_left(position.unwrap_or(0));
-        answers
+            let Some(address) = entry.take(address_len) else { break };
+            bytes[len..len + address_len].copy_from_slice(address);
+            len += address_len;
+        }
+
+        let answer = DividedAnswer {
+            choice: self.choose_at(first)?,
+            addresses: lowest_ttl.1.with_bytes(&bytes[..len]),
+        };
+        (len > 0).then_some(answer)
     }
 
     /// Returns each cluster of the division with its number of slots, best first.
@@ -175,32 +217,15 @@ impl<'s> Division<'s> {
     }
 }
 
-impl<'s> DividedAnswer<'s> {
-    /// Returns the addresses, in pieces that have the TTL of their cluster.
-    #[inline]
-    pub(crate) fn address_sets(&self) -> impl Iterator<Item = AddressSet<'s>> + Clone {
-        self.parts.iter().map_while(|part| *part).flat_map(|AnswerPart { addresses, used_len, .. }| {
-            let start = self.variant as usize * self.address_len % addresses.len();
-            let end = start + used_len;
-            [
-                addresses.slice(start..end.min(addresses.len())),
-                addresses.slice(0..end.saturating_sub(addresses.len())),
-            ]
-        })
-    }
-
-    /// Returns `None` if the cluster has no further address, or the answer has too many clusters.
+impl<'s> UnusedAddresses<'s> {
     #[inline(always)]
-    fn add_address(&mut self, division: &Division<'s>, cluster: ClusterId) -> Option<()> {
-        let entry =
-            self.parts.iter_mut().find(|part| part.as_ref().is_none_or(|part| part.cluster == cluster))?;
-        if let Some(part) = entry {
-            return (part.used_len < part.addresses.len()).then(|| part.used_len += self.address_len);
+    fn take(&mut self, address_len: usize) -> Option<&'s [u8]> {
+        if self.next.is_empty() {
+            self.next = std::mem::take(&mut self.later);
         }
-
-        let addresses = division.pools[cluster].pool(division.route.kind).sets.get(self.variant as u16);
-        (addresses.len() > 0)
-            .then(|| *entry = Some(AnswerPart { cluster, addresses, used_len: self.address_len }))
+        let (address, rest) = self.next.split_at_checked(address_len)?;
+        self.next = rest;
+        Some(address)
     }
 }
 

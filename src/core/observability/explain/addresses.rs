@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Instant;
 
 use super::parse_packed_addresses;
-use crate::authority::plan::ClientMapping;
 use crate::authority::plan::services::OwnerKind;
-use crate::authority::snapshot::division::DividedAnswer;
+use crate::authority::plan::{ClientMapping, ServiceRoute};
+use crate::authority::snapshot::division::{Division, VARIANTS};
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{Snapshot, has_rotating_slot};
 use crate::dns::wire::edns::ClientSubnet;
@@ -14,7 +15,8 @@ use crate::dns::zone::tree::RouteId;
 use crate::steering::choose::ClusterChoice;
 use crate::steering::client::AddressSource;
 use crate::steering::slots::NODE_SLOTS;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::steering::ttl_cap::TtlReason;
+use crate::topology::cluster::ClusterId;
 
 #[derive(Default)]
 pub(super) struct AnswerAddresses {
@@ -40,17 +42,29 @@ impl AnswerAddresses {
         AnswerAddresses { first, rotates_among }
     }
 
-    /// `answers` must not be empty.
-    pub(super) fn from_divided(answers: &[DividedAnswer<'_>], family: IpFamily) -> AnswerAddresses {
-        let parse = |answer: &DividedAnswer<'_>| -> Vec<IpAddr> {
-            answer.address_sets().flat_map(|set| parse_packed_addresses(set.as_bytes(), family)).collect()
-        };
-        let mut addresses = AnswerAddresses { first: parse(&answers[0]), rotates_among: Vec::new() };
-        addresses.add_alternative(AnswerAddresses {
-            first: answers.iter().flat_map(parse).collect(),
-            rotates_among: Vec::new(),
-        });
-        addresses
+    /// The example is an answer that has the cluster of `choice`. Also returns its TTL.
+    pub(super) fn from_division(
+        division: &Division<'_>,
+        route: &ServiceRoute,
+        choice: Option<ClusterChoice>,
+        now: Instant,
+    ) -> Option<(AnswerAddresses, (u32, Option<TtlReason>))> {
+        let mut example = None;
+        let mut possible = AnswerAddresses::default();
+        for rotation in 0..VARIANTS {
+            let buffer = &mut None;
+            let Some(answer) = division.compose_answer(rotation, now, buffer) else { continue };
+            let addresses = parse_packed_addresses(answer.addresses.as_bytes(), route.family);
+            possible.rotates_among.extend(&addresses);
+            if example.is_none() && answer.choice.cluster == choice?.cluster {
+                example = Some((addresses, answer.addresses.ttl_with_reason(route.ttl_secs, now)));
+            }
+        }
+
+        let (first, ttl) = example?;
+        let mut addresses = AnswerAddresses { first, rotates_among: Vec::new() };
+        addresses.add_alternative(possible);
+        Some((addresses, ttl))
     }
 
     /// Adds the addresses that other queries of the same client get.

@@ -148,9 +148,11 @@ pub fn explain_name(
 
     let division = if backup.is_none() { division } else { None };
     let slot_counts = division.map(|division| division.count_slots()).unwrap_or_default();
-    let divided_answers = match division {
-        Some(division) if target.is_none() => division.all_answers(choice),
-        _ => Vec::new(),
+    let (divided_addresses, divided_ttl) = match division {
+        Some(division) if target.is_none() => {
+            AnswerAddresses::from_division(&division, route, choice, now).unzip()
+        }
+        _ => (None, None),
     };
 
     let mut choices =
@@ -164,11 +166,11 @@ pub fn explain_name(
     let mut addresses = find_addresses(&choices);
     let others = slot_counts.iter().map(|(other, _)| *other);
     let others = others.filter(|other| choice.is_none_or(|choice| choice.cluster != other.cluster));
-    if divided_answers.is_empty() {
-        others.for_each(|other| addresses.add_alternative(find_addresses(&[other])));
-    } else {
-        addresses = AnswerAddresses::from_divided(&divided_answers, route.family);
+    if let Some(divided) = divided_addresses {
+        addresses = divided;
         choices.extend(others);
+    } else {
+        others.for_each(|other| addresses.add_alternative(find_addresses(&[other])));
     }
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
 
@@ -199,7 +201,7 @@ pub fn explain_name(
         entry.skipped = None;
     }
 
-    let ttl = explain_ttl(view, &placement, client.source, result, divided_answers.first(), now);
+    let ttl = explain_ttl(view, &placement, client.source, result, divided_ttl, now);
     let share = plan.find_share_group(route, &client).map(|(part, group)| {
         let first = group.buckets.start;
         let last = group.buckets.end - 1;

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use crate::authority::plan::ClientMapping;
-use crate::authority::snapshot::division::DividedAnswer;
 use crate::authority::snapshot::view::ServiceView;
 use crate::health::overrides::forecast::OverrideTransition;
 use crate::steering::choose::{ClusterChoice, NoClusterReason};
@@ -23,7 +22,7 @@ pub(super) fn explain_ttl(
     mapping: &ClientMapping<'_>,
     source: AddressSource,
     result: Result<ClusterChoice, NoClusterReason>,
-    divided: Option<&DividedAnswer<'_>>,
+    divided_ttl: Option<(u32, Option<TtlReason>)>,
     now: Instant,
 ) -> ExplainedTtl {
     let ServiceView { snapshot, route, .. } = view;
@@ -45,14 +44,7 @@ pub(super) fn explain_ttl(
         let addresses = view.select_addresses(pools, choice, (mapping.node_slot, source, 0), &mut buffer);
         addresses.ttl_with_reason(route.ttl_secs, now)
     });
-    let lowest = match divided {
-        Some(divided) => {
-            let ttls = divided.address_sets().map(|set| set.ttl_with_reason(route.ttl_secs, now));
-            ttls.min_by_key(|(secs, _)| *secs)
-        }
-        None => ttls.min_by_key(|(secs, _)| *secs),
-    };
-    match lowest {
+    match divided_ttl.or_else(|| ttls.min_by_key(|(secs, _)| *secs)) {
         Some((secs, Some(reason))) => {
             let why = format!("reduced from {}s; {}", route.ttl_secs, describe_ttl_reason(reason, secs));
             ExplainedTtl { secs, why, is_reduced: true }
