@@ -136,7 +136,7 @@ impl GitSync {
     }
 
     /// Performs [`GitSyncCommand::FollowFleet`](crate::requests::git_sync::GitSyncCommand::FollowFleet). A rejected commit
-    /// is no error, because it raises an alert as after any other fetch.
+    /// is not an error, because it raises an alert as after any other fetch.
     pub(super) fn follow_fleet(&mut self, who: &str, confirmed: Option<&str>) -> Result<String, AdminError> {
         let was_pinned = self.status.pin.is_some();
         let saved = self.unpin(who);
