@@ -333,9 +333,9 @@ fn viewers_stay_if_only_ingest_fails_and_a_small_ingest_service_gets_the_nearest
 #[test]
 fn shared_outage_keeps_the_division_of_an_earlier_failover_or_surge() {
     for setup in Setup::all().filter(|setup| !setup.has_cdn) {
-        for (mut failing, is_surge) in
-            failure_orders().into_iter().flat_map(|order| [(order.clone(), false), (order, true)])
-        {
+        // In the added order, London sheds Paris's viewers to Ashburn just before both fail.
+        let orders = failure_orders().into_iter().chain([vec![PARIS, 2, ASHBURN, LONDON]]);
+        for (mut failing, is_surge) in orders.flat_map(|order| [(order.clone(), false), (order, true)]) {
             let mut platform = Platform::start(setup, USUAL_LOADS);
             if is_surge {
                 platform.ramp_to(PARIS, 1.3 * SITES[PARIS].1, 60);
@@ -357,11 +357,9 @@ fn shared_outage_keeps_the_division_of_an_earlier_failover_or_surge() {
 
             let after = platform.answers[PARIS].clone();
             let context = format!("{setup:?} {failing:?} {is_surge}: {after:?} instead of {before:?}");
-            // While the others are failing, a cluster may shed an eighth of its load. Berlin has spare capacity for that.
-            assert!(
-                [PARIS, LONDON, ASHBURN].iter().all(|site| after[*site] < before[*site] + 0.15),
-                "{context}"
-            );
+            // Paris reports less load while its viewers reconnect, so it takes some of them back.
+            assert!(after[PARIS] < before[PARIS] + 0.15, "{context}");
+            assert!((LONDON..=ASHBURN).all(|site| after[site] < before[site] + 0.05), "{context}");
 
             // As without load balancing, the first cluster to recover also gets a few slots of all others.
             platform.steering.stopped.retain(|cluster| !failing.contains(cluster));
