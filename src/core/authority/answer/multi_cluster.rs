@@ -5,7 +5,7 @@ use super::body::{AnswerCursor, RecordWriter, ResponseBody};
 use super::context::QueryContext;
 use super::exchange::SteeringDecision;
 use super::outage::answer_outage;
-use super::steered::{answer_divided, extended_error_for, write_address_sets};
+use super::steered::{extended_error_for, write_address_sets};
 use crate::authority::plan::services::{MultiClusterAnswer, OwnerKind};
 
 /// Writes the addresses of the chosen cluster, then one address from each of the client's next preferred
@@ -32,15 +32,19 @@ pub(super) fn answer_multi_cluster(
         OwnerKind::Cluster(_) | OwnerKind::Wildcard => None,
     };
     let backup = division.and_then(|division| division.choose_backup());
-    if division.is_some() && backup.is_none() {
-        let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
-        let service = snapshot.service_view(route);
-        if let Some(body) = answer_divided(service, query, out, ctx.peer, rotation, now, cursor) {
-            return body;
-        }
+    let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
+    let mut buffer = None;
+    if backup.is_none()
+        && let Some(division) = division
+        && let Some(divided) = division.compose_answer(rotation, now.instant, &mut buffer)
+    {
+        return ResponseBody {
+            scope_len: mapping.scope_len,
+            decision: Some(SteeringDecision::for_any_route(plan, route, &mapping, divided.choice)),
+            ..write_address_sets(query, out, cursor, route, std::iter::once(divided.addresses), rotation, now)
+        };
     }
 
-    let out = RecordWriter { buf, offset: cursor.offset, limit: size_limit.records_end };
     let choice = backup
         .map_or_else(|| snapshot.choose_cluster_for_owner(answer.owner_kind, pools, route, &mapping), Ok);
     let choice = match choice {

@@ -67,34 +67,28 @@ pub(super) fn answer_service_addresses(
     let counter = &mut rotations[route.family as usize];
     let rotation = *counter;
     *counter = rotation.wrapping_add(1);
-    if service.may_be_divided(&mapping, client.source)
-        && let Some(body) = answer_divided(
-            service,
-            query,
-            RecordWriter { buf, offset: cursor.offset, limit },
-            peer,
-            rotation,
-            now,
-            cursor,
-        )
-    {
-        return body;
-    }
-
     let pools = snapshot.pools_for_client(route, &mapping);
-    let choice = match service.choose_primary_cluster(pools, &mapping) {
-        Ok(choice) => choice,
-        Err(cause) => {
-            let out = RecordWriter { buf, offset: cursor.offset, limit };
-            return ResponseBody {
-                scope_len: mapping.scope_len,
-                ..answer_outage(snapshot, query, out, cursor, route, cause)
-            };
-        }
-    };
+
     let mut buffer = None;
-    let address_set =
-        service.select_addresses(pools, &choice, (mapping.node_slot, client.source, rotation), &mut buffer);
+    let (choice, address_set) = if let Some(division) = service.find_division(&mapping, client.source)
+        && let Some(divided) = division.compose_answer(rotation, now.instant, &mut buffer)
+    {
+        (divided.choice, divided.addresses)
+    } else {
+        let choice = match service.choose_primary_cluster(pools, &mapping) {
+            Ok(choice) => choice,
+            Err(cause) => {
+                let out = RecordWriter { buf, offset: cursor.offset, limit };
+                return ResponseBody {
+                    scope_len: mapping.scope_len,
+                    ..answer_outage(snapshot, query, out, cursor, route, cause)
+                };
+            }
+        };
+        let client_key = (mapping.node_slot, client.source, rotation);
+        (choice, service.select_addresses(pools, &choice, client_key, &mut buffer))
+    };
+
     let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
     let mut rr_header = RecordHeader {
         owner: cursor.owner,
@@ -155,34 +149,6 @@ pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static Extend
         ChoiceReason::ServeAll => Some(&ede::FAILED_OPEN),
         ChoiceReason::Fallback => Some(&ede::FALLBACK),
     }
-}
-
-/// Returns `None` if the client gets the answer of its own slot. This looks up the client again, which keeps the fast
-/// path from storing its result.
-#[cold]
-#[inline(never)]
-pub(super) fn answer_divided(
-    service: ServiceView<'_>,
-    query: &Query,
-    out: RecordWriter<'_>,
-    peer: IpAddr,
-    rotation: u32,
-    now: QueryTime,
-    cursor: AnswerCursor,
-) -> Option<ResponseBody> {
-    let ServiceView { snapshot, route, .. } = service;
-    let plan = &*snapshot.plan;
-    let client = plan.identify_client(route, query.edns.as_ref().and_then(|edns| edns.subnet.as_ref()), peer);
-    let mapping = plan.map_client(route, &client);
-
-    let mut buffer = None;
-    let answer =
-        service.find_division(&mapping, client.source)?.compose_answer(rotation, now.instant, &mut buffer)?;
-    Some(ResponseBody {
-        scope_len: mapping.scope_len,
-        decision: Some(SteeringDecision::for_any_route(plan, route, &mapping, answer.choice)),
-        ..write_address_sets(query, out, cursor, route, std::iter::once(answer.addresses), rotation, now)
-    })
 }
 
 /// Writes the addresses of several sets as one RRset. The result has no ECS scope and no decision.

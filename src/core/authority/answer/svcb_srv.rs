@@ -21,7 +21,7 @@ use super::steered::extended_error_for;
 use crate::authority::plan::services::{BindingAnswer, OwnerKind};
 use crate::authority::plan::{ClientMapping, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
-use crate::authority::snapshot::division::DividedBuffer;
+use crate::authority::snapshot::view::AddressBuffer;
 use crate::dns::wire::query::rcode;
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
@@ -55,7 +55,7 @@ impl<'s> FamilySteering<'s> {
         route: &'s ServiceRoute,
         answer: &BindingAnswer,
         rotation: u32,
-        buffer: &'s mut DividedBuffer,
+        buffer: &'s mut AddressBuffer,
     ) -> FamilySteering<'s> {
         let (client, mapping) = ctx.map_client(route);
         let pools = ctx.snapshot.pools_for_client(route, &mapping);

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::view::ServiceView;
+use super::view::{ANSWERS_MAX, AddressBuffer, ServiceView};
 use super::{ClusterPools, has_rotating_slot};
 use crate::authority::plan::{ClientMapping, RouteRole, ServiceRoute};
 use crate::steering::address_sets::AddressSet;
@@ -54,25 +54,15 @@ pub(crate) struct DividedAnswer<'b> {
     pub(crate) addresses: AddressSet<'b>,
 }
 
-/// Holds one address of either family for each slot. It is `None` until a query needs it.
-pub(crate) type DividedBuffer = Option<[u8; 16 * SLOTS as usize]>;
-
-/// The addresses of one cluster that are not in the answer yet: first those in `next`, then those in `later`.
+/// A cluster's addresses, and how many of them an answer has so far.
 #[derive(Clone, Copy)]
-struct UnusedAddresses<'s> {
+struct ClusterAddresses<'s, const WIDTH: usize> {
     cluster: ClusterId,
-    next: &'s [u8],
-    later: &'s [u8],
+    addresses: &'s [[u8; WIDTH]],
+    taken: u32,
 }
 
 impl<'s> ServiceView<'s> {
-    /// A cheap test for the fast path, which is `true` whenever [`Self::find_division`] finds one.
-    #[inline(always)]
-    pub(crate) fn may_be_divided(self, mapping: &ClientMapping<'_>, source: AddressSource) -> bool {
-        let reranked = self.snapshot.rank_adjustments.reranked_list(self.route.group, mapping.list_index);
-        reranked.is_some_and(|list| list.divided_slots.is_some() && has_rotating_slot(self.route, source))
-    }
-
     /// Returns `None` if the client gets the answer of its own slot.
     #[inline(always)]
     pub(crate) fn find_division(
@@ -132,24 +122,42 @@ impl<'s> Division<'s> {
     ///
     /// The answer ends at the first slot whose cluster has no further address. Skipping that slot instead would give the
     /// other clusters too many clients. The slots are taken in bit-reversed order, so the first few are spread out too.
+    #[cold]
     pub(crate) fn compose_answer<'b>(
         &self,
         rotation: u32,
         now: Instant,
-        buffer: &'b mut DividedBuffer,
+        buffer: &'b mut AddressBuffer,
     ) -> Option<DividedAnswer<'b>>
     where
         's: 'b,
     {
-        let variant = variant_for(rotation);
+        let (bytes, _) = buffer.insert(([0; 16 * ANSWERS_MAX], None));
+        match self.route.family {
+            IpFamily::V4 => self.sample_addresses::<4>(variant_for(rotation), now, bytes.as_chunks_mut().0),
+            IpFamily::V6 => self.sample_addresses::<16>(variant_for(rotation), now, bytes.as_chunks_mut().0),
+        }
+    }
+
+    /// Not inlined, because its caller is optimized for size.
+    #[inline(never)]
+    fn sample_addresses<'b, const WIDTH: usize>(
+        &self,
+        variant: u32,
+        now: Instant,
+        answer: &'b mut [[u8; WIDTH]],
+    ) -> Option<DividedAnswer<'b>>
+    where
+        's: 'b,
+    {
         let first = first_position(variant);
+        let choice = self.choose_at(first)?;
         let count = u32::from(self.max_addresses);
         let bits = count.next_power_of_two().ilog2();
-        let address_len = if self.route.family == IpFamily::V4 { 4 } else { 16 };
 
-        let bytes = buffer.insert([0; 16 * SLOTS as usize]);
         let mut len = 0;
-        let mut unused = [UnusedAddresses { cluster: ClusterId(0), next: &[], later: &[] }; CLUSTERS_MAX];
+        let mut clusters =
+            [ClusterAddresses { cluster: ClusterId(0), addresses: &[], taken: 0 }; CLUSTERS_MAX];
         let mut cluster_count = 0;
         let mut lowest_ttl = (self.route.ttl_secs, AddressSet::new(&[], None));
         for reversed in &BIT_REVERSED[..1 << bits] {
@@ -158,18 +166,13 @@ impl<'s> Division<'s> {
                 continue;
             }
 
-            let Some(ClusterChoice { cluster, .. }) =
-                self.choose_at(first + index * u32::from(SLOTS) / count)
-            else {
-                break;
-            };
-            let known = unused[..cluster_count].iter().position(|entry| entry.cluster == cluster);
-            let Some(entry) = unused.get_mut(known.unwrap_or(cluster_count)) else { break };
+            let position = first + index * u32::from(SLOTS) / count;
+            let Some(ClusterChoice { cluster, .. }) = self.choose_at(position) else { break };
+            let known = clusters[..cluster_count].iter().position(|entry| entry.cluster == cluster);
+            let Some(entry) = clusters.get_mut(known.unwrap_or(cluster_count)) else { break };
             if known.is_none() {
                 let set = self.pools[cluster].pool(self.route.kind).sets.get(variant as u16);
-                let start = (variant as usize * address_len).checked_rem(set.len()).unwrap_or(0);
-                let (later, next) = set.as_bytes().split_at(start);
-                *entry = UnusedAddresses { cluster, next, later };
+                *entry = ClusterAddresses { cluster, addresses: set.as_bytes().as_chunks().0, taken: 0 };
                 cluster_count += 1;
 
                 let ttl_secs = set.effective_ttl_secs(self.route.ttl_secs, now);
@@ -178,16 +181,17 @@ impl<'s> Division<'s> {
                 }
             }
 
-            let Some(address) = entry.take(address_len) else { break };
-            bytes[len..len + address_len].copy_from_slice(address);
-            len += address_len;
+            let address_count = entry.addresses.len() as u32;
+            if entry.taken >= address_count {
+                break;
+            }
+            answer[len] = entry.addresses[((variant + entry.taken) % address_count) as usize];
+            entry.taken += 1;
+            len += 1;
         }
 
-        let answer = DividedAnswer {
-            choice: self.choose_at(first)?,
-            addresses: lowest_ttl.1.with_bytes(&bytes[..len]),
-        };
-        (len > 0).then_some(answer)
+        let addresses = lowest_ttl.1.with_bytes(answer[..len].as_flattened());
+        (len > 0).then_some(DividedAnswer { choice, addresses })
     }
 
     /// Returns each cluster of the division with its number of slots, best first.
@@ -214,18 +218,6 @@ impl<'s> Division<'s> {
     #[inline(always)]
     fn availability(&self, cluster: ClusterId) -> PoolAvailability {
         self.pools[cluster].pool(self.route.kind).pool
-    }
-}
-
-impl<'s> UnusedAddresses<'s> {
-    #[inline(always)]
-    fn take(&mut self, address_len: usize) -> Option<&'s [u8]> {
-        if self.next.is_empty() {
-            self.next = std::mem::take(&mut self.later);
-        }
-        let (address, rest) = self.next.split_at_checked(address_len)?;
-        self.next = rest;
-        Some(address)
     }
 }
 
