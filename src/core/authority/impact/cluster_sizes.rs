@@ -3,12 +3,18 @@
 //!
 //! A list's *home* is the cluster that its clients get before a failure or a change.
 
+use std::collections::BTreeMap;
+
 use crate::steering::compile::PolicyMap;
 use crate::topology::cluster::{Cluster, ClusterId, Inventory, NodeOrigin};
 
 /// The smallest share of the addresses that can fill a cluster: about one IPv4 /16. Small countries and carriers have
 /// more, and an office that a rule sends to a standby has far less.
 const MARKET_SHARE_MIN: f64 = 1e-5;
+
+/// Traffic shares make the rates of clusters depend on each other. Each round settles at least one more link of such a
+/// chain.
+const RATE_ROUNDS: usize = 16;
 
 /// Returns the fraction of a cluster that this share of the addresses can fill.
 pub(super) fn fill_fraction(address_share: f64) -> f64 {
@@ -78,35 +84,60 @@ pub(super) fn find_reference_clusters(
     references
 }
 
-/// Returns, by cluster ID, the factor that converts a share of the addresses that have the cluster as their home into
-/// a share of one service's clients by cluster size. `list_shares` has each list's share of the addresses.
+/// Returns, by cluster ID, the demand per share of the addresses for the lists that have this reference cluster. A
+/// cluster's own market fills what the traffic shares of other markets leave of it. `spaces` has the shares of the
+/// addresses by home, and then by reference cluster.
+pub(super) fn compute_market_rates(
+    sizes: &[f64],
+    fills: &[f64],
+    spaces: &[BTreeMap<usize, f64>],
+) -> Vec<f64> {
+    let mut rates = vec![0.0_f64; sizes.len()];
+    for _ in 0..RATE_ROUNDS {
+        for (home, markets) in spaces.iter().enumerate() {
+            let own_space = markets.get(&home).copied().unwrap_or(0.0);
+            if own_space <= 0.0 {
+                continue;
+            }
+
+            let others = markets.iter().filter(|(reference, _)| **reference != home);
+            let taken: f64 = others.map(|(reference, space)| *space * rates[*reference]).sum();
+            rates[home] = (sizes[home] - taken).max(0.0) * fills[home] / own_space;
+        }
+    }
+    rates
+}
+
+/// Returns, for each list, the factor that converts a share of the addresses into a share of one service's clients by
+/// cluster size. `list_shares` has each list's share of the addresses.
 pub(super) fn compute_size_factors(
     map: &PolicyMap,
     homes: &[Option<ClusterId>],
     list_shares: &[f64],
     inventory: &Inventory,
 ) -> Vec<f64> {
-    let mut lists = Vec::new();
-    let mut address_shares = vec![0.0_f64; inventory.clusters.len()];
-    for (list, (home, &share)) in homes.iter().zip(list_shares).enumerate() {
-        if let Some(home) = home
-            && share > 0.0
-        {
-            address_shares[usize::from(home.0)] += share;
-            lists.push((list, *home, share));
-        }
-    }
-
     let sizes = estimate_sizes(inventory);
     let references = find_reference_clusters(map, homes, inventory);
-    let mut clients = vec![0.0_f64; sizes.len()];
-    for (list, home, share) in lists {
-        let reference = usize::from(references[list].unwrap_or(home).0);
-        let size = sizes[reference] * fill_fraction(address_shares[reference]);
-        clients[usize::from(home.0)] += size * share / address_shares[reference].max(f64::MIN_POSITIVE);
+
+    let mut lists = Vec::new();
+    let mut own_shares = vec![0.0_f64; sizes.len()];
+    for (list, (home, &share)) in homes.iter().zip(list_shares).enumerate() {
+        let Some(home) = *home else { continue };
+        let reference = references[list].unwrap_or(home);
+        if reference == home {
+            own_shares[usize::from(home.0)] += share;
+        }
+        lists.push((list, usize::from(reference.0), share));
     }
 
-    let total: f64 = clients.iter().sum();
-    let factors = clients.iter().zip(address_shares);
-    factors.map(|(clients, share)| if share > 0.0 { clients / total / share } else { 0.0 }).collect()
+    let mut factors = vec![0.0_f64; homes.len()];
+    let mut total = 0.0_f64;
+    for (list, reference, share) in lists {
+        let own_share = own_shares[reference];
+        if own_share > 0.0 {
+            factors[list] = sizes[reference] * fill_fraction(own_share) / own_share;
+            total += factors[list] * share;
+        }
+    }
+    factors.iter().map(|factor| *factor / total.max(f64::MIN_POSITIVE)).collect()
 }

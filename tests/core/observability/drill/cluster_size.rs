@@ -177,6 +177,18 @@ fn review_weights_clients_by_the_size_of_their_old_cluster() {
 }
 
 #[test]
+fn share_of_another_market_does_not_shrink_a_clusters_own() {
+    let germany = "{ from.country = ['DE'], share = { fra = 90, sin = 10 } }";
+    let old = two_sites([100, 100], &format!("rule = [{germany}]"), "");
+    assert_utilization(&old, "sin", &[], "fra", [PEAK, 2.0 * PEAK]);
+
+    // Singapore's market counts for 100, and Germany's for 100 / 0.9.
+    let rules = format!("rule = [{germany}, {{ from.country = ['SG'], prefer = ['fra'] }}]");
+    let by_size = compare(old, two_sites([100, 100], &rules, "")).by_size;
+    assert!((by_size - 0.9 / 1.9).abs() < 0.01, "{by_size}");
+}
+
+#[test]
 fn reports_show_both_shares_only_if_they_differ_much() {
     for (capacities, is_shown) in [([90, 10], true), ([26, 74], false)] {
         let change = compare(two_sites(capacities, "", ""), two_sites(capacities, SG_TO_FRA, ""));

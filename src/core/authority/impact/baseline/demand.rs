@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::{BaselineGroup, ImpactBaseline};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
-use crate::authority::impact::cluster_sizes::{estimate_sizes, fill_fraction, find_reference_clusters};
+use crate::authority::impact::cluster_sizes::{
+    compute_market_rates, estimate_sizes, fill_fraction, find_reference_clusters,
+};
 use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::plan::{Plan, RoutingMap};
 use crate::authority::snapshot::Snapshot;
@@ -153,19 +155,39 @@ impl ImpactBaseline<'_> {
             return false;
         }
 
-        let sizes = estimate_sizes(inventory);
-        let fills = self.estimate_fills(&homes);
-        for (group, homes) in self.groups.iter_mut().zip(&homes) {
-            let references = find_reference_clusters(&group.map(plan).policy_map, homes, inventory);
+        let mut references = Vec::new();
+        for (group, homes) in self.groups.iter().zip(&homes) {
+            references.push(find_reference_clusters(&group.map(plan).policy_map, homes, inventory));
+        }
+        let markets = self.sum_demand_by_market(&homes, &references);
+        let fills = self.estimate_fills(&homes, &references);
+        let rates = compute_market_rates(&estimate_sizes(inventory), &fills, &markets);
+
+        for (group, references) in self.groups.iter_mut().zip(references) {
             for (rate, reference) in group.list_rates.iter_mut().zip(references) {
-                *rate = match reference.map(|id| usize::from(id.0)) {
-                    Some(index) if spaces[index] > 0.0 => sizes[index] * fills[index] / spaces[index],
-                    _ => 0.0,
-                };
+                *rate = reference.map_or(0.0, |id| rates[usize::from(id.0)]);
             }
         }
         self.limit_traffic_shares(&homes);
         true
+    }
+
+    /// Returns the demand without list rates, by the ID of the home and then by that of the reference cluster.
+    fn sum_demand_by_market(
+        &self,
+        homes: &[Vec<Option<ClusterId>>],
+        references: &[Vec<Option<ClusterId>>],
+    ) -> Vec<BTreeMap<usize, f64>> {
+        let mut markets = vec![BTreeMap::<usize, f64>::new(); self.query_rates.len()];
+        for ((group, homes), references) in self.groups.iter().zip(homes).zip(references) {
+            for (list, home) in homes.iter().enumerate() {
+                if let (Some(home), Some(reference)) = (home, references[list]) {
+                    let demand = markets[usize::from(home.0)].entry(usize::from(reference.0)).or_default();
+                    *demand += group.address_share(list, u64::MAX) * group.demand;
+                }
+            }
+        }
+        markets
     }
 
     /// Returns the demand by cluster ID with the current list rates. `homes` has each group's home clusters by list.
@@ -184,13 +206,19 @@ impl ImpactBaseline<'_> {
 
     /// Returns the fraction of each cluster that its own clients fill. It is below 1 for a standby whose only clients
     /// are a few networks, or those of a service with less `demand` than the one that it stands by for.
-    fn estimate_fills(&self, homes: &[Vec<Option<ClusterId>>]) -> Vec<f64> {
+    fn estimate_fills(
+        &self,
+        homes: &[Vec<Option<ClusterId>>],
+        references: &[Vec<Option<ClusterId>>],
+    ) -> Vec<f64> {
         let mut served = vec![0.0_f64; self.query_rates.len()];
         let mut largest = vec![f64::MIN_POSITIVE; served.len()];
-        for (group, homes) in self.groups.iter().zip(homes) {
+        for ((group, homes), references) in self.groups.iter().zip(homes).zip(references) {
             let mut shares = vec![0.0; served.len()];
             for (list, home) in homes.iter().enumerate() {
-                if let Some(home) = home {
+                if let Some(home) = home
+                    && references[list] == Some(*home)
+                {
                     shares[usize::from(home.0)] += group.address_share(list, u64::MAX);
                 }
             }

@@ -89,21 +89,27 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
                 return Vec::new();
             }
             let because = describe_rtt_change([(before, old), (after, new)]);
-            let mut summary = ServiceMoves {
+            let list_shares: Vec<f64> =
+                old_list_shares.iter().map(|share| share.combined_share(has_clients)).collect();
+            let size_factors = compute_size_factors(
+                &old.policy_map,
+                &find_homes(&old_assignments),
+                &list_shares,
+                &before.snapshot.plan.inventory,
+            );
+            let summary = ServiceMoves {
                 shares_before: cluster_shares,
                 because,
                 spread_answers: (spread.before.max(spread.after) > 1).then_some(spread),
-                ..summarize_flows(flows, &mut path_costs, (after, route), &assigner, has_clients)
+                ..summarize_flows(
+                    flows,
+                    &mut path_costs,
+                    (after, route),
+                    &assigner,
+                    &size_factors,
+                    has_clients,
+                )
             };
-            let list_shares: Vec<f64> =
-                old_list_shares.iter().map(|share| share.combined_share(has_clients)).collect();
-            add_size_shares(
-                &mut summary,
-                &before.snapshot.plan.inventory,
-                old,
-                &old_assignments,
-                &list_shares,
-            );
 
             // Most services have both types; those with only one are reported separately.
             let mut by_types: BTreeMap<Vec<&'static str>, Vec<String>> = BTreeMap::new();
@@ -119,36 +125,13 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
     moves.collect()
 }
 
-/// Fills in the shares by cluster size. The other arguments belong to the old plan.
-fn add_size_shares(
-    group: &mut ServiceMoves,
-    inventory: &Inventory,
-    map: &RoutingMap,
-    answers: &[ListAnswer],
-    list_shares: &[f64],
-) {
+/// `answers` must be those of the old plan, whose cluster IDs equal the shared indexes.
+fn find_homes(answers: &[ListAnswer]) -> Vec<Option<ClusterId>> {
     let homes = answers.iter().map(|answer| match answer.first {
         ClientAssignment::Healthy(index) => Some(ClusterId(index)),
         _ => None,
     });
-    let factors = compute_size_factors(&map.policy_map, &homes.collect::<Vec<_>>(), list_shares, inventory);
-
-    let mut moved = 0.0_f64;
-    let mut lost = 0.0_f64;
-    for movement in &mut group.moves {
-        let mut by_size = 0.0_f64;
-        for (key, share) in &movement.shares_by_first_cluster {
-            by_size += inventory.find_id(key).map_or(0.0, |id| share * factors[usize::from(id.0)]);
-        }
-        movement.part.by_size = Some(by_size.min(1.0));
-        if movement.gets == "answered" {
-            moved += by_size;
-        } else {
-            lost += by_size;
-        }
-    }
-    group.moved.by_size = Some(moved.min(1.0));
-    group.unanswered.by_size = Some(lost.min(1.0));
+    homes.collect()
 }
 
 /// Returns a message if the two maps have different RTTs for the clusters that both use.
@@ -329,6 +312,7 @@ struct DiffFlow {
     by_location: HashMap<u32, ClientShare>,
     /// Shares by the cluster that came first in the old answer.
     by_first_cluster: BTreeMap<KeyedAssignment, ClientShare>,
+    by_old_list: BTreeMap<u32, ClientShare>,
 }
 
 /// Accumulates the clients whose assignment differs between the old and the new map.
@@ -354,21 +338,22 @@ impl MapSweep<'_> {
         let new = &new_answers[to as usize];
         if old != new {
             for (key, fraction) in old.moves_to(new) {
-                self.add_range(family, key, old.first, range, total / fraction);
+                self.add_range(family, key, from, range, total / fraction);
             }
         }
     }
 
-    /// Records that `first..=last` moves between the assignments in `key`. `first_cluster` came first in the
-    /// old answer.
+    /// Records that `first..=last` moves between the assignments in `key`. `old_list` indexes its ranked
+    /// list in the old map.
     fn add_range(
         &mut self,
         family: IpFamily,
         key: (KeyedAssignment, KeyedAssignment),
-        first_cluster: KeyedAssignment,
+        old_list: u32,
         (first, last): (u64, u64),
         total: f64,
     ) {
+        let first_cluster = self.old_assignments[old_list as usize].first;
         let flow = self.flows.entry(key).or_default();
         let range_share = |first, last| {
             let mut share = ClientShare::default();
@@ -378,6 +363,7 @@ impl MapSweep<'_> {
         let share = range_share(first, last);
         flow.share.add(share);
         flow.by_first_cluster.entry(first_cluster).or_default().add(share);
+        flow.by_old_list.entry(old_list).or_default().add(share);
         let mut add_location = |location_id, first, last| {
             let share = range_share(first, last);
             let marks =
@@ -420,32 +406,45 @@ fn for_each_location_range<A: Copy>(
     }
 }
 
-/// Builds one group's report from `flows`. `route` is one of its services in the new plan. The caller fills
-/// in the service names.
+/// Builds one group's report from `flows`. `route` is one of its services in the new plan. `size_factors` is
+/// indexed by old list. The caller fills in the service names.
 fn summarize_flows(
     flows: BTreeMap<(KeyedAssignment, KeyedAssignment), DiffFlow>,
     path_costs: &mut [PathCosts<'_>; 2],
     (after, route): (&DiffSide<'_>, &ServiceRoute),
     assigner: &DiffAssigner<'_>,
+    size_factors: &[f64],
     has_clients: [bool; 2],
 ) -> ServiceMoves {
     let plan = &*after.snapshot.plan;
     let service = plan.service(route.service);
-    let to_report_share = |share: ClientShare| ShareBreakdown {
+    let to_report_share = |share: ClientShare, by_size: f64| ShareBreakdown {
         share: share.combined_share(has_clients),
         ipv4: share.v4,
         ipv6: share.v6,
         queries: None,
-        by_size: None,
+        by_size: Some(by_size.min(1.0)),
     };
     let mut moved = ClientShare::default();
+    let mut moved_by_size = 0.0_f64;
     let mut unanswered = ClientShare::default();
+    let mut unanswered_by_size = 0.0_f64;
     let mut moves: Vec<ConfigMove> = flows
         .into_iter()
         .map(|((from, to), flow)| {
+            let mut by_size = 0.0_f64;
+            for (list, share) in &flow.by_old_list {
+                by_size += share.combined_share(has_clients) * size_factors[*list as usize];
+            }
             match (from, to) {
-                (ClientAssignment::Healthy(_), ClientAssignment::Healthy(_)) => moved.add(flow.share),
-                (ClientAssignment::Healthy(_), _) => unanswered.add(flow.share),
+                (ClientAssignment::Healthy(_), ClientAssignment::Healthy(_)) => {
+                    moved.add(flow.share);
+                    moved_by_size += by_size;
+                }
+                (ClientAssignment::Healthy(_), _) => {
+                    unanswered.add(flow.share);
+                    unanswered_by_size += by_size;
+                }
                 _ => {}
             }
             let locations = &after.locations.locations;
@@ -477,7 +476,7 @@ fn summarize_flows(
                 from: assigner.old_cluster_name(from),
                 to: assigner.assigned_cluster_name(to),
                 gets: to.outcome_label(),
-                part: to_report_share(flow.share),
+                part: to_report_share(flow.share, by_size),
                 added_ms: WeightedPercentiles::from_samples(&mut deltas.collect::<Vec<_>>()),
                 countries: top(&|location_id| {
                     locations[location_id as usize].country.map(|country| country.code().to_string())
@@ -491,8 +490,8 @@ fn summarize_flows(
         services: Vec::new(),
         types: Vec::new(),
         policy: service.policy_key.to_string(),
-        moved: to_report_share(moved),
-        unanswered: to_report_share(unanswered),
+        moved: to_report_share(moved, moved_by_size),
+        unanswered: to_report_share(unanswered, unanswered_by_size),
         moves,
         shares_before: BTreeMap::new(),
         because: None,
