@@ -227,7 +227,7 @@ pub(super) fn explain_ranked_list(
             } else if rank < usize::from(start_rank) {
                 "bypassed by load balancing"
             } else {
-                "the first choice, which a backup name avoids"
+                "in the service's own answer, which a backup name avoids"
             }
         });
 
