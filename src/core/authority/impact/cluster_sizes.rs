@@ -3,7 +3,7 @@
 //!
 //! A list's *home* is the cluster that its clients get before a failure or a change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::steering::compile::PolicyMap;
 use crate::topology::cluster::{Cluster, ClusterId, Inventory, NodeOrigin};
@@ -64,21 +64,44 @@ fn total_node_weight(cluster: &Cluster) -> f64 {
 }
 
 /// Returns, for each list, the cluster with its own nodes whose size tells how many clients the list has. That is its
-/// home, unless that is a CDN. A traffic share is a known split, so all of its parts have the cluster of the largest.
+/// home, unless that is a CDN. `list_shares` has each list's share of the addresses.
+///
+/// A traffic share is a known split, so all of its parts have the same reference. That is the nearest of their clusters
+/// if it also has a market outside of any share, unlike a canary. Otherwise it is the cluster of the largest part.
 pub(super) fn find_reference_clusters(
     map: &PolicyMap,
     homes: &[Option<ClusterId>],
+    list_shares: &[f64],
     inventory: &Inventory,
 ) -> Vec<Option<ClusterId>> {
     let mut references: Vec<Option<ClusterId>> =
         homes.iter().map(|home| home.filter(|id| inventory.cluster(*id).target.is_none())).collect();
 
+    let split_lists: BTreeSet<u32> = map.split_lists().flatten().map(|(_, list)| *list).collect();
+    let mut unsplit_shares = vec![0.0_f64; inventory.clusters.len()];
+    for ((list, reference), share) in (0..).zip(&references).zip(list_shares) {
+        if let Some(id) = reference
+            && !split_lists.contains(&list)
+        {
+            unsplit_shares[usize::from(id.0)] += share;
+        }
+    }
+
     for parts in map.split_lists() {
-        let own_parts =
-            parts.iter().filter_map(|(buckets, list)| Some((buckets.len(), references[*list as usize]?)));
-        let Some((_, largest)) = own_parts.max_by_key(|(len, _)| *len) else { continue };
+        let own_parts: Vec<(usize, ClusterId)> = parts
+            .iter()
+            .filter_map(|(buckets, list)| Some((buckets.len(), references[*list as usize]?)))
+            .collect();
+        let Some(&(_, largest)) = own_parts.iter().max_by_key(|(len, _)| *len) else { continue };
+
+        let ranking = &map.lists[parts[0].1 as usize];
+        let rtts = own_parts.iter().filter_map(|(_, id)| Some((ranking.rtt_ms(*id)?, *id)));
+        let reference = match rtts.min_by(|a, b| a.0.total_cmp(&b.0)) {
+            Some((_, nearest)) if unsplit_shares[usize::from(nearest.0)] >= MARKET_SHARE_MIN => nearest,
+            _ => largest,
+        };
         for (_, list) in parts {
-            references[*list as usize] = Some(largest);
+            references[*list as usize] = Some(reference);
         }
     }
     references
@@ -117,7 +140,7 @@ pub(super) fn compute_size_factors(
     inventory: &Inventory,
 ) -> Vec<f64> {
     let sizes = estimate_sizes(inventory);
-    let references = find_reference_clusters(map, homes, inventory);
+    let references = find_reference_clusters(map, homes, list_shares, inventory);
 
     let mut lists = Vec::new();
     let mut own_shares = vec![0.0_f64; sizes.len()];

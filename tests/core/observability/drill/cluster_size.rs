@@ -189,6 +189,18 @@ fn share_of_another_market_does_not_shrink_a_clusters_own() {
 }
 
 #[test]
+fn cluster_with_the_smaller_part_of_its_own_market_still_sizes_that_market() {
+    let half = "{ from.prefix = ['11.0.0.0/13', '2a00::/19'], share = { sin = 40, fra = 60 } }";
+    let old = two_sites([100, 400], &format!("rule = [{half}]"), "");
+    let new =
+        two_sites([100, 400], &format!("rule = [{half}, {{ from.country = ['SG'], prefer = ['fra'] }}]"), "");
+
+    // Both halves of Singapore have as many clients, and 1.4 halves fill its cluster.
+    let half_size = 100.0 / 1.4;
+    assert_near(compare(old, new).by_size, half_size / (2.0 * half_size + 400.0));
+}
+
+#[test]
 fn reports_show_both_shares_only_if_they_differ_much() {
     for (capacities, is_shown) in [([90, 10], true), ([26, 74], false)] {
         let change = compare(two_sites(capacities, "", ""), two_sites(capacities, SG_TO_FRA, ""));

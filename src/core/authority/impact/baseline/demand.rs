@@ -157,7 +157,8 @@ impl ImpactBaseline<'_> {
 
         let mut references = Vec::new();
         for (group, homes) in self.groups.iter().zip(&homes) {
-            references.push(find_reference_clusters(&group.map(plan).policy_map, homes, inventory));
+            let shares: Vec<f64> = (0..homes.len()).map(|list| group.address_share(list, u64::MAX)).collect();
+            references.push(find_reference_clusters(&group.map(plan).policy_map, homes, &shares, inventory));
         }
         let markets = self.sum_demand_by_market(&homes, &references);
         let fills = self.estimate_fills(&homes, &references);
