@@ -1,12 +1,18 @@
 //! Answers with addresses from several clusters (`spread_answers`, or a [division](crate::authority::snapshot::division)),
 //! with those of a name generated for one cluster, or with those of a backup name.
 
-use super::body::{AnswerCursor, RecordWriter, ResponseBody};
+use super::body::{AnswerCursor, RecordHeader, RecordWriter, ResponseBody};
 use super::context::QueryContext;
-use super::exchange::SteeringDecision;
+use super::exchange::{QueryTime, SteeringDecision};
 use super::outage::answer_outage;
-use super::steered::{extended_error_for, write_address_sets};
+use super::steered::{extended_error_for, write_address_records};
+use crate::authority::plan::ServiceRoute;
 use crate::authority::plan::services::{MultiClusterAnswer, OwnerKind};
+use crate::dns::wire::query::{Query, rcode};
+use crate::dns::wire::response::ResponseHeader;
+use crate::dns::zone::record::rtype;
+use crate::steering::address_sets::AddressSet;
+use crate::topology::cluster::IpFamily;
 
 /// Writes the addresses of the chosen cluster, then one address from each of the client's next preferred
 /// clusters that accept it.
@@ -70,4 +76,46 @@ pub(super) fn answer_multi_cluster(
         error: extended_error_for(choice.reason),
         ..write_address_sets(query, out, cursor, route, address_sets, rotation, now)
     }
+}
+
+/// Writes the addresses of several sets as one RRset. The result has no ECS scope and no decision.
+fn write_address_sets<'s>(
+    query: &Query,
+    RecordWriter { buf, mut offset, limit }: RecordWriter<'_>,
+    cursor: AnswerCursor,
+    route: &ServiceRoute,
+    mut sets: impl Iterator<Item = AddressSet<'s>> + Clone,
+    rotation: u32,
+    now: QueryTime,
+) -> ResponseBody {
+    // RFC 2181 §5.2: all records of an RRset have the same TTL.
+    let ttl_secs =
+        sets.clone().map(|set| set.effective_ttl_secs(route.ttl_secs, now.instant)).min().unwrap_or(1);
+    let (rtype, rdata_len) = match route.family {
+        IpFamily::V4 => (rtype::A, 4),
+        IpFamily::V6 => (rtype::AAAA, 16),
+    };
+    let rr_header = RecordHeader { owner: cursor.owner, rtype, ttl_secs, rdata_len }.to_bytes();
+
+    let mut answer_count = cursor.answer_count;
+    let result = sets.try_for_each(|set| {
+        let (end, added) = match route.family {
+            IpFamily::V4 => {
+                write_address_records::<4>(buf, offset, limit, rr_header, set.as_bytes(), rotation)
+            }
+            IpFamily::V6 => {
+                write_address_records::<16>(buf, offset, limit, rr_header, set.as_bytes(), rotation)
+            }
+        }?;
+        offset = end;
+        answer_count += added;
+        Some(())
+    });
+
+    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
+    let body = match result {
+        Some(()) => ResponseBody::new_unsteered(offset, header.with_counts(answer_count, 0, 0)),
+        None => ResponseBody::new_unsteered(query.question_end, header.with_truncated()),
+    };
+    ResponseBody { zone: route.zone, ..body }
 }

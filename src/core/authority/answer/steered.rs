@@ -13,7 +13,6 @@ use crate::dns::wire::edns::ExtendedError;
 use crate::dns::wire::query::{Query, rcode};
 use crate::dns::wire::response::ResponseHeader;
 use crate::dns::zone::record::rtype;
-use crate::steering::address_sets::AddressSet;
 use crate::steering::choose::ChoiceReason;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::IpFamily;
@@ -151,53 +150,10 @@ pub(super) fn extended_error_for(reason: ChoiceReason) -> Option<&'static Extend
     }
 }
 
-/// Writes the addresses of several sets as one RRset. The result has no ECS scope and no decision.
-#[inline]
-pub(super) fn write_address_sets<'s>(
-    query: &Query,
-    RecordWriter { buf, mut offset, limit }: RecordWriter<'_>,
-    cursor: AnswerCursor,
-    route: &ServiceRoute,
-    mut sets: impl Iterator<Item = AddressSet<'s>> + Clone,
-    rotation: u32,
-    now: QueryTime,
-) -> ResponseBody {
-    // RFC 2181 §5.2: all records of an RRset have the same TTL.
-    let ttl_secs =
-        sets.clone().map(|set| set.effective_ttl_secs(route.ttl_secs, now.instant)).min().unwrap_or(1);
-    let (rtype, rdata_len) = match route.family {
-        IpFamily::V4 => (rtype::A, 4),
-        IpFamily::V6 => (rtype::AAAA, 16),
-    };
-    let rr_header = RecordHeader { owner: cursor.owner, rtype, ttl_secs, rdata_len }.to_bytes();
-
-    let mut answer_count = cursor.answer_count;
-    let result = sets.try_for_each(|set| {
-        let (end, added) = match route.family {
-            IpFamily::V4 => {
-                write_address_records::<4>(buf, offset, limit, rr_header, set.as_bytes(), rotation)
-            }
-            IpFamily::V6 => {
-                write_address_records::<16>(buf, offset, limit, rr_header, set.as_bytes(), rotation)
-            }
-        }?;
-        offset = end;
-        answer_count += added;
-        Some(())
-    });
-
-    let header = ResponseHeader::new(rcode::NOERROR).with_authoritative();
-    let body = match result {
-        Some(()) => ResponseBody::new_unsteered(offset, header.with_counts(answer_count, 0, 0)),
-        None => ResponseBody::new_unsteered(query.question_end, header.with_truncated()),
-    };
-    ResponseBody { zone: route.zone, ..body }
-}
-
 /// Writes one record per `WIDTH`-byte address, starting with a different address for each `rotation`. Returns
 /// the end offset and the record count, or `None` if the records would exceed `limit`.
 #[inline(always)]
-fn write_address_records<const WIDTH: usize>(
+pub(super) fn write_address_records<const WIDTH: usize>(
     buf: &mut [u8],
     offset: usize,
     limit: usize,

@@ -1,7 +1,8 @@
 //! Estimates where the clients are from the sizes of the clusters. Address space is a poor guide: Indonesia has
 //! 0.4% of it, but may have most of a platform's viewers.
 //!
-//! A list's *home* is the cluster that its clients get before a failure or a change.
+//! A list's *home* is the cluster that its clients get before a failure or a change. Its *reference* is the cluster
+//! whose size indicates how many clients the list has. A cluster's *market* is the lists that have it as their reference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,8 +64,8 @@ fn total_node_weight(cluster: &Cluster) -> f64 {
     weight.max(1.0)
 }
 
-/// Returns, for each list, the cluster with its own nodes whose size tells how many clients the list has. That is its
-/// home, unless that is a CDN. `list_shares` has each list's share of the addresses.
+/// Returns each list's reference, which is its home unless that is a CDN. `list_shares` has each list's share of the
+/// addresses.
 ///
 /// A traffic share is a known split, so all of its parts have the same reference. That is the nearest of their clusters
 /// if it also has a market outside of any share, unlike a canary. Otherwise it is the cluster of the largest part.
@@ -107,9 +108,9 @@ pub(super) fn find_reference_clusters(
     references
 }
 
-/// Returns, by cluster ID, the demand per share of the addresses for the lists that have this reference cluster. A
-/// cluster's own market fills what the traffic shares of other markets leave of it. `spaces` has the shares of the
-/// addresses by home, and then by reference cluster.
+/// Returns, by cluster ID, the demand of its market per share of the addresses. The market fills the part of the
+/// cluster that traffic shares of other markets do not use. `spaces` has the shares of the addresses by home, and then
+/// by reference.
 pub(super) fn compute_market_rates(
     sizes: &[f64],
     fills: &[f64],

@@ -86,13 +86,13 @@ pub struct ShareBreakdown {
     pub ipv6: f64,
     /// The share of the queries for these services. `null` if no query counters were read from a server.
     pub queries: Option<f64>,
-    /// For a configuration change, the share if the clients of each cluster count for its size.
+    /// For a configuration change, the share with each cluster's clients weighted by its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_size: Option<f64>,
 }
 
 impl ShareBreakdown {
-    /// Returns `by_size` if it differs much from `share`, and there is no better figure.
+    /// Returns `by_size` if it differs much from `share`, unless `queries` is known.
     pub(super) fn notable_size_share(&self) -> Option<f64> {
         self.by_size.filter(|by_size| self.queries.is_none() && differs_much(self.share, *by_size))
     }

@@ -45,7 +45,7 @@ impl ImpactBaseline<'_> {
             self.update_cluster_demand();
             self.load_per_demand = Some(peak_utilization);
             self.demand_source = format!(
-                "estimated by assuming that each of your clusters with a market of its own is at \
+                "estimated by assuming that each of your clusters with clients of its own is at \
                  {peak_percent:.0}% of its `capacity` while all nodes are up (`--live` uses a running \
                  server's queries instead)"
             );

@@ -50,7 +50,7 @@ pub struct ChangeReport {
     /// The share of queries for the services of [`ChangeReport::most_moved_group`] that move to another
     /// cluster, based on a running server's counters. `null` without counters.
     pub queries: Option<f64>,
-    /// The share of clients that move if the clients of each cluster count for its size in the old version, for the
+    /// The share of clients that move, with each cluster's clients weighted by its size in the old version, for the
     /// services of [`ChangeReport::most_moved_group_by_size`].
     pub by_size: f64,
     /// The zones, services and service record types that are no longer answered.

@@ -111,6 +111,7 @@ macro_rules! alert_kinds {
             /// Returns what a summary such as "2 of 8 nodes down" counts, then its state while the alerts fire,
             /// and after they resolve.
             pub(super) fn count_phrases(self) -> [&'static str; 3] {
+                // The array starts with the row's phrases if it has any, and otherwise with the default.
                 match self {
                     $(AlertKind::$kind => [$($phrases,)? ["clusters", "affected", "recovered"]][0],)*
                 }
