@@ -46,7 +46,7 @@
 //!     core/dns/wire/query          parses the query
 //!     core/dns/zone/lookup         finds the name: a precompiled response, or a steered service
 //!     core/authority/plan          client subnet or resolver address -> ranked clusters and ECS scope
-//!     core/authority/snapshot      picks the first usable cluster and its healthy addresses, or several for a divided ranking
+//!     core/authority/snapshot      picks the first usable cluster and its healthy addresses, or several for a divided A answer
 //! net/udp                          sends the batch
 //! ```
 //!

@@ -3,6 +3,9 @@
 //! A resolver without ECS has one slot, but may serve a quarter of a country. While the load balancer
 //! [divides](crate::steering::rerank::RerankedList::divided_slots) its ranking, its answer therefore samples all slots.
 //! One random slot for each query would not be enough, because a crowd reconnects within one TTL.
+//!
+//! AAAA answers are not divided. Clients sort IPv6 addresses by the prefix that they share with their own (RFC 6724 §6,
+//! rule 9), so all viewers of a carrier would pick the same cluster. A CNAME has the IPv4 route for every query type.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -56,9 +59,9 @@ pub(crate) struct DividedAnswer<'b> {
 
 /// A cluster's addresses, and how many of them an answer has so far.
 #[derive(Clone, Copy)]
-struct ClusterAddresses<'s, const WIDTH: usize> {
+struct ClusterAddresses<'s> {
     cluster: ClusterId,
-    addresses: &'s [[u8; WIDTH]],
+    addresses: &'s [[u8; 4]],
     taken: u32,
 }
 
@@ -77,7 +80,8 @@ impl<'s> ServiceView<'s> {
         // With `spread_answers`, this is 1.
         let max_addresses = snapshot.plan.pool_kind(route).answers.max_addresses;
         let is_recovering = snapshot.recovering.get(usize::from(route.group)) == Some(&true);
-        if !has_rotating_slot(route, source) || max_addresses == 1 || nodes.is_some() || is_recovering {
+        let is_divisible = route.family == IpFamily::V4 && max_addresses > 1 && nodes.is_none();
+        if !is_divisible || !has_rotating_slot(route, source) || is_recovering {
             return None;
         }
 
@@ -94,8 +98,8 @@ impl<'s> ServiceView<'s> {
 }
 
 impl<'s> Division<'s> {
-    /// For a backup name, chooses a cluster outside the division if there is one. Returns `None` if the name gets the
-    /// service's own answer, as [`choose::choose_backup`] does.
+    /// For a backup name, chooses a cluster of the ranking that is outside the division, if there is one. Returns `None` if
+    /// the name gets the service's own answer, as [`choose::choose_backup`] does.
     pub(crate) fn choose_backup(&self) -> Option<ClusterChoice> {
         if self.route.role != RouteRole::Backup {
             return None;
@@ -107,9 +111,7 @@ impl<'s> Division<'s> {
         let next = choose::choose_backup(self.list, start_rank, fallback, slot, |id| self.availability(id))?;
 
         let unused = self.list.iter().zip(0..=u8::MAX).filter(|(_, rank)| !self.start_ranks.contains(rank));
-        let unlisted = fallback.filter(|id| !self.list.contains(id));
-        let mut candidates = unused.map(|(id, _)| *id).chain(unlisted);
-        let cluster = candidates.find(|id| self.availability(*id).accepts_slot(slot));
+        let cluster = unused.map(|(id, _)| *id).find(|id| self.availability(*id).accepts_slot(slot));
         Some(cluster.map_or(next, |cluster| ClusterChoice { cluster, ..next }))
     }
 
@@ -122,7 +124,8 @@ impl<'s> Division<'s> {
     ///
     /// The answer ends at the first slot whose cluster has no further address. Skipping that slot instead would give the
     /// other clusters too many clients. The slots are taken in bit-reversed order, so the first few are spread out too.
-    #[cold]
+    // Not inlined, because its callers are optimized for size.
+    #[inline(never)]
     pub(crate) fn compose_answer<'b>(
         &self,
         rotation: u32,
@@ -132,29 +135,14 @@ impl<'s> Division<'s> {
     where
         's: 'b,
     {
-        let (bytes, _) = buffer.insert(([0; 16 * ANSWERS_MAX], None));
-        match self.route.family {
-            IpFamily::V4 => self.sample_addresses::<4>(variant_for(rotation), now, bytes.as_chunks_mut().0),
-            IpFamily::V6 => self.sample_addresses::<16>(variant_for(rotation), now, bytes.as_chunks_mut().0),
-        }
-    }
-
-    /// Not inlined, because its caller is optimized for size.
-    #[inline(never)]
-    fn sample_addresses<'b, const WIDTH: usize>(
-        &self,
-        variant: u32,
-        now: Instant,
-        answer: &'b mut [[u8; WIDTH]],
-    ) -> Option<DividedAnswer<'b>>
-    where
-        's: 'b,
-    {
+        let variant = variant_for(rotation);
         let first = first_position(variant);
         let choice = self.choose_at(first)?;
         let count = u32::from(self.max_addresses);
         let bits = count.next_power_of_two().ilog2();
 
+        let (bytes, _) = buffer.insert(([0; 16 * ANSWERS_MAX], None));
+        let (answer, _) = bytes.as_chunks_mut::<4>();
         let mut len = 0;
         let mut clusters =
             [ClusterAddresses { cluster: ClusterId(0), addresses: &[], taken: 0 }; CLUSTERS_MAX];

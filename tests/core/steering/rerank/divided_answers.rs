@@ -77,12 +77,13 @@ impl DividedSim {
     }
 
     fn answers(&mut self, label: &str, qtype: &str) -> Vec<TestResponse> {
-        let query = TestQuery {
-            peer: RESOLVER,
-            edns: Some(1232),
-            ..TestQuery::new(&format!("{label}.x.test."), qtype)
-        };
-        (0..VARIANTS).map(|_| query.resolve(&self.sim.snapshot, &mut self.worker, self.sim.now)).collect()
+        self.answers_to(RESOLVER, label, qtype, VARIANTS)
+    }
+
+    fn answers_to(&mut self, peer: IpAddr, label: &str, qtype: &str, count: usize) -> Vec<TestResponse> {
+        let query =
+            TestQuery { peer, edns: Some(1232), ..TestQuery::new(&format!("{label}.x.test."), qtype) };
+        (0..count).map(|_| query.resolve(&self.sim.snapshot, &mut self.worker, self.sim.now)).collect()
     }
 
     /// Returns the clusters in any of the A answers.
@@ -104,6 +105,11 @@ impl DividedSim {
         }
         shares
     }
+}
+
+/// Resolvers in Jakarta's area, with various slots.
+fn resolvers() -> impl Iterator<Item = IpAddr> {
+    (0..32).map(|network| Ipv4Addr::new(64, network, 1, 53).into())
 }
 
 fn cluster_of(address: IpAddr) -> usize {
@@ -171,15 +177,98 @@ fn divided_answer_has_only_healthy_nodes_and_their_lowest_ttl_also_after_a_reloa
         sim.sim.record_late_probe(&target, Duration::from_secs(2));
     }
 
-    for answer in [sim.answers("s", "A"), sim.answers("s", "AAAA")].concat() {
+    for answer in sim.answers("s", "A") {
         let records = answer.answers();
         assert!(address_shares(&answer)[0] > 0.0 && address_shares(&answer)[2] > 0.0, "{records:?}");
-        assert!(
-            !records.iter().any(|record| record.ends_with(" 192.0.0.1") || record.ends_with("::1")),
-            "{records:?}"
-        );
+        assert!(!records.iter().any(|record| record.ends_with(" 192.0.0.1")), "{records:?}");
         assert!(answer.message.answers.iter().all(|record| record.ttl <= 2), "{records:?}");
     }
+}
+
+#[test]
+fn aaaa_answers_and_their_hints_have_the_cluster_of_the_resolvers_slot() {
+    let mut sim = DividedSim::after_failover(8, "https = true\n");
+    let mut chosen = BTreeSet::new();
+    for peer in resolvers() {
+        let answers = sim.answers_to(peer, "s", "AAAA", 16);
+        let addresses: BTreeSet<IpAddr> = answers.iter().flat_map(TestResponse::addresses).collect();
+        let clusters: BTreeSet<usize> = addresses.iter().copied().map(cluster_of).collect();
+        assert_eq!(clusters.len(), 1, "{peer}: {addresses:?}");
+        chosen.extend(clusters);
+
+        for hints in sim.answers_to(peer, "s", "HTTPS", 16) {
+            for address in &addresses {
+                let IpAddr::V6(address) = address else { unreachable!() };
+                assert!(hints.bytes.windows(16).any(|bytes| bytes == address.octets()), "{peer}: {address}");
+            }
+        }
+
+        let snapshot = &sim.sim.snapshot;
+        let route = snapshot.plan.find_route(&Name::parse("s.x.test.", None).unwrap(), IpFamily::V6).unwrap();
+        let explanation = explain_route(snapshot, route, None, peer, sim.sim.now, &ExplainContext::default());
+        assert_eq!(explanation.answer.into_iter().collect::<BTreeSet<_>>(), addresses);
+        assert_eq!(explanation.divided_among, []);
+    }
+
+    assert_eq!(chosen, [0, 2].into(), "the resolvers together follow the load balancer");
+    assert_eq!(sim.clusters("s"), [0, 2].into());
+}
+
+#[test]
+fn divided_cname_does_not_depend_on_the_query_type() {
+    for label in ["s", "b"] {
+        let mut sim =
+            DividedSim::after_failover(8, "backup = 'b'\nclusters = ['sin', 'jkt', 'bkk', 'fra', 'cdn']\n");
+        let mut sequences = BTreeSet::new();
+        for qtype in ["A", "AAAA", "HTTPS", "CNAME"] {
+            let answers = sim.answers(label, qtype);
+            sequences.insert(answers.iter().map(|answer| answer.answers()[0].clone()).collect::<Vec<_>>());
+        }
+
+        assert_eq!(sequences.len(), 1, "{label}");
+        assert_eq!(sequences.iter().flatten().collect::<BTreeSet<_>>().len(), 2, "{label}");
+    }
+}
+
+/// Frankfurt is the fallback. Each of the other clusters is idle, overloaded or down.
+#[test]
+fn no_hostname_returns_the_fallback_while_two_ranked_clusters_accept_the_client() {
+    const LOADS: [Option<f64>; 3] = [Some(0.3), Some(1.3), None];
+
+    let mut divided_count = 0;
+    for ranked in [&KEYS[..2], &KEYS[..3]] {
+        for states in 0..3usize.pow(ranked.len() as u32) {
+            let states: Vec<_> =
+                (0..ranked.len() as u32).map(|index| LOADS[states / 3usize.pow(index) % 3]).collect();
+            let up_count = states.iter().flatten().count();
+            let service = format!("backup = 'b'\nclusters = {ranked:?}\nall_down = {{ fallback = 'fra' }}\n");
+            let mut loads = [0.3; 4];
+            let mut sim = DividedSim::start(2, &service, loads);
+            for (index, state) in states.iter().enumerate() {
+                match state {
+                    Some(load) => loads[index] = *load,
+                    None => sim
+                        .sim
+                        .select_targets(KEYS[index], None)
+                        .iter()
+                        .for_each(|target| sim.sim.bring_down(target)),
+                }
+            }
+            sim.run(loads, 6);
+            divided_count += usize::from(sim.clusters("s").len() > 1);
+
+            for (label, qtype) in [("s", "A"), ("s", "AAAA"), ("b", "A"), ("b", "AAAA")] {
+                let answers = resolvers().flat_map(|peer| sim.answers_to(peer, label, qtype, 2));
+                let has_fallback =
+                    answers.flat_map(|answer| answer.addresses()).any(|ip| cluster_of(ip) == FRANKFURT);
+
+                // The only healthy cluster keeps the fallback as the backup of its own clients.
+                let is_needed = up_count == 0 || label == "b" && up_count == 1 && states[JAKARTA].is_some();
+                assert_eq!(has_fallback, is_needed, "{label} {qtype}: {states:?}");
+            }
+        }
+    }
+    assert!(divided_count >= 4, "{divided_count}");
 }
 
 #[test]
