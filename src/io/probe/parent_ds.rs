@@ -8,13 +8,15 @@ use hickory_resolver::proto::rr::{self, RData, Record, RecordType};
 use tokio::time::timeout_at;
 
 use super::delegation::{find_parent_addresses, query_each, send_query};
-use super::resolve::build_resolver;
+use super::resolve::{build_resolver, build_resolver_with_max_ttl};
 use steerdns_core::dns::dnssec::rollover::{DEFAULT_DS_TTL_SECS, ParentDs};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::DnsCheckTransport;
 
 /// Leaves time for the resolver within the 5 seconds that a start or reload waits.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The limit of RFC 2181 §8. A rollover must wait for the TTL that the parent serves, however long.
+const MAX_DS_TTL: Duration = Duration::from_secs(i32::MAX as u64);
 
 /// How to query the parent's nameservers if they are not configured.
 #[derive(Clone, Copy, Debug)]
@@ -94,8 +96,8 @@ enum ServerKind {
 
 /// Returns the first response of `servers`. An empty list selects the system's resolvers.
 async fn resolve_ds(zone: &Name, servers: &[SocketAddr], kind: ServerKind) -> Result<ParentDs, String> {
-    let resolver =
-        build_resolver(servers).map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
+    let resolver = build_resolver_with_max_ttl(servers, Some(MAX_DS_TTL))
+        .map_err(|error| format!("cannot create a DNS resolver: {error}"))?;
     let negative = match resolver.lookup(zone.to_string().as_str(), RecordType::DS).await {
         Ok(lookup) => return Ok(read_ds_records(lookup.answers())),
         Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => negative,

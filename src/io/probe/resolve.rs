@@ -197,8 +197,17 @@ fn read_system_servers() -> Option<Vec<IpAddr>> {
 }
 
 /// Builds a resolver that queries `addresses`, or the system's resolvers if the list is empty.
+/// It lowers TTLs to a day, which is hickory's default.
 pub(super) fn build_resolver(addresses: &[SocketAddr]) -> Result<OrderedResolver, NetError> {
+    build_resolver_with_max_ttl(addresses, None)
+}
+
+pub(super) fn build_resolver_with_max_ttl(
+    addresses: &[SocketAddr],
+    max_ttl: Option<Duration>,
+) -> Result<OrderedResolver, NetError> {
     let (config, mut options) = resolver_settings(addresses)?;
+    options.positive_max_ttl = max_ttl;
     options.timeout = QUERY_TIMEOUT;
     // hickory does not count the first attempt.
     options.attempts = 0;

@@ -113,3 +113,22 @@ async fn ds_records_come_from_the_parents_nameservers_or_else_from_the_resolver(
         drop(parent_server.take());
     }
 }
+
+#[tokio::test]
+async fn ds_ttl_is_the_one_that_the_parent_serves_even_above_a_day() {
+    let (parent, address) = (ServerFixture::new(), free_port());
+    write_zone(&parent, "example.net.", address, "");
+    let server = start_at(&parent, address);
+
+    let zone = Name::parse(CHILD, None).unwrap();
+    for ttl_secs in [3600, 2 * 86_400, 14 * 86_400] {
+        let records = format!("child.sub NS ns\nchild.sub {ttl_secs} DS 1 13 2 {}\n", "ab".repeat(32));
+        write_zone(&parent, "example.net.", address, &records);
+        server.cli_stdout(&["reload"]);
+
+        let discovery = ParentDiscovery { deadline: Instant::now() + TEST_TIMEOUT, port: address.port() };
+        let configured = lookup_parent_ds(&zone, &[address], &[address], discovery).await.unwrap();
+        let discovered = lookup_parent_ds(&zone, &[], &[address], discovery).await.unwrap();
+        assert_eq!((configured.ttl_secs, discovered.ttl_secs), (ttl_secs, ttl_secs));
+    }
+}
