@@ -3,6 +3,7 @@
 #![allow(unreachable_pub, dead_code, reason = "shared with a benchmark and other tests")]
 
 mod fixtures;
+mod neighbors;
 mod optimum;
 mod relief;
 mod simulation;
@@ -132,7 +133,8 @@ fn added_cost_is_near_optimal_and_overloads_are_rare() {
     // `run_until_stable` stops after two steps without a move, but the demand estimate may still be converging. In seed
     // 5362, it attributes load to the wrong list, so a cluster at 106% seems to fit. Further steps correct that.
     assert!(outliers * 1000 < topology_count, "{outliers} clusters exceed their capacity");
-    assert!(median < 0.5 && p95 < 8.0 && mean_gap < 0.25 * mean_added, "{median} {p95} {mean_gap}");
+    // These viewers are spread like addresses, so allowing for a concentrated audience only adds cost here.
+    assert!(median < 1.5 && p95 < 12.0 && mean_gap < 0.45 * mean_added, "{median} {p95} {mean_gap}");
 }
 
 /// Load statistics for a period of simulated time.

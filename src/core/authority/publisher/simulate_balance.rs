@@ -18,7 +18,7 @@ use crate::topology::cluster::ClusterId;
 use crate::topology::geo::location_table::LocationTable;
 
 /// Maximum number of steps before the failure, and again after it. Each step can move up to an eighth of a
-/// full cluster's load, so a balancer that converges does so much earlier.
+/// full cluster's slots, so a balancer that converges does so much earlier.
 const STEPS_MAX: usize = 120;
 /// Maximum number of short steps after a failure.
 const SHORT_STEPS_MAX: usize = 40;

@@ -10,10 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::input::BalanceInput;
+use super::neighbor_limits::find_major_kinds;
 use super::relief::Headroom;
 use super::settings::{BalanceConfig, PRICE_MAX_MS};
-use super::working_state::{MoveConstraint, SlotGroup, StepState, count_fitting_slots};
-use crate::steering::failover_load::NOTICEABLE_SHARE;
+use super::slot_state::count_fitting_slots;
+use super::working_state::{MoveConstraint, SlotGroup, StepState};
 
 /// The clients that must leave one cluster.
 #[derive(Default)]
@@ -85,18 +86,6 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
             }
         }
     }
-}
-
-/// Returns the pool kinds that may have a cluster's audience, unlike that of a service with a low `demand`.
-fn find_major_kinds(input: &BalanceInput<'_>) -> BTreeSet<usize> {
-    let mut weights: BTreeMap<usize, f64> = BTreeMap::new();
-    for list in input.lists() {
-        *weights.entry(list.pool_kind()).or_default() += list.weight();
-    }
-
-    let largest = weights.values().copied().fold(0.0, f64::max);
-    weights.retain(|_, weight| *weight > NOTICEABLE_SHARE * largest);
-    weights.into_keys().collect()
 }
 
 /// The result is indexed by cluster.

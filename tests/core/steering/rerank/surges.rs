@@ -147,3 +147,29 @@ fn reload_or_new_node_during_a_surge_adds_no_overload() {
         assert!(results[2].1 > usual_at_home, "the new nodes take viewers: {results:?}");
     }
 }
+
+/// A tenth of every country's viewers prefer Tokyo, which gets no others while the region has spare capacity.
+#[test]
+fn peak_under_a_share_overloads_no_neighbor_and_keeps_the_share() {
+    let nodes = SITES.map(|site| site.2);
+    let mut files = platform_files(nodes);
+    files.insert("zones/x.test.toml", "[service.s]\nshare = { own = 90, nrt = 10 }\n");
+    let nameserver = Nameserver::start(&files, (FIRST_BYTE..).take(EVENT + 1).collect(), NETWORKS);
+    let audience = nodes.iter().map(|count| 0.2 * f64::from(*count)).chain([0.0]).collect();
+    let conditions = Conditions { connection_secs: 10.0, ..ORDINARY };
+    let mut platform = Platform::new(nameserver, conditions, nodes.map(f64::from).into(), audience);
+    platform.resolve();
+    platform.run(90);
+
+    let share = platform.answers[EVENT][4];
+    platform.ramp_to(EVENT, 4.2, 180);
+    platform.run(120);
+
+    let answers = &platform.answers[EVENT];
+    assert!(
+        platform.peak_load(1..8) < 1.0 && platform.load(0) < 0.96,
+        "{} {answers:?}",
+        platform.peak_load(1..8)
+    );
+    assert!(share > 0.05 && answers[4] == share, "{share} {answers:?}");
+}
