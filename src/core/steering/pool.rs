@@ -258,9 +258,18 @@ impl PoolHealth {
     }
 
     /// Returns the members that `state` has in rotation, without those whose slow start has not reached
-    /// `slot`, unless no others remain.
+    /// `slot`, unless too few others remain.
     pub(crate) fn eligible_members(&self, state: &PoolState, slot: u8) -> MemberSet {
-        self.filter_by_slow_start(state.answering, slot)
+        let remaining = self.filter_by_slow_start(state.answering, slot);
+        // A pool that is itself ramping up has few clients, and must keep them on the nodes that were up first.
+        if remaining == state.answering || state.availability.open_slots != u64::MAX {
+            return remaining;
+        }
+
+        // All nodes regain their slots in the same order. In a rolling restart, most slots would have only the node that
+        // stops next.
+        let is_minority = 2 * self.count_nodes(remaining) < self.count_nodes(state.answering);
+        if is_minority { state.answering } else { remaining }
     }
 
     /// Returns in how many slots `member` gets new clients: none if it accepts none, some during slow start,
