@@ -283,13 +283,18 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             .unwrap_or_default()
     }
 
-    /// Returns whether a cluster's viewers are sent to other clusters because all of its nodes fail most
-    /// requests.
+    /// Returns whether a cluster's viewers are sent to other clusters although it has no outage: because all of its nodes
+    /// fail most requests, or because overrides withdraw the nodes that it needs.
     fn is_traffic_diverted(&self, cluster_key: &str) -> bool {
-        let clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.snapshot.pools);
-        let pools =
-            clusters.filter(|(cluster, _)| *cluster.key == *cluster_key).flat_map(|(_, pools)| &pools.pools);
-        pools.into_iter().any(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0)
+        let Some(id) = self.snapshot.plan.inventory.find_id(cluster_key) else { return false };
+        let pools = &self.snapshot.pools[id];
+        let has_withdrawn_node =
+            pools.overrides.iter().flatten().any(|effective| effective.kind != OverrideKind::Up);
+
+        pools.pools.iter().any(|pool| match pool.pool.status {
+            PoolStatus::Drained | PoolStatus::BelowMinNodes => has_withdrawn_node,
+            _ => pool.is_mostly_failing && pool.pool.open_slots == 0,
+        })
     }
 
     pub fn condition_impact(&self, key: &AlertKey) -> ViewerImpact {
