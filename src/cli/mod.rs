@@ -135,7 +135,7 @@ enum CliSubcommand {
     /// Force nodes up, regardless of health checks.
     Up(control::overrides::SetOverrideArgs),
     #[command(visible_alias = "undrain")]
-    Clear(control::overrides::ClearOverrideArgs),
+    Clear(control::clear::ClearOverrideArgs),
     Overrides(control::overrides::ListOverridesArgs),
     Alert(monitor::alert::AlertArgs),
     Backup(storage::backup::BackupArgs),

@@ -48,9 +48,12 @@ impl ChangeArgs {
     }
 
     /// Sends `request` as the query string.
+    pub(super) fn delete(&self, path: &str, request: &impl Serialize) -> Result<String, ControlError> {
+        self.server.send_request("DELETE", &format!("{path}?{}", to_query_string(request)), String::new())
+    }
+
     pub(crate) fn delete_and_print(&self, path: &str, request: &impl Serialize) -> ExitCode {
-        let uri = format!("{path}?{}", to_query_string(request));
-        self.print_reply(self.server.send_request("DELETE", &uri, String::new()))
+        self.print_reply(self.delete(path, request))
     }
 
     pub(crate) fn print_reply(&self, reply: Result<String, ControlError>) -> ExitCode {

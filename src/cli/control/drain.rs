@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::drain_wait::{AwaitedOverride, BrowserCaches, wait_until_safe_to_stop};
 use super::overrides::SetOverrideArgs;
+use super::polling::parse_timeout;
 use crate::cli::support::control_client::{ControlClient, parse_reply};
 use crate::cli::support::status_text::format_override;
 use crate::cli::{encode_query, report_failure};
@@ -155,8 +156,4 @@ fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String
         Some(node) => Ok(format!("{}/{}", node.cluster, node.node)),
         None => NodeSelector::parse(target).map(|selector| selector.to_string()),
     }
-}
-
-pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a duration with a unit, such as `90s` or `10m`".to_owned())
 }

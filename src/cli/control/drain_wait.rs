@@ -1,20 +1,12 @@
 //! `--wait` of `steerdns drain` and `down`: polls the server until the overridden nodes can be stopped.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::change_args::ChangeArgs;
-use crate::cli::block_on;
-use crate::cli::support::control_client::request_json;
+use super::polling::poll_server;
 use crate::cli::support::table::format_age;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::{DrainProgress, OverrideStatus, StatusKeyword};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The time after which a request counts as failed.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the server may be unreachable, which is enough for a restart.
-const RECONNECT_PERIOD: Duration = Duration::from_secs(30);
 
 /// Whether to wait for the DNS caches of browsers, if the server's edition does.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,41 +98,21 @@ pub(super) fn wait_until_safe_to_stop(
     mut awaited: Vec<AwaitedOverride>,
     timeout: Option<Duration>,
 ) -> Result<(), String> {
-    let socket = change.server().socket_path()?;
-    block_on(poll_progress(change, &socket, &mut awaited, timeout))?
-}
+    let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let remaining = poll_server(
+        change.server(),
+        deadline,
+        || vec!["/overrides".into()],
+        |overrides| report_progress(change, &mut awaited, &overrides),
+    )?;
 
-/// Implements [`wait_until_safe_to_stop`].
-async fn poll_progress(
-    change: &ChangeArgs,
-    socket: &Path,
-    awaited: &mut [AwaitedOverride],
-    timeout: Option<Duration>,
-) -> Result<(), String> {
-    let started = Instant::now();
-    let mut last_reply = started;
-    loop {
-        let request = request_json::<Vec<OverrideStatus>>(socket, "GET", "/overrides", String::new());
-        let reply = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
-        let remaining = match reply.unwrap_or_else(|_| Err("the server is not responding".to_owned())) {
-            Ok(overrides) => {
-                last_reply = Instant::now();
-                report_progress(change, awaited, &overrides)?
-            }
-            Err(message) if last_reply.elapsed() < RECONNECT_PERIOD => vec![message],
-            Err(message) => return Err(message),
-        };
-        if remaining.is_empty() {
-            return Ok(());
-        }
-        if let Some(timeout) = timeout.filter(|timeout| started.elapsed() >= *timeout) {
-            return Err(format!(
-                "timed out after {}; it is not yet safe to stop the nodes\n{}",
-                format_duration(timeout),
-                remaining.join("\n")
-            ));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+    match timeout {
+        Some(timeout) if !remaining.is_empty() => Err(format!(
+            "timed out after {}; it is not yet safe to stop the nodes\n{}",
+            format_duration(timeout),
+            remaining.join("\n")
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `steerdns drain`, `down`, `up`, `clear` and `overrides`: set, clear and list overrides.
+//! `steerdns drain`, `down`, `up` and `overrides`: set and list overrides.
 
 use std::collections::HashSet;
 use std::io::{self, BufRead, IsTerminal};
@@ -13,7 +13,7 @@ use crate::cli::support::status_text::{format_override, scheduled_start};
 use crate::cli::{print_stdout, report_failure};
 use steerdns_config::text::duration;
 use steerdns_core::observability::status::OverrideStatus;
-use steerdns_io::admin::requests::{ClearOverrideRequest, OverrideRequest};
+use steerdns_io::admin::requests::OverrideRequest;
 
 /// Sets an override.
 #[derive(Debug, clap::Args)]
@@ -99,58 +99,6 @@ fn prompt_for_confirmation(message: &str) -> bool {
     let mut answer = String::new();
     let is_read = io::stdin().lock().read_line(&mut answer).is_ok();
     is_read && matches!(answer.trim(), "y" | "Y" | "yes")
-}
-
-/// Clear a drain, down or up override.
-///
-/// Afterward, the status of each node is determined by its health checks, or by an override in the
-/// configuration. This command also returns clients to a cluster that is awaiting manual failback.
-#[derive(Debug, clap::Args)]
-pub(crate) struct ClearOverrideArgs {
-    /// Targets of the overrides, as listed by `steerdns overrides`, or node addresses
-    #[arg(value_name = "TARGET", required = true)]
-    targets: Vec<String>,
-    /// Reason to record in the audit log
-    #[arg(
-        long = "reason",
-        visible_alias = "why",
-        value_name = "REASON",
-        default_value = "",
-        hide_default_value = true
-    )]
-    why: String,
-    /// Clear only an override that was set with --local
-    #[arg(long = "local", visible_alias = "here")]
-    here: bool,
-    /// Keep the overrides that are scheduled to start later
-    #[arg(long, conflicts_with = "here")]
-    keep_scheduled: bool,
-    #[command(flatten)]
-    change: ChangeArgs,
-}
-
-impl ClearOverrideArgs {
-    /// A target that has no override does not stop the others.
-    pub(crate) fn run(self) -> ExitCode {
-        let mut status = ExitCode::SUCCESS;
-        for target in self.targets {
-            let who = self.change.operator_name();
-            let why = self.why.clone();
-            let outcome = if self.keep_scheduled {
-                // Earlier releases reject the key in a body, but would ignore it in a query and cancel the schedule.
-                let request = serde_json::json!({ "target": target, "verdict": "clear", "keep_scheduled": true, "who": who, "why": why });
-                self.change.post_and_print("/overrides", &request)
-            } else {
-                let request =
-                    ClearOverrideRequest { target, here: self.here, keep_scheduled: false, who, why };
-                self.change.delete_and_print("/overrides", &request)
-            };
-            if outcome != ExitCode::SUCCESS {
-                status = ExitCode::FAILURE;
-            }
-        }
-        status
-    }
 }
 
 /// List drained, forced-down and forced-up nodes.

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::change_args::ChangeArgs;
-use super::drain::parse_timeout;
+use super::polling::parse_timeout;
 use crate::cli::support::control_client::{connect_error, request_json};
 use crate::cli::{block_on, report_failure};
 use steerdns_core::base::time::duration_to_millis;

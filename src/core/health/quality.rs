@@ -35,7 +35,7 @@ use super::path_stats::{PathStats, RecentPathStats};
 use super::probe_details::ProbeDetail;
 use super::scheduler::TargetResult;
 use super::target::{ProbeSpec, TargetKey, carry_over_state};
-use super::verdict::Verdict;
+use super::verdict::{ProbeResult, Verdict};
 
 /// The maximum age of a reported load.
 pub(crate) const MAX_LOAD_AGE: Duration = Duration::from_secs(600);
@@ -69,6 +69,8 @@ struct TargetMeasurements {
     path: PathStats,
     /// The load that the target last reported, and when.
     load: Option<(f64, Instant)>,
+    /// Whether the latest probe that had a result passed, and when it started.
+    last_probe: Option<(bool, Instant)>,
 }
 
 /// The load that a node reported. Each check that reads it is one *source*, and all pushed reports are another.
@@ -118,15 +120,30 @@ impl QualityMonitor {
         }
     }
 
-    /// Ignores checks whose duration does not reflect the network path, such as those that run a command.
+    /// Measures no path with checks whose duration does not reflect it, such as those that run a command.
     pub fn record_result(&mut self, target_result: &TargetResult) {
-        let spec = &target_result.spec;
-        let timed = &target_result.timed;
-        if !spec.check.kind.properties().measures_path {
-            return;
-        }
+        let TargetResult { spec, timed } = target_result;
         let now_secs = self.secs_since_epoch(timed.timestamp);
-        self.measurements_mut(spec).path.record_result(timed, spec.check.timeout, now_secs);
+        let measurements = self.measurements_mut(spec);
+
+        match timed.result {
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
+                measurements.last_probe = Some((true, timed.started))
+            }
+            ProbeResult::Failed(_) => measurements.last_probe = Some((false, timed.started)),
+            ProbeResult::Late | ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {
+            }
+        }
+
+        if spec.check.kind.properties().measures_path {
+            measurements.path.record_result(timed, spec.check.timeout, now_secs);
+        }
+    }
+
+    /// Returns whether the target passed its latest probe, or `None` unless that started at or after `since`.
+    pub fn has_passed_since(&self, key: &TargetKey, since: Instant) -> Option<bool> {
+        let (has_passed, started) = self.targets.get(key)?.last_probe?;
+        (started >= since).then_some(has_passed)
     }
 
     /// Records a reported load, and ignores any other kind of `detail`.
@@ -310,7 +327,7 @@ impl QualityMonitor {
 
 impl TargetMeasurements {
     fn new(spec: &Arc<ProbeSpec>) -> TargetMeasurements {
-        TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None }
+        TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None, last_probe: None }
     }
 }
 

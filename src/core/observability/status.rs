@@ -6,6 +6,7 @@ mod cluster;
 mod drain;
 mod drain_tracker;
 mod inventory;
+pub mod node_return;
 mod readiness;
 
 use std::borrow::Cow;

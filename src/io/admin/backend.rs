@@ -22,6 +22,7 @@ use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
+use steerdns_core::observability::status::node_return::PendingNode;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
 /// The backend that the admin listener and the control socket share.
@@ -56,6 +57,14 @@ pub trait AdminBackend: Send + Sync {
 
     /// If the node selector `target` is given, includes only the nodes that match it.
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError>;
+
+    /// Returns the nodes matching `target` that are out of rotation on any connected member, or have passed no probe that
+    /// started within `max_probe_age`.
+    async fn pending_nodes(
+        &self,
+        target: &str,
+        max_probe_age: Duration,
+    ) -> Result<Vec<PendingNode>, AdminError>;
 
     /// Returns the active configuration in its compiled form (the plan), as JSON for `GET /plan`.
     fn plan(&self) -> Value;

@@ -97,6 +97,7 @@ mod tests {
     use steerdns_core::observability::history::entry::HistoryPage;
     use steerdns_core::observability::series::store::SeriesStore;
     use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
+    use steerdns_core::observability::status::node_return::PendingNode;
     use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.
@@ -163,6 +164,10 @@ mod tests {
         fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {
             let key = target.ok_or_else(|| AdminError::invalid("which?"))?;
             Ok(vec![TargetStatus { node: key.into(), ..TargetStatus::default() }])
+        }
+
+        async fn pending_nodes(&self, _: &str, _: Duration) -> Result<Vec<PendingNode>, AdminError> {
+            Ok(Vec::new())
         }
 
         fn plan(&self) -> Value {

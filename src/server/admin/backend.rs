@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use serde_json::Value;
@@ -30,6 +30,7 @@ use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
+use steerdns_core::observability::status::node_return::PendingNode;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::topology::cluster::{Cluster, Inventory, Node};
@@ -183,13 +184,17 @@ impl AdminBackend for ServerBackend {
 
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
-        let resolve_target = |target| {
-            let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
-            resolve_selector(&target, &snapshot.plan.inventory)
-                .map_err(|error| AdminError::not_found(error.to_string()))
-        };
-        let selector = target.map(resolve_target).transpose()?;
+        let selector = target.map(|target| resolve_target(target, &snapshot.plan.inventory)).transpose()?;
         Ok(self.context.stats.node_statuses(&snapshot, selector.as_ref(), Instant::now()))
+    }
+
+    async fn pending_nodes(
+        &self,
+        target: &str,
+        max_probe_age: Duration,
+    ) -> Result<Vec<PendingNode>, AdminError> {
+        let selector = resolve_target(target, &self.context.snapshot_cell.load().plan.inventory)?;
+        self.handle.find_pending_nodes(selector, max_probe_age).await
     }
 
     fn plan(&self) -> Value {
@@ -359,6 +364,11 @@ fn find_reporting_node<'p>(
             )))
         }
     }
+}
+
+fn resolve_target(target: &str, inventory: &Inventory) -> Result<NodeSelector, AdminError> {
+    let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
+    resolve_selector(&target, inventory).map_err(|error| AdminError::not_found(error.to_string()))
 }
 
 #[cfg(test)]

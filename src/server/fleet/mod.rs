@@ -10,6 +10,7 @@
 //! | `keys`, `sync_state` | DNSSEC keys, and the saved votes on who generates them |
 //! | `status` | `/status`, metrics and alerts |
 //! | `histories` | peers' histories, fetched for a report |
+//! | `node_surveys` | whether peers have nodes in rotation, for `clear --wait` |
 //! | `records` | replication of dynamic records by push and pull |
 //!
 //! None of this runs without `[fleet]`. Without credentials, the server waits until `steerdns fleet init` or
@@ -21,6 +22,7 @@ mod inbound;
 mod keys;
 mod legacy_records;
 mod membership;
+pub(crate) mod node_surveys;
 mod outbound;
 mod records;
 mod status;
@@ -343,8 +345,7 @@ impl Fleet {
         Arc::clone(&self.signer.name)
     }
 
-    /// Serves RPC calls from peers, which replicate dynamic records or fetch pages of the event history. Each
-    /// peer has at most one request of each kind in flight.
+    /// Serves RPC calls from peers, which replicate dynamic records, survey nodes or fetch pages of the event history.
     async fn serve_calls(self: Arc<Fleet>) {
         let mut calls = self.mesh.rpc.subscribe_requests();
         while let Some(call) = calls.recv().await {
@@ -358,6 +359,8 @@ impl Fleet {
                         .serve_legacy(&fleet.get_or_start_peer(&call.from), request)
                         .await
                         .unwrap_or_default()
+                } else if let Some(request) = strip_prefix(node_surveys::REQUEST_PREFIX) {
+                    fleet.serve_survey(request).await.unwrap_or_default()
                 } else {
                     fleet.serve_history(&call.payload).await
                 };

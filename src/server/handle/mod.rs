@@ -2,6 +2,7 @@
 
 pub(crate) mod drain_progress;
 pub(crate) mod drills;
+mod node_return;
 mod preview;
 
 use std::sync::Arc;
@@ -224,13 +225,18 @@ impl ServerHandle {
         })?;
         let state = if is_scheduled(&change) { "scheduled" } else { "in effect" };
         let resolved = Some(resolved_parameters(&change));
-        if let OverrideChange::Set(runtime) = change {
-            let handle = self.clone();
-            let line = tokio::task::spawn_blocking(move || handle.describe_cache_time(&runtime)).await;
-            if let Ok(Some(line)) = line {
-                message = format!("{message}\n{line}");
+        let notes = match change {
+            OverrideChange::Set(runtime) => {
+                let handle = self.clone();
+                let line = tokio::task::spawn_blocking(move || handle.describe_cache_time(&runtime)).await;
+                Vec::from_iter(line.unwrap_or_default())
             }
+            OverrideChange::Clear(target, _) => self.describe_absent_nodes(target).await,
+        };
+        for note in notes {
+            message = format!("{message}\n{note}");
         }
+
         let outcome = match replication {
             Some(replication) => format!("{message}\n{replication}"),
             None => self.append_fleet_warning(message, request.here),

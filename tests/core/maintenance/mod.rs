@@ -1,5 +1,6 @@
 //! Tests of overrides, inventories and evictions.
 
+mod deploys;
 mod drain_progress;
 mod drained_removal;
 mod edits;

@@ -75,6 +75,7 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         ("get /explain", "?name=play.live.example.com&client=11.0.1.0%2F24", "", 200),
         ("post /overrides", "", drain, 200),
         ("get /overrides", "", "", 200),
+        ("get /nodes/pending", "?target=sin&within_ms=1000", "", 200),
         ("get /status", "", "", 200),
         ("get /plan", "", "", 200),
         ("get /map", "", "", 200),

@@ -1,6 +1,7 @@
 //! Routes that read the server's state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -26,12 +27,13 @@ use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::text::message::parse_rfc3339;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::period::{ReportPeriod, saturating_millis};
+use steerdns_core::observability::status::node_return::PendingNode;
 
 /// How many audit log entries are returned by default.
 const DEFAULT_AUDIT_ENTRIES: u64 = 100;
-/// How many history pages are read concurrently. They have separate permits because another server may take
+/// How many requests that query peers are served concurrently. They have separate permits because another server may take
 /// seconds to respond.
-const MAX_CONCURRENT_HISTORY_READS: usize = 8;
+const MAX_CONCURRENT_PEER_READS: usize = 8;
 /// How many requests for `/live-state` are served concurrently. Each briefly occupies the task that applies
 /// health check results, so they must not queue up there.
 const MAX_CONCURRENT_LIVE_STATE_READS: usize = 1;
@@ -41,7 +43,8 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, audit_permits, records_permits) =
         (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
     let coalescer = Arc::<ResponseCoalescer>::default();
-    let history_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HISTORY_READS));
+    let history_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PEER_READS));
+    let survey_permits = Arc::clone(&history_permits);
     let live_state_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS));
 
     let share = || Arc::clone(&coalescer);
@@ -59,6 +62,12 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         .route(
             "/nodes",
             get(move |access: ReadAccess, backend, query| get_nodes(access, backend, query, for_nodes)),
+        )
+        .route(
+            "/nodes/pending",
+            get(move |access: ReadAccess, backend, query| {
+                get_pending_nodes(access, backend, query, survey_permits)
+            }),
         )
         .route(
             "/overrides",
@@ -150,6 +159,23 @@ async fn get_nodes(
         .build_unshared(move || backend.nodes(target.as_deref()).map(|nodes| serialize_json(&nodes)))
         .await?;
     body.map(json_response).map_err(ApiError::from)
+}
+
+async fn get_pending_nodes(
+    _: ReadAccess,
+    State(backend): State<SharedBackend>,
+    RawQuery(query): RawQuery,
+    permits: Arc<Semaphore>,
+) -> Result<Json<Vec<PendingNode>>, ApiError> {
+    let query = query.as_deref();
+    let (Some(target), Some(within_ms)) =
+        (query_param(query, "target"), query_param_u64(query, "within_ms")?)
+    else {
+        return Err(ApiError::new(StatusCode::BAD_REQUEST, "`target` and `within_ms` are required"));
+    };
+
+    let _permit = permits.acquire().await;
+    backend.pending_nodes(&target, Duration::from_millis(within_ms)).await.map(Json).map_err(ApiError::from)
 }
 
 async fn get_overrides(

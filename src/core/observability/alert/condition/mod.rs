@@ -17,7 +17,7 @@ mod limited;
 pub mod listeners;
 pub mod masked;
 pub(super) mod names;
-pub(super) mod node_health;
+pub(crate) mod node_health;
 mod overloaded;
 mod overridden;
 pub mod receiver_failures;

@@ -33,11 +33,13 @@ pub(crate) struct PoolEvaluation<'s> {
     pub(super) check: CheckId,
     pub(super) family: IpFamily,
     pub(super) status: PoolStatus,
-    pub(super) is_failback_pending: bool,
+    pub(crate) is_failback_pending: bool,
     /// Whether any service selects this cluster by this check. If not, its state affects no viewer.
     pub(crate) is_used: bool,
     /// The members from an inventory that have never been up.
     starting: MemberSet,
+    /// For each node, how many slots it may serve.
+    slots: &'s [u8],
     plan: &'s Plan,
     pools: &'s ClusterPools,
     /// The cluster's targets of this family, by check and member.
@@ -134,6 +136,7 @@ impl<'s> PoolEvaluation<'s> {
                 is_failback_pending: live.failback_pending.is_some(),
                 is_used,
                 starting: live.starting,
+                slots: &live.slots,
                 plan,
                 pools,
                 target_states,
@@ -196,10 +199,14 @@ impl<'s> PoolEvaluation<'s> {
 
     /// Returns the component checks under which `member` is down or partially failing, lowest protocol layer
     /// first. A simple check is its own only component.
-    pub(super) fn failing_layers(&self, member: &PoolMember<'_>) -> impl Iterator<Item = &'s TargetState> {
+    pub(crate) fn failing_layers(&self, member: &PoolMember<'_>) -> impl Iterator<Item = &'s TargetState> {
         let layers = leaf_checks(&self.plan.checks, self.check).into_iter();
         let states = layers.filter_map(|layer| self.target_states.get(&(layer, member.index)).copied());
         states.filter(|states| is_failing(states))
+    }
+
+    pub(crate) fn is_in_rotation(&self, member: &PoolMember<'_>) -> bool {
+        self.slots[member.node_index] > 0
     }
 
     pub(super) fn has_healthy_withdrawn_node(&self) -> bool {

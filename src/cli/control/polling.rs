@@ -1,0 +1,57 @@
+//! Polls the running server for the commands that have `--wait`.
+
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+
+use crate::cli::block_on;
+use crate::cli::support::control_client::{ControlClient, request_json};
+use steerdns_config::text::duration::parse_duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The time after which a request counts as failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the server may be unreachable, which is enough for a restart.
+const RECONNECT_PERIOD: Duration = Duration::from_secs(30);
+
+/// Requests each of `paths`, and passes all entries of the replies to `find_remaining`, which returns a line for each thing
+/// that is still awaited. Repeats that until nothing remains or `deadline` has passed, and returns the last lines.
+///
+/// Fails if `find_remaining` does, or if the server stays unreachable.
+pub(super) fn poll_server<T: DeserializeOwned>(
+    server: &ControlClient,
+    deadline: Option<Instant>,
+    paths: impl Fn() -> Vec<String>,
+    mut find_remaining: impl FnMut(Vec<T>) -> Result<Vec<String>, String>,
+) -> Result<Vec<String>, String> {
+    let socket = server.socket_path()?;
+    let mut last_reply = Instant::now();
+    loop {
+        let requests = async {
+            let mut entries = Vec::new();
+            for path in paths() {
+                let request = request_json::<Vec<T>>(&socket, "GET", &path, String::new());
+                let reply = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
+                entries.extend(reply.unwrap_or_else(|_| Err("the server is not responding".to_owned()))?);
+            }
+            Ok(entries)
+        };
+
+        let remaining = match block_on(requests)? {
+            Ok(entries) => {
+                last_reply = Instant::now();
+                find_remaining(entries)?
+            }
+            Err(message) if last_reply.elapsed() < RECONNECT_PERIOD => vec![message],
+            Err(message) => return Err(message),
+        };
+        if remaining.is_empty() || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Ok(remaining);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_duration(text).ok_or_else(|| "expected a duration with a unit, such as `90s` or `10m`".to_owned())
+}

@@ -1,0 +1,214 @@
+//! Determines whether nodes are back in rotation, for `clear`.
+//!
+//! A node that has just stopped is still listed as up. A status therefore counts only once it is *confirmed*: a probe that
+//! started after the operator's command agrees with it. One member of a fleet is enough for that, because not all of them
+//! probe every node, but each must have the node in rotation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::health::overrides::NodeSelector;
+use crate::health::quorum::{VoteStatus, hash_target};
+use crate::health::target::TargetKey;
+use crate::health::verdict::Verdict;
+use crate::observability::alert::condition::node_health::{PoolEvaluation, PoolMember};
+use crate::topology::cluster::{ClusterId, OverrideKind};
+
+/// The maximum number of probe targets in a survey, so that a [`PeerSurvey`] fits into one message.
+pub const SURVEYED_TARGETS_MAX: usize = 2048;
+
+/// A node that is not known to be back in rotation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PendingNode {
+    /// As `cluster/node`.
+    pub node: String,
+    /// A phrase that follows the node's name.
+    pub cause: String,
+    /// Whether a `drain` or `down` override applies on this nameserver.
+    pub is_withdrawn: bool,
+    /// Whether recent probes confirm the node's health status, be it up or down.
+    pub is_confirmed: bool,
+}
+
+/// One nameserver's view of the selected nodes.
+#[derive(Debug)]
+pub struct NodeSurvey {
+    nodes: BTreeMap<(ClusterId, usize), SurveyedNode>,
+    /// The [hashes](hash_target) of the targets whose status this nameserver confirms.
+    confirmed: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct SurveyedNode {
+    name: String,
+    withdrawal: Option<OverrideKind>,
+    /// Why the node is out of rotation, apart from `withdrawal`.
+    obstacle: Option<String>,
+    targets: Vec<u64>,
+}
+
+/// What a nameserver tells a peer about its [`NodeSurvey`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PeerSurvey {
+    node_count: usize,
+    /// The name of the first node that is out of rotation, and the cause.
+    first_absent: Option<(String, String)>,
+    confirmed: BTreeSet<u64>,
+}
+
+impl NodeSurvey {
+    /// `has_passed` returns the result of a target's latest probe, if that is recent enough.
+    pub fn new(
+        snapshot: &Snapshot,
+        selector: &NodeSelector,
+        has_passed: impl Fn(&TargetKey) -> Option<bool>,
+    ) -> NodeSurvey {
+        let mut nodes = BTreeMap::new();
+        let mut confirmed = BTreeSet::new();
+        for id in snapshot.plan.inventory.ids() {
+            let cluster = snapshot.plan.inventory.cluster(id);
+            let pools = &snapshot.pools[id];
+            for (index, (node, effective)) in cluster.nodes.iter().zip(&pools.overrides).enumerate() {
+                if selector.matches_node(cluster, node) {
+                    let name = format!("{}/{}", cluster.key, node.key);
+                    let withdrawal = effective
+                        .as_ref()
+                        .map(|effective| effective.kind)
+                        .filter(|kind| *kind != OverrideKind::Up);
+                    nodes.insert(
+                        (id, index),
+                        SurveyedNode { name, withdrawal, obstacle: None, targets: Vec::new() },
+                    );
+                }
+            }
+
+            for state in &pools.targets {
+                let Some(node) = nodes.get_mut(&(id, usize::from(state.target.node))) else { continue };
+                let hash = hash_target(&state.target);
+                node.targets.push(hash);
+                if is_status_confirmed(state, has_passed(&state.target.spec.key)) {
+                    confirmed.insert(hash);
+                }
+            }
+        }
+
+        for pool in PoolEvaluation::evaluate_all(snapshot).iter().filter(|pool| pool.is_used) {
+            for member in pool.all_members() {
+                if let Some(node) = nodes.get_mut(&(pool.id, member.node_index))
+                    && node.obstacle.is_none()
+                {
+                    node.obstacle = find_obstacle(pool, &member, node.withdrawal);
+                }
+            }
+        }
+        NodeSurvey { nodes, confirmed }
+    }
+
+    pub fn count_targets(&self) -> usize {
+        self.nodes.values().map(|node| node.targets.len()).sum()
+    }
+
+    /// Returns a sentence for each node that would be out of rotation even without an override.
+    pub fn describe_obstacles(&self) -> impl Iterator<Item = String> {
+        self.nodes.values().filter_map(|node| Some(format!("{} {}", node.name, node.obstacle.as_ref()?)))
+    }
+
+    pub fn into_peer_survey(self) -> PeerSurvey {
+        let first_absent = self.nodes.values().find_map(|node| Some((node.name.clone(), node.absence()?)));
+        PeerSurvey { node_count: self.nodes.len(), first_absent, confirmed: self.confirmed }
+    }
+
+    /// `peers` has each connected member's name and its survey, or `None` if it did not respond.
+    pub fn find_pending_nodes(&self, peers: &[(Arc<str>, Option<PeerSurvey>)]) -> Vec<PendingNode> {
+        let peer_surveys = peers.iter().filter_map(|(_, survey)| survey.as_ref());
+        let confirmed: BTreeSet<&u64> =
+            peer_surveys.flat_map(|survey| &survey.confirmed).chain(&self.confirmed).collect();
+
+        let mut pending = Vec::new();
+        for node in self.nodes.values() {
+            let is_confirmed = node.targets.iter().all(|target| confirmed.contains(target));
+            let cause = match &node.obstacle {
+                Some(obstacle) => Some(obstacle.clone()),
+                None if !is_confirmed => Some("has not passed a new probe yet".into()),
+                None => node.absence().or_else(|| self.find_absence_on_peers(node, peers)),
+            };
+
+            if let Some(cause) = cause {
+                pending.push(PendingNode {
+                    node: node.name.clone(),
+                    cause,
+                    is_withdrawn: node.withdrawal.is_some(),
+                    is_confirmed,
+                });
+            }
+        }
+        pending
+    }
+
+    fn find_absence_on_peers(
+        &self,
+        node: &SurveyedNode,
+        peers: &[(Arc<str>, Option<PeerSurvey>)],
+    ) -> Option<String> {
+        peers.iter().find_map(|(peer, survey)| match survey {
+            None => Some(format!("may be out of rotation on {peer}, which is not responding")),
+            Some(PeerSurvey { first_absent: Some((name, cause)), .. }) if *name == node.name => {
+                Some(format!("is out of rotation on {peer}, where it {cause}"))
+            }
+            Some(survey) if survey.node_count < self.nodes.len() => Some(format!(
+                "may be out of rotation on {peer}, whose configuration or inventory has fewer of these nodes"
+            )),
+            Some(_) => None,
+        })
+    }
+}
+
+impl SurveyedNode {
+    /// Returns why the node is out of rotation, if it is.
+    fn absence(&self) -> Option<String> {
+        let withdrawal = self.withdrawal.map(|kind| format!("has a `{}` override", kind.keyword()));
+        self.obstacle.clone().or(withdrawal)
+    }
+}
+
+fn is_status_confirmed(state: &TargetState, has_passed: Option<bool>) -> bool {
+    match state.effective_verdict {
+        // No probe can be expected for these.
+        _ if state.health.follows_other_family => true,
+        Verdict::Unknown => true,
+        Verdict::Up => has_passed == Some(true),
+        Verdict::Suspect { .. } => false,
+        Verdict::Down => has_passed == Some(state.vote.status == VoteStatus::HeldDown),
+    }
+}
+
+/// A node that is forced up must still pass its check.
+fn find_obstacle(
+    pool: &PoolEvaluation<'_>,
+    member: &PoolMember<'_>,
+    withdrawal: Option<OverrideKind>,
+) -> Option<String> {
+    match pool.verdict(member) {
+        Some(Verdict::Down) => Some(describe_failure(pool.failing_layers(member).next())),
+        Some(Verdict::Unknown) => Some("has no health check result".into()),
+        _ if withdrawal.is_some() || pool.is_in_rotation(member) => None,
+        _ if pool.is_failback_pending => Some("is in a cluster that awaits manual failback".into()),
+        _ => Some("is up, but reports that it is draining, or fails most of its probes".into()),
+    }
+}
+
+fn describe_failure(state: Option<&TargetState>) -> String {
+    let Some(state) = state else { return "is down".into() };
+    let check = &state.target.spec.key.check;
+    match state.health.cause() {
+        _ if state.vote.status == VoteStatus::HeldDown => {
+            format!("is held down after repeated failures of the check `{check}`")
+        }
+        Some(cause) => format!("is down under the check `{check}` ({cause})"),
+        None => format!("is down under the check `{check}`"),
+    }
+}

@@ -1,0 +1,169 @@
+//! Runs the deployment loop of docs/maintenance.md against a fleet of two, with a shell function in place of `ssh`.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Command, Output, Stdio};
+
+use tokio::runtime::Runtime;
+
+use crate::support::fixture::{SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play};
+use crate::support::ports::free_port;
+use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
+use crate::support::web::{start_web_server, status_response};
+
+const MANUAL: &str = include_str!("../../../docs/maintenance.md");
+/// Node n has the address 192.0.2.n, and responds with the HTTP status in the file of its name.
+const NODES: [&str; 3] = ["sin-1", "sin-2", "sin-3"];
+
+struct Site {
+    servers: Vec<ServerProcess>,
+    fixture: ServerFixture,
+    _runtime: Runtime,
+}
+
+impl Site {
+    fn start() -> Site {
+        let fixture = ServerFixture::new();
+        let runtime = Runtime::new().unwrap();
+        let mut clusters = String::from(
+            "[check.edge]\nkind = 'http'\ninterval = '500ms'\ntimeout = '30s'\n[cluster.sin]\nplace = 'sin'\n",
+        );
+        for (node, number) in NODES.iter().zip(1..) {
+            fixture.write_file(node, "200");
+            let path = fixture.path(node);
+            let address = runtime.block_on(start_web_server(None, move |_| {
+                std::future::ready(status_response(fs::read_to_string(&path).unwrap().parse().unwrap(), ""))
+            }));
+            clusters +=
+                &format!("node.{node} = {{ addresses = ['192.0.2.{number}'], probe = ['{address}'] }}\n");
+        }
+
+        let addresses = [free_port(), free_port()];
+        for (name, address) in ["ns1", "ns2"].into_iter().zip(addresses) {
+            fs::create_dir_all(fixture.path(&format!("{name}/zones"))).unwrap();
+            let fleet =
+                format!("[fleet]\nname = '{name}'\nlisten = '{address}'\npeers = ['{}']\n", addresses[0]);
+            fixture.write_file(
+                &format!("{name}/steerdns.toml"),
+                &format!("listen = ['127.0.0.1:0']\n[admin]\nlisten = '127.0.0.1:0'\n{fleet}"),
+            );
+            fixture.write_file(&format!("{name}/zones/clusters.toml"), &clusters);
+            fixture.write_file(&format!("{name}/zones/live.example.com.zone"), ZONE_TEXT);
+            fixture.write_file(
+                &format!("{name}/zones/live.example.com.toml"),
+                "[service.play]\ncheck = 'edge'\nttl = '1s'\ndetect_within = '5m'\n",
+            );
+        }
+
+        let [first, second] = ["ns1", "ns2"].map(|name| fixture.path(&format!("{name}/steerdns.toml")));
+        assert!(run_steerdns(&["fleet", "init"], &first).status.success());
+        let mut servers = vec![ServerProcess::start(&first)];
+        let token = run_steerdns(&["fleet", "add", "ns2"], &first).stdout;
+        let mut join = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+        let mut join = join
+            .args(["fleet", "join", "-", "--config"])
+            .arg(&second)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        join.stdin.take().unwrap().write_all(&token).unwrap();
+        assert!(join.wait().unwrap().success());
+        servers.push(ServerProcess::start(&second));
+
+        for server in &servers {
+            wait_until("the fleet is connected, and all nodes are up", || {
+                let members =
+                    fetch_status(server)["fleet"]["servers"].as_array().cloned().unwrap_or_default();
+                members.iter().filter(|member| member["heard"] == true).count() == 2
+                    && resolve_play(server, SINGAPORE).len() == 3
+            });
+        }
+        Site { servers, fixture, _runtime: runtime }
+    }
+
+    /// Each restart replaces the node's status at once. Also returns the nodes that were restarted.
+    fn deploy(&self, status: u16, timeout: &str) -> (Output, String) {
+        let section = MANUAL.split("## Restarting every node").nth(1).unwrap();
+        let script = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
+        assert!(script.contains("--timeout 2m"), "{script}");
+        let functions = format!(
+            "steerdns() {{ \"$BINARY\" \"$@\" --config ns1/steerdns.toml; }}\n\
+             ssh() {{ printf {status} >next && mv next \"$1\" && echo \"$1\" >>restarted; }}\n"
+        );
+
+        self.fixture.write_file("restarted", "");
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(functions + &script.replace("--timeout 2m", &format!("--timeout {timeout}")));
+        let output = shell
+            .env("BINARY", env!("CARGO_BIN_EXE_steerdns"))
+            .current_dir(self.fixture.path(""))
+            .output()
+            .unwrap();
+        (output, fs::read_to_string(self.fixture.path("restarted")).unwrap())
+    }
+
+    fn assert_answers(&self, expected: &[&str]) {
+        for server in &self.servers {
+            assert_eq!(resolve_play(server, SINGAPORE), expected);
+        }
+    }
+}
+
+#[test]
+fn loop_restarts_every_node_and_stops_at_the_first_broken_one() {
+    let site = Site::start();
+    let (output, restarted) = site.deploy(200, "2m");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(restarted, "sin-1\nsin-2\nsin-3\n");
+    site.assert_answers(&["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
+
+    let (output, restarted) = site.deploy(503, "2s");
+    assert_eq!((output.status.code(), &*restarted), (Some(1), "sin-1\n"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("\nsin/sin-1 "), "{output:?}");
+
+    // The failed wait has cleared the override, and the command can be repeated without one.
+    let server = &site.servers[0];
+    assert_eq!(server.cli_stdout(&["overrides"]), "no overrides\n");
+    wait_until("the cause is named", || {
+        let output = server.run_cli(&["clear", "sin-1", "--wait", "--timeout", "0s"]);
+        output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains("503")
+    });
+    site.assert_answers(&["192.0.2.2", "192.0.2.3"]);
+
+    server.cli_stdout(&["drain", "sin-1", "--reason", "repair"]);
+    assert!(server.cli_stdout(&["clear", "sin-1"]).contains("sin/sin-1 is down"));
+
+    site.fixture.write_file("sin-1", "200");
+    server.cli_stdout(&["clear", "sin-1", "--wait"]);
+    site.assert_answers(&["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
+}
+
+#[test]
+fn wait_fails_at_once_under_another_override_and_names_a_peers_local_one() {
+    let site = Site::start();
+    site.servers[1].cli_stdout(&["drain", "sin-1", "--local", "--reason", "test"]);
+    wait_until("the peer is named", || {
+        let output = site.servers[0].run_cli(&["clear", "sin-1", "--wait", "--timeout", "2s"]);
+        assert_eq!(output.status.code(), Some(1));
+        String::from_utf8_lossy(&output.stderr).contains("out of rotation on ns2")
+    });
+
+    for target in ["sin-2", "*/*-2"] {
+        site.servers[0].cli_stdout(&["drain", target, "--reason", "test"]);
+    }
+    let output = site.servers[0].run_cli(&["clear", "sin-2", "--wait", "--timeout", "1h"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("another override applies"), "{output:?}");
+
+    for (args, code) in [
+        (&["sin-9", "--wait"][..], 1),
+        (&["sin-1", "--timeout", "1m"], 2),
+        (&["sin-1", "--wait", "--local"], 2),
+    ] {
+        assert_eq!(
+            site.servers[0].run_cli(&[&["clear"], args].concat()).status.code(),
+            Some(code),
+            "{args:?}"
+        );
+    }
+}
