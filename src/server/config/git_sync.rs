@@ -57,8 +57,6 @@ pub(crate) fn configured_mirror(config: &ServerConfig) -> Option<GitMirror> {
 
 pub(crate) struct GitSync {
     pub(crate) mirror: GitMirror,
-    /// The waiting operator's confirmation for a destructive commit.
-    pub(super) confirmation: OperatorConfirmation,
     /// The notices from the reload of the active commit, each after a line break, until a reply has shown them.
     reload_notices: String,
     /// When this process last activated a commit, and the warnings about it.
@@ -136,7 +134,6 @@ impl GitSync {
         let audit_log = Arc::clone(audit_log);
         let git_sync = GitSync {
             mirror,
-            confirmation: OperatorConfirmation::Unconfirmed,
             reload_notices: String::new(),
             last_activation: None,
             rejection_kind: AdminErrorKind::Conflict,
@@ -179,14 +176,8 @@ impl GitSync {
             match command {
                 Ok(GitSyncCommand::Rollback(request, reply)) => {
                     self.interrupt.store(false, Ordering::Relaxed);
-                    self.confirmation = if request.accept_losses {
-                        OperatorConfirmation::Accepted
-                    } else {
-                        OperatorConfirmation::Unconfirmed
-                    };
                     let result =
                         if request.resume { self.resume_branch(&request) } else { self.roll_back(&request) };
-                    self.confirmation = OperatorConfirmation::Unconfirmed;
                     self.publish_status();
                     if result.is_ok() {
                         self.reload_notices.clear();
@@ -203,16 +194,14 @@ impl GitSync {
                 Ok(GitSyncCommand::Poll) => {
                     self.poll_pending.store(false, Ordering::Relaxed);
                     fetch_started = Some(Instant::now());
-                    self.poll_repository(true);
+                    self.poll_repository(true, OperatorConfirmation::Unconfirmed);
                 }
                 Ok(GitSyncCommand::Fetch(requested_at, confirmation, reply)) => {
                     if confirmation != OperatorConfirmation::Unconfirmed
                         || fetch_started.is_none_or(|fetch_started| fetch_started < requested_at)
                     {
                         fetch_started = Some(Instant::now());
-                        self.confirmation = confirmation;
-                        self.poll_repository(true);
-                        self.confirmation = OperatorConfirmation::Unconfirmed;
+                        self.poll_repository(true, confirmation);
                     }
 
                     let activation = self.last_activation.clone().filter(|(time, _)| *time >= requested_at);
@@ -224,7 +213,9 @@ impl GitSync {
                         self.reload_notices.clear();
                     }
                 }
-                Err(std_mpsc::RecvTimeoutError::Timeout) => self.poll_repository(false),
+                Err(std_mpsc::RecvTimeoutError::Timeout) => {
+                    self.poll_repository(false, OperatorConfirmation::Unconfirmed)
+                }
                 Ok(GitSyncCommand::Shutdown) | Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
             }
 
@@ -236,11 +227,11 @@ impl GitSync {
     /// Fetches the branch and applies its newest commit unless one is pinned. A commit with configuration
     /// errors is retried only if `retry_rejected` is set, because after a reload the local files may provide
     /// what it was missing.
-    fn poll_repository(&mut self, retry_rejected: bool) {
+    fn poll_repository(&mut self, retry_rejected: bool, confirmation: OperatorConfirmation) {
         if let Some(pin) = self.status.pin.clone().filter(|pin| pin.id != self.status.active_commit) {
             // After a restart the active commit may differ from the pinned one, for example if the disk
             // failed while it was being activated.
-            if let Err(error) = self.apply_commit(&pin.id, ExpectationMode::ReportOnly) {
+            if let Err(error) = self.apply_commit(&pin.id, ExpectationMode::ReportOnly, confirmation) {
                 tracing::error!(
                     target: "steerdns::server::following",
                     "failed to activate pinned commit {}: {}",
@@ -265,7 +256,7 @@ impl GitSync {
         {
             return;
         }
-        let _ = self.advance_to(&newest);
+        let _ = self.advance_to(&newest, confirmation);
     }
 
     /// Describes the result of the last git fetch for an operator: which commit is active or pinned. Returns
@@ -332,10 +323,15 @@ impl GitSync {
     }
 
     /// Activates `newest`, or records and reports why it was rejected. Returns the warnings, each after a line break.
-    pub(crate) fn advance_to(&mut self, newest: &Arc<str>) -> Result<String, AdminError> {
+    pub(crate) fn advance_to(
+        &mut self,
+        newest: &Arc<str>,
+        confirmation: OperatorConfirmation,
+    ) -> Result<String, AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
-        match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce)) {
+        match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce, confirmation))
+        {
             Ok(warnings) => {
                 self.record_good_commit();
                 self.audit_commit(newest, Ok("applied".into()));
@@ -378,6 +374,7 @@ impl GitSync {
         &mut self,
         id: &Arc<str>,
         expectation_mode: ExpectationMode,
+        confirmation: OperatorConfirmation,
     ) -> Result<String, CommitError> {
         self.mirror.verify_signature(id, self.git_limit())?;
         let tree = self.mirror.check_out(id, self.git_limit()).map_err(|error| match error {
@@ -386,7 +383,6 @@ impl GitSync {
             error => error.into(),
         })?;
         let shutdown_error = || CommitError::from(GitError::Canceled);
-        let confirmation = self.confirmation;
         let reload = |reply| {
             PublisherRequest::Reload(ReloadJob {
                 working_copy: Some(tree.clone()),

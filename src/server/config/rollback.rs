@@ -31,8 +31,9 @@ impl GitSync {
             "" => self.previous_good_commit()?,
             prefix => self.resolve_commit(prefix)?.into(),
         };
-        let warnings = self.apply_commit(&id, ExpectationMode::ReportOnly).map_err(
-            |CommitError { kind, message: error, other_errors, .. }| {
+        let warnings = self
+            .apply_commit(&id, ExpectationMode::ReportOnly, confirmation_of(request))
+            .map_err(|CommitError { kind, message: error, other_errors, .. }| {
                 let more = format_and_more(other_errors);
                 let rejected_id = short_commit_id(&id);
                 let active_id = short_commit_id(&self.status.active_commit);
@@ -41,8 +42,7 @@ impl GitSync {
                         active"
                 );
                 AdminError { kind, message }
-            },
-        )?;
+            })?;
 
         self.report_commit(&id, CommitAction::Pinned { who: who.clone(), why: why.clone() });
         self.status.pin =
@@ -105,13 +105,18 @@ impl GitSync {
     /// Applies the branch's newest commit, and then removes the pin. If that commit is rejected, the pin stays, as it
     /// does on the other members of a fleet. Returns the reply for the operator.
     pub(crate) fn resume_branch(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
+        let confirmation = confirmation_of(request);
         // After a rollback, 0.1.0 kept the baseline of the bad commit, which makes its revert look destructive.
         if read_baseline(&self.state_dir).reduced_since.is_some() {
-            let _ = self.apply_commit(&self.status.active_commit.clone(), ExpectationMode::ReportOnly);
+            let _ = self.apply_commit(
+                &self.status.active_commit.clone(),
+                ExpectationMode::ReportOnly,
+                confirmation,
+            );
         }
 
         let newest = self.find_newest_commit()?;
-        let warnings = match self.activate_newest(newest) {
+        let warnings = match self.activate_newest(newest, confirmation) {
             Ok(warnings) => warnings,
             Err(error) => return Err(self.keep_pin(error)),
         };
@@ -145,7 +150,7 @@ impl GitSync {
         let newest = self.find_newest_commit().unwrap_or_default();
         let is_confirmed = newest.as_deref() == confirmed;
         if !is_confirmed {
-            let _ = self.activate_newest(newest.clone());
+            let _ = self.activate_newest(newest.clone(), OperatorConfirmation::Unconfirmed);
         }
 
         // A later commit may be destructive only compared with the pinned one, and not with the confirmed one.
@@ -155,7 +160,7 @@ impl GitSync {
             && (was_pinned || is_confirmed)
             && self.activate_confirmed(confirmed)
         {
-            let _ = self.activate_newest(newest);
+            let _ = self.activate_newest(newest, OperatorConfirmation::Unconfirmed);
         }
         saved.map(|()| String::new()).map_err(AdminError::storage)
     }
@@ -166,10 +171,7 @@ impl GitSync {
             return false;
         }
 
-        self.confirmation = OperatorConfirmation::Accepted;
-        let result = self.advance_to(&Arc::from(id));
-        self.confirmation = OperatorConfirmation::Unconfirmed;
-        result.is_ok()
+        self.advance_to(&Arc::from(id), OperatorConfirmation::Accepted).is_ok()
     }
 
     /// If the fetch fails, returns the newest commit that was fetched before, or an error if that commit was rolled back.
@@ -194,9 +196,13 @@ impl GitSync {
     }
 
     /// Returns the warnings, each after a line break.
-    fn activate_newest(&mut self, newest: Option<Arc<str>>) -> Result<String, AdminError> {
+    fn activate_newest(
+        &mut self,
+        newest: Option<Arc<str>>,
+        confirmation: OperatorConfirmation,
+    ) -> Result<String, AdminError> {
         match newest {
-            Some(newest) if newest != self.status.active_commit => self.advance_to(&newest),
+            Some(newest) if newest != self.status.active_commit => self.advance_to(&newest, confirmation),
             _ => Ok(String::new()),
         }
     }
@@ -221,6 +227,10 @@ impl GitSync {
         self.report_commit(&pin.id, CommitAction::Unpinned { who: sanitize_line(who) });
         saved
     }
+}
+
+fn confirmation_of(request: &RollbackRequest) -> OperatorConfirmation {
+    if request.accept_losses { OperatorConfirmation::Accepted } else { OperatorConfirmation::Unconfirmed }
 }
 
 /// If git exited with an error status, the commit counts as not found.
