@@ -21,7 +21,7 @@ use crate::audit_log::AuditLog;
 use crate::process::privileges;
 use crate::removal_guard::OperatorConfirmation;
 use crate::requests::git_sync::{FetchReport, GitSyncCommand, GitSyncHandle};
-use crate::requests::{ExpectationMode, PublisherRequest, PublisherSender, ReloadError, ReloadJob};
+use crate::requests::{PublisherRequest, PublisherSender, ReloadError, ReloadJob, ReloadKind};
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
@@ -231,7 +231,7 @@ impl GitSync {
         if let Some(pin) = self.status.pin.clone().filter(|pin| pin.id != self.status.active_commit) {
             // After a restart the active commit may differ from the pinned one, for example if the disk
             // failed while it was being activated.
-            if let Err(error) = self.apply_commit(&pin.id, ExpectationMode::ReportOnly, confirmation) {
+            if let Err(error) = self.apply_commit(&pin.id, ReloadKind::Rollback, confirmation) {
                 tracing::error!(
                     target: "steerdns::server::following",
                     "failed to activate pinned commit {}: {}",
@@ -330,8 +330,7 @@ impl GitSync {
     ) -> Result<String, AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
-        match ancestry_check.and_then(|()| self.apply_commit(newest, ExpectationMode::Enforce, confirmation))
-        {
+        match ancestry_check.and_then(|()| self.apply_commit(newest, ReloadKind::Normal, confirmation)) {
             Ok(warnings) => {
                 self.record_good_commit();
                 self.audit_commit(newest, Ok("applied".into()));
@@ -373,7 +372,7 @@ impl GitSync {
     pub(crate) fn apply_commit(
         &mut self,
         id: &Arc<str>,
-        expectation_mode: ExpectationMode,
+        kind: ReloadKind,
         confirmation: OperatorConfirmation,
     ) -> Result<String, CommitError> {
         self.mirror.verify_signature(id, self.git_limit())?;
@@ -386,7 +385,7 @@ impl GitSync {
         let reload = |reply| {
             PublisherRequest::Reload(ReloadJob {
                 working_copy: Some(tree.clone()),
-                expectation_mode,
+                kind,
                 confirmation,
                 reply,
             })

@@ -9,7 +9,7 @@ use crate::dnssec::key_manager::KeyManager;
 use crate::error::SHUTTING_DOWN;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::removal_guard::{OperatorConfirmation, RemovalCheck, check_probe_limits};
-use crate::requests::{ExpectationMode, ReloadJob};
+use crate::requests::{ReloadJob, ReloadKind};
 use crate::transfers::zone_export::{SerialStore, build_zone_versions};
 use crate::write_permit::WritePermit;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
@@ -58,8 +58,8 @@ impl LoadInputs {
         } = self;
         // A rollback, `--accept-losses` and `--last-good` need no confirmation, because the operator has
         // already chosen the configuration.
-        let needs_confirmation = reload.confirmation == OperatorConfirmation::Unconfirmed
-            && reload.expectation_mode == ExpectationMode::Enforce;
+        let needs_confirmation =
+            reload.confirmation == OperatorConfirmation::Unconfirmed && reload.kind == ReloadKind::Normal;
 
         let mut removal_check = RemovalCheck::default();
         let mut load_result = match reload.confirmation {
@@ -67,7 +67,7 @@ impl LoadInputs {
             OperatorConfirmation::Unconfirmed | OperatorConfirmation::Accepted => loader(tree.as_deref()),
         };
 
-        if reload.expectation_mode == ExpectationMode::Enforce {
+        if reload.kind == ReloadKind::Normal {
             load_result.result = load_result.result.and_then(LoadedConfig::require_expectations_met);
         }
         if reload.confirmation == OperatorConfirmation::Unconfirmed {

@@ -31,7 +31,7 @@ use crate::process::threads::spawn_background;
 use crate::removal_guard::{OperatorConfirmation, RemovalCheck, RemovalGuard};
 use crate::requests::git_sync::GitSyncCommand;
 use crate::requests::{
-    ExpectationMode, PublisherRequest, ReloadError, ReloadJob, ReloadReplySender, ReloadReport,
+    PublisherRequest, ReloadError, ReloadJob, ReloadKind, ReloadReplySender, ReloadReport,
 };
 use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
@@ -263,11 +263,11 @@ impl ConfigReloader {
         reload: ReloadJob,
         publisher: &mut Publisher,
     ) {
-        let ReloadJob { confirmation, expectation_mode, reply, .. } = reload;
+        let ReloadJob { confirmation, kind, reply, .. } = reload;
         // The commit that an operator rolls back to is what later commits are compared with.
-        let confirmation = match expectation_mode {
-            ExpectationMode::ReportOnly => OperatorConfirmation::Accepted,
-            ExpectationMode::Enforce => confirmation,
+        let confirmation = match kind {
+            ReloadKind::Rollback => OperatorConfirmation::Accepted,
+            ReloadKind::Normal => confirmation,
         };
         let removed_services = removal_check.removals.services.clone();
         let removed =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::git_sync::{CommitError, GitSync, INTERACTIVE_GIT_TIMEOUT, git_error_kind};
 use crate::overrides::sanitize_line;
 use crate::removal_guard::{OperatorConfirmation, read_baseline};
-use crate::requests::ExpectationMode;
+use crate::requests::ReloadKind;
 use steerdns_core::base::text::format_and_more;
 use steerdns_core::observability::alert::condition::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use steerdns_core::observability::event::CommitAction;
@@ -31,9 +31,8 @@ impl GitSync {
             "" => self.previous_good_commit()?,
             prefix => self.resolve_commit(prefix)?.into(),
         };
-        let warnings = self
-            .apply_commit(&id, ExpectationMode::ReportOnly, confirmation_of(request))
-            .map_err(|CommitError { kind, message: error, other_errors, .. }| {
+        let warnings = self.apply_commit(&id, ReloadKind::Rollback, confirmation_of(request)).map_err(
+            |CommitError { kind, message: error, other_errors, .. }| {
                 let more = format_and_more(other_errors);
                 let rejected_id = short_commit_id(&id);
                 let active_id = short_commit_id(&self.status.active_commit);
@@ -42,7 +41,8 @@ impl GitSync {
                         active"
                 );
                 AdminError { kind, message }
-            })?;
+            },
+        )?;
 
         self.report_commit(&id, CommitAction::Pinned { who: who.clone(), why: why.clone() });
         self.status.pin =
@@ -108,11 +108,7 @@ impl GitSync {
         let confirmation = confirmation_of(request);
         // After a rollback, 0.1.0 kept the baseline of the bad commit, which makes its revert look destructive.
         if read_baseline(&self.state_dir).reduced_since.is_some() {
-            let _ = self.apply_commit(
-                &self.status.active_commit.clone(),
-                ExpectationMode::ReportOnly,
-                confirmation,
-            );
+            let _ = self.apply_commit(&self.status.active_commit.clone(), ReloadKind::Rollback, confirmation);
         }
 
         let newest = self.find_newest_commit()?;

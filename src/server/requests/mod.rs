@@ -67,8 +67,7 @@ pub(crate) struct ReloadJob {
     /// The git working copy to load, which stays active if it is valid. `None` means the active working copy,
     /// or no repository.
     pub(crate) working_copy: Option<PathBuf>,
-    /// How to treat a configuration that violates an expectation.
-    pub(crate) expectation_mode: ExpectationMode,
+    pub(crate) kind: ReloadKind,
     /// The operator's decision about destructive changes.
     pub(crate) confirmation: OperatorConfirmation,
     pub(crate) reply: ReloadReplySender,
@@ -105,14 +104,15 @@ impl From<AdminError> for ReloadError {
     }
 }
 
-/// How to treat a configuration that violates an expectation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExpectationMode {
-    /// Reject the configuration.
-    Enforce,
-    /// Serve the configuration and report the violation. Used when an operator restores a configuration that
-    /// was active before.
-    ReportOnly,
+pub(crate) enum ReloadKind {
+    Normal,
+    /// An operator has chosen the commit, so the reload:
+    ///
+    /// - reports a failed expectation instead of rejecting the configuration,
+    /// - needs no confirmation for removals, although an emptied file still does, and
+    /// - replaces the baseline that later removals are measured against.
+    Rollback,
 }
 
 impl PublisherRequest {
@@ -122,7 +122,7 @@ impl PublisherRequest {
     ) -> PublisherRequest {
         PublisherRequest::Reload(ReloadJob {
             working_copy: None,
-            expectation_mode: ExpectationMode::Enforce,
+            kind: ReloadKind::Normal,
             confirmation,
             reply,
         })
