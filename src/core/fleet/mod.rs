@@ -14,6 +14,7 @@
 //! | [`members`], [`member_run`], [`member_state`] | each peer's verified values, whether it is alive, and which of its runs counts |
 //! | [`registry`] | which machines are members: admissions and removals |
 //! | [`commands`], [`command_store`] | signed operator commands; the newest for each subject is in effect |
+//! | [`commit_history`] | which Git commit a rollback returns to |
 //! | [`retention`] | how long silent members are listed, and loads and harmless commands are kept |
 //! | [`key_election`] | which member generates a zone's first DNSSEC keys |
 //! | [`clock_report`] | lets a restarted member catch up with its earlier logical clock |
@@ -23,6 +24,7 @@ pub mod alerting;
 pub mod clock_report;
 pub mod command_store;
 pub mod commands;
+pub mod commit_history;
 pub mod eviction;
 pub mod gossip_entry;
 pub mod join_state;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{FORMAT_VERSION, check_version, read_json, write_json};
 use steerdns_core::base::time::duration_to_millis;
-use steerdns_core::observability::alert::condition::git_sync::CommitPin;
+use steerdns_core::observability::alert::condition::git_sync::{CommitPin, GitSyncState};
 use steerdns_core::observability::alert::text::message::parse_rfc3339;
 use steerdns_core::observability::legacy;
 
@@ -100,14 +100,27 @@ pub fn recover_pin_from_audit(entries: &[Value], active_commit: Option<&str>) ->
     }))
 }
 
-/// Returns the commits that have been served, newest first.
+/// Rebuilds [`StoredCommits::known_good`] by replaying the commits and rollbacks in `entries`, which are oldest first.
 pub fn recover_good_commits_from_audit(entries: &[Value]) -> Vec<Arc<str>> {
-    let mut good: Vec<Arc<str>> = Vec::new();
-    for entry in entries.iter().rev().filter(|entry| entry["what"] == "commit" && entry["done"] == true) {
-        let id = entry["asked"]["commit"].as_str().filter(|id| !good.iter().any(|known| **known == **id));
-        good.extend(id.map(Arc::from));
+    let mut state = GitSyncState::default();
+    for entry in entries.iter().filter(|entry| entry["done"] == true) {
+        let pinned = entry["resolved"]["commit"].as_str().or(entry["asked"]["pin"].as_str());
+        match (entry["what"].as_str(), entry["asked"]["commit"].as_str(), pinned) {
+            (Some("commit"), Some(id), _) => {
+                let id: Arc<str> = id.into();
+                state.good_commits = state.history_after_following(&id);
+                state.active_commit = id;
+            }
+            (Some("rollback"), _, Some(id)) => {
+                let id: Arc<str> = id.into();
+                // The log does not show ancestry, so a commit that it lacks counts as the oldest.
+                state.good_commits = state.history_after_pinning(&id, |_, _| true);
+                state.active_commit = id;
+            }
+            _ => {}
+        }
     }
-    good
+    state.good_commits
 }
 
 #[cfg(test)]
@@ -146,7 +159,9 @@ mod tests {
         assert_eq!(&*recover_pin_from_audit(&log, None).unwrap().unwrap().id, "b0bb1e99");
         log.push(entry("rollback", json!({ "what": "commit" }), "it follows"));
         assert_eq!(recover_pin_from_audit(&log, None), Some(None));
-        assert_eq!(recover_good_commits_from_audit(&log), ["c0ffee00".into()]);
+        assert_eq!(recover_good_commits_from_audit(&log), ["c0ffee00".into(), "b0bb1e99".into()]);
+        log.push(entry("commit", json!({ "commit": "f17ed000" }), "applied"));
+        assert_eq!(recover_good_commits_from_audit(&log), ["f17ed000".into(), "b0bb1e99".into()]);
         assert_eq!(recover_pin_from_audit(&[followed], None), Some(None));
         assert_eq!(recover_pin_from_audit(&[], Some("b0bb1e99")), None);
     }

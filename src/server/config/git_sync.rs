@@ -44,8 +44,6 @@ pub(crate) const GIT_TIMEOUT: Duration = Duration::from_secs(300);
 const BASE_FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Fetch timeout when an operator is waiting at a terminal.
 pub(crate) const INTERACTIVE_GIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of good commits to remember.
-const MAX_GOOD_COMMITS: usize = 20;
 /// Number of good commits whose working copies are retained, so that a rollback needs no network access.
 const MAX_WORKING_COPIES: usize = 5;
 
@@ -159,11 +157,8 @@ impl GitSync {
 
     /// Runs the git sync thread until shutdown.
     pub(crate) fn run(mut self, commands: &std_mpsc::Receiver<GitSyncCommand>) {
-        let GitSyncState { good_commits: good, active_commit: active, pin, .. } = &self.status;
-        if pin.is_none() && !good.contains(active) {
-            // This is the first commit, or the process exited before recording it.
-            self.record_good_commit();
-        } else if !self.state_dir.join(COMMITS_FILE).exists() {
+        self.save_history(self.status.history_after_restart());
+        if !self.state_dir.join(COMMITS_FILE).exists() {
             let _ = self.persist_commits();
         }
 
@@ -330,9 +325,10 @@ impl GitSync {
     ) -> Result<String, AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
+        let history = self.status.history_after_following(newest);
         match ancestry_check.and_then(|()| self.apply_commit(newest, ReloadKind::Normal, confirmation)) {
             Ok(warnings) => {
-                self.record_good_commit();
+                self.save_history(history);
                 self.audit_commit(newest, Ok("applied".into()));
                 Ok(warnings)
             }
@@ -413,14 +409,12 @@ impl GitSync {
     }
 
     /// Also deletes working copies that are no longer needed for rollbacks.
-    pub(crate) fn record_good_commit(&mut self) {
-        let GitSyncState { good_commits: good, active_commit: active, .. } = &mut self.status;
-        if active.is_empty() || good.first() == Some(active) {
+    pub(super) fn save_history(&mut self, history: Vec<Arc<str>>) {
+        if history == self.status.good_commits {
             return;
         }
-        good.retain(|id| id != active);
-        good.insert(0, active.clone());
-        good.truncate(MAX_GOOD_COMMITS);
+
+        self.status.good_commits = history;
         // If the disk fails, the state writer retries the write and reports the failure.
         let _ = self.persist_commits();
         let retained = self.status.good_commits.iter().take(MAX_WORKING_COPIES).map(ToString::to_string);

@@ -28,9 +28,13 @@ impl GitSync {
         let who = if who.is_empty() { "unknown".into() } else { who };
 
         let id: Arc<str> = match &*request.commit {
-            "" => self.previous_good_commit()?,
+            "" => self.status.find_rollback_target().map_err(AdminError::conflict)?,
             prefix => self.resolve_commit(prefix)?.into(),
         };
+        // If the mirror cannot tell, a commit counts as rolled back.
+        let history = self
+            .status
+            .history_after_pinning(&id, |entry, pinned| self.is_descendant(entry, pinned).unwrap_or(true));
         let warnings = self.apply_commit(&id, ReloadKind::Rollback, confirmation_of(request)).map_err(
             |CommitError { kind, message: error, other_errors, .. }| {
                 let more = format_and_more(other_errors);
@@ -45,6 +49,7 @@ impl GitSync {
         )?;
 
         self.report_commit(&id, CommitAction::Pinned { who: who.clone(), why: why.clone() });
+        self.status.good_commits = history;
         self.status.pin =
             Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: unix_now() });
 
@@ -62,32 +67,16 @@ impl GitSync {
         })
     }
 
-    /// Returns the good commit that preceded the active one. Fails if there is none, or if the newest
-    /// commit was rejected: the operator probably wants to undo that commit, which was never active.
-    fn previous_good_commit(&self) -> Result<Arc<str>, AdminError> {
-        let GitSyncState { good_commits: good, active_commit: active, .. } = &self.status;
-        let index = good.iter().position(|id| id == active);
-        let previous = index.and_then(|index| good.get(index + 1));
-        if let Some((rejected, previous)) = self.status.rejected.as_ref().zip(previous) {
-            return Err(AdminError::conflict(format!(
-                "nothing was rolled back: the newest commit {} was rejected, so commit {} is still active; to \
-                 undo the active commit, specify a commit ID, such as {}",
-                short_commit_id(&rejected.id),
-                short_commit_id(active),
-                short_commit_id(previous)
-            )));
-        }
-        previous.cloned().ok_or_else(|| {
-            let known: Vec<&str> =
-                good.iter().filter(|id| *id != active).map(|id| short_commit_id(id)).collect();
-            AdminError::conflict(match known.is_empty() {
-                true => "no previous commit to roll back to: specify a commit ID".into(),
-                false => format!(
-                    "no earlier known good commit to roll back to: specify a commit ID, such as {}",
-                    known.join(", ")
-                ),
-            })
-        })
+    /// Returns `None` if the mirror cannot tell, for example because it lacks a commit.
+    fn is_descendant(&self, id: &str, ancestor: &str) -> Option<bool> {
+        // This also ensures that git gets nothing but an ID.
+        let ancestor = self.mirror.resolve_commit(ancestor, self.git_limit()).ok()?;
+        self.mirror.is_descendant(id, &ancestor, self.git_limit()).ok()
+    }
+
+    /// Removes the rolled-back commits from the history, now that the active commit is the branch's newest.
+    fn forget_rolled_back_commits(&mut self) {
+        self.save_history(self.status.history_after_following(&self.status.active_commit));
     }
 
     /// Resolves a commit ID or prefix to a full ID. Fetches and retries if the mirror does not have it.
@@ -117,7 +106,7 @@ impl GitSync {
             Err(error) => return Err(self.keep_pin(error)),
         };
         let saved = self.unpin(&request.who);
-        self.record_good_commit();
+        self.forget_rolled_back_commits();
 
         let mut reply = format!("resumed following branch {}", self.status.branch);
         if let Some(failure) = &self.status.fetch_failure {
@@ -151,7 +140,7 @@ impl GitSync {
 
         // A later commit may be destructive only compared with the pinned one, and not with the confirmed one.
         if newest.as_ref() == Some(&self.status.active_commit) {
-            self.record_good_commit();
+            self.forget_rolled_back_commits();
         } else if let Some(confirmed) = confirmed
             && (was_pinned || is_confirmed)
             && self.activate_confirmed(confirmed)

@@ -199,3 +199,22 @@ fn one_resume_on_any_member_heals_a_fleet_in_which_only_some_are_pinned() {
     }
     assert!(fleet.run(0, &["rollback", "--resume"]).unwrap_err().contains("no commit is pinned"));
 }
+
+#[test]
+fn second_rollback_does_not_return_to_the_first_bad_commit() {
+    let (mut fleet, good) = GitFleet::start();
+    let mut bad = commit_marker(&fleet.fixture, &fleet.repository, "bad");
+    fleet.assert_serves(&bad, false);
+    for member in [0, 1, 0] {
+        fleet.run(member, &["rollback", "--reason", "bad record"]).unwrap();
+        fleet.assert_serves(&good, true);
+
+        bad = commit_marker(&fleet.fixture, &fleet.repository, &bad);
+        fleet.run(0, &["rollback", "--resume"]).unwrap();
+        fleet.assert_serves(&bad, false);
+        if member == 1 {
+            fleet.restart(0);
+            fleet.assert_serves(&bad, false);
+        }
+    }
+}

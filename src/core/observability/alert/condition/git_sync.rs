@@ -22,7 +22,7 @@ pub struct GitSyncState {
     /// The last rejected commit, unless a good one followed it.
     pub rejected: Option<RejectedCommit>,
     pub pin: Option<CommitPin>,
-    /// Previously active commits, newest first.
+    /// The commits that have been active, newest first. `fleet/commit_history` maintains them.
     pub good_commits: Vec<Arc<str>>,
 }
 

@@ -1,0 +1,86 @@
+//! Keeps the history of Git commits, and decides which one a rollback returns to.
+//!
+//! The *history* is [`GitSyncState::good_commits`]. The entries before the active commit were *rolled back*, and those after
+//! it are the *earlier* commits, which a rollback without an ID returns to one by one. A rolled-back commit stays listed until
+//! the server follows the branch again, so that a resume without the repository can recognize it.
+//!
+//! `is_descendant(a, b)` returns whether commit `a` descends from commit `b`.
+
+use std::sync::Arc;
+
+use crate::observability::alert::condition::git_sync::{GitSyncState, short_commit_id};
+
+/// Number of commits to remember.
+const MAX_GOOD_COMMITS: usize = 20;
+
+impl GitSyncState {
+    /// Returns the history for when the server has moved from the active commit to `id` by following the branch. Both may be the
+    /// same commit.
+    pub fn history_after_following(&self, id: &Arc<str>) -> Vec<Arc<str>> {
+        let mut history = self.active_and_earlier_commits();
+        history.retain(|entry| entry != id);
+        history.insert(0, Arc::clone(id));
+        history.truncate(MAX_GOOD_COMMITS);
+        history
+    }
+
+    /// Returns the history for when the server has moved from the active commit to `id` by a rollback.
+    pub fn history_after_pinning(
+        &self,
+        id: &Arc<str>,
+        is_descendant: impl Fn(&str, &str) -> bool,
+    ) -> Vec<Arc<str>> {
+        let kept = self.active_and_earlier_commits();
+        let mut history = self.good_commits.clone();
+        if kept.contains(id) {
+            return history;
+        }
+
+        // The commit was rolled back or never active. Pinning it undoes the commits that descend from it, and no others.
+        history.retain(|entry| entry != id && !kept.contains(entry));
+        let index = history.len() + kept.iter().take_while(|entry| is_descendant(entry, id)).count();
+        history.extend(kept);
+        history.insert(index, Arc::clone(id));
+        history.truncate(MAX_GOOD_COMMITS);
+        history
+    }
+
+    /// Adds the active commit if it is the first one, or if the last process exited before recording it.
+    pub fn history_after_restart(&self) -> Vec<Arc<str>> {
+        let mut history = self.good_commits.clone();
+        if self.pin.is_none() && !self.active_commit.is_empty() && !history.contains(&self.active_commit) {
+            history.insert(0, Arc::clone(&self.active_commit));
+            history.truncate(MAX_GOOD_COMMITS);
+        }
+        history
+    }
+
+    /// Returns the commit for a rollback without an ID, or an error for the operator if there is none or the operator probably
+    /// wants to undo a commit that was never active here.
+    pub fn find_rollback_target(&self) -> Result<Arc<str>, String> {
+        let kept = self.active_and_earlier_commits();
+        let active_id = short_commit_id(&self.active_commit);
+
+        let Some(previous) = kept.get(1) else {
+            return Err("no previous commit to roll back to: specify a commit ID".into());
+        };
+        if let Some(rejected) = &self.rejected {
+            return Err(format!(
+                "nothing was rolled back: the newest commit {} was rejected, so commit {active_id} is still active; to \
+                 undo the active commit, specify a commit ID, such as {}",
+                short_commit_id(&rejected.id),
+                short_commit_id(previous)
+            ));
+        }
+        Ok(Arc::clone(previous))
+    }
+
+    /// If the history lacks the active commit, all of its entries count as rolled back.
+    fn active_and_earlier_commits(&self) -> Vec<Arc<str>> {
+        match self.good_commits.iter().position(|id| *id == self.active_commit) {
+            Some(index) => self.good_commits[index..].to_vec(),
+            None if self.active_commit.is_empty() => Vec::new(),
+            None => vec![Arc::clone(&self.active_commit)],
+        }
+    }
+}
