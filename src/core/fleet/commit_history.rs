@@ -13,6 +13,13 @@ use crate::observability::alert::condition::git_sync::{GitSyncState, short_commi
 /// Number of commits to remember.
 const MAX_GOOD_COMMITS: usize = 20;
 
+/// The commit that another member serves.
+#[derive(Clone, Debug)]
+pub struct PeerCommit {
+    pub member: Arc<str>,
+    pub id: Arc<str>,
+}
+
 impl GitSyncState {
     /// Returns the history for when the server has moved from the active commit to `id` by following the branch. Both may be the
     /// same commit.
@@ -56,10 +63,26 @@ impl GitSyncState {
     }
 
     /// Returns the commit for a rollback without an ID, or an error for the operator if there is none or the operator probably
-    /// wants to undo a commit that was never active here.
-    pub fn find_rollback_target(&self) -> Result<Arc<str>, String> {
+    /// wants to undo a commit that was never active here. `peers` are the members that the rollback would also apply to.
+    pub fn find_rollback_target(
+        &self,
+        peers: &[PeerCommit],
+        is_descendant: impl Fn(&str, &str) -> bool,
+    ) -> Result<Arc<str>, String> {
         let kept = self.active_and_earlier_commits();
         let active_id = short_commit_id(&self.active_commit);
+
+        // A peer that is behind may serve a commit that this server has skipped or forgotten.
+        let ahead = peers
+            .iter()
+            .find(|peer| !kept.contains(&peer.id) && !is_descendant(&self.active_commit, &peer.id));
+        if let Some(PeerCommit { member, id }) = ahead {
+            return Err(format!(
+                "nothing was rolled back: nameserver {member} serves commit {}, but this nameserver serves commit \
+                 {active_id}; to return all nameservers to {active_id}, run `steerdns rollback {active_id} --reason …`",
+                short_commit_id(id)
+            ));
+        }
 
         let Some(previous) = kept.get(1) else {
             return Err("no previous commit to roll back to: specify a commit ID".into());

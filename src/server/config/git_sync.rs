@@ -169,10 +169,13 @@ impl GitSync {
         loop {
             let command = commands.recv_timeout(next_poll.saturating_duration_since(Instant::now()));
             match command {
-                Ok(GitSyncCommand::Rollback(request, reply)) => {
+                Ok(GitSyncCommand::Rollback(request, peers, reply)) => {
                     self.interrupt.store(false, Ordering::Relaxed);
-                    let result =
-                        if request.resume { self.resume_branch(&request) } else { self.roll_back(&request) };
+                    let result = if request.resume {
+                        self.resume_branch(&request)
+                    } else {
+                        self.roll_back(&request, &peers)
+                    };
                     self.publish_status();
                     if result.is_ok() {
                         self.reload_notices.clear();

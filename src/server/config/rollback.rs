@@ -7,6 +7,7 @@ use crate::overrides::sanitize_line;
 use crate::removal_guard::{OperatorConfirmation, read_baseline};
 use crate::requests::ReloadKind;
 use steerdns_core::base::text::format_and_more;
+use steerdns_core::fleet::commit_history::PeerCommit;
 use steerdns_core::observability::alert::condition::git_sync::{CommitPin, GitSyncState, short_commit_id};
 use steerdns_core::observability::event::CommitAction;
 use steerdns_io::admin::error::AdminError;
@@ -17,7 +18,11 @@ use steerdns_io::git::command::GitError;
 impl GitSync {
     /// Activates and pins the requested commit, or the previous good one if none is given. Returns the reply
     /// for the operator.
-    pub(crate) fn roll_back(&mut self, request: &RollbackRequest) -> Result<String, AdminError> {
+    pub(crate) fn roll_back(
+        &mut self,
+        request: &RollbackRequest,
+        peers: &[PeerCommit],
+    ) -> Result<String, AdminError> {
         let why = sanitize_line(&request.why);
         let who = sanitize_line(&request.who);
         if why.is_empty() {
@@ -28,7 +33,12 @@ impl GitSync {
         let who = if who.is_empty() { "unknown".into() } else { who };
 
         let id: Arc<str> = match &*request.commit {
-            "" => self.status.find_rollback_target().map_err(AdminError::conflict)?,
+            "" => self
+                .status
+                .find_rollback_target(peers, |active, other| {
+                    self.is_descendant(active, other).unwrap_or(false)
+                })
+                .map_err(AdminError::conflict)?,
             prefix => self.resolve_commit(prefix)?.into(),
         };
         // If the mirror cannot tell, a commit counts as rolled back.

@@ -128,7 +128,9 @@ impl Fleet {
                     // An operator has already confirmed this on another server.
                     accept_losses: true,
                 };
-                self.apply_rollback(envelope.clock, |reply| GitSyncCommand::Rollback(request, reply))
+                self.apply_rollback(envelope.clock, |reply| {
+                    GitSyncCommand::Rollback(request, Vec::new(), reply)
+                })
             }
             CommandEffect::FollowBranch(confirmed) => {
                 let who = envelope.who.clone();

@@ -115,7 +115,8 @@ impl ServerHandle {
             return Err(AdminError::conflict(message));
         }
 
-        git_sync.send(GitSyncCommand::Rollback(request, reply));
+        let peers = fleet.map(|fleet| fleet.member().peer_commits(Instant::now())).unwrap_or_default();
+        git_sync.send(GitSyncCommand::Rollback(request, peers, reply));
         let result = result.await.map_err(|_| shutting_down())?;
         let after = self.context.stats.state.repository_state().unwrap_or_default();
         let has_changed = after.pin != before.pin;

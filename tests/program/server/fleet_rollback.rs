@@ -21,10 +21,14 @@ struct GitFleet {
 impl GitFleet {
     /// Also returns the first commit.
     fn start() -> (GitFleet, String) {
+        GitFleet::start_with_interval("1s")
+    }
+
+    fn start_with_interval(interval: &str) -> (GitFleet, String) {
         let (fixture, repository) = git_fixture();
         let first = commit_marker(&fixture, &repository, "first");
         let addresses = [free_port(), free_port()];
-        let git = format!("[git]\nrepository = {:?}\ninterval = '1s'\n", fixture.path("upstream"));
+        let git = format!("[git]\nrepository = {:?}\ninterval = '{interval}'\n", fixture.path("upstream"));
         for (member, listen) in addresses.iter().enumerate() {
             let peer = addresses[1 - member];
             let fleet = format!("[fleet]\nname = 'ns{member}'\nlisten = '{listen}'\npeers = ['{peer}']\n");
@@ -217,4 +221,27 @@ fn second_rollback_does_not_return_to_the_first_bad_commit() {
             fleet.assert_serves(&bad, false);
         }
     }
+}
+
+#[test]
+fn rollback_on_a_member_that_lacks_the_bad_commit_undoes_no_good_one() {
+    let (fleet, _) = GitFleet::start_with_interval("1h");
+    let good = commit_marker(&fleet.fixture, &fleet.repository, "good");
+    for member in [0, 1] {
+        fleet.run(member, &["reload"]).unwrap();
+    }
+    fleet.assert_serves(&good, false);
+
+    let bad = commit_marker(&fleet.fixture, &fleet.repository, "bad");
+    fleet.run(1, &["reload"]).unwrap();
+    wait_until("ns0 has received the commit of ns1", || {
+        fetch_status(&fleet.servers[0])["fleet"]["servers"][1]["commit"] == *bad
+    });
+    let error = fleet.run(0, &["rollback", "--reason", "bad record"]).unwrap_err();
+    assert!(error.contains(&format!("`steerdns rollback {} ", &good[..12])), "{error}");
+    assert_eq!(query_commit(&fleet.servers[0]), good);
+
+    // The member that is behind does not block the other.
+    fleet.run(1, &["rollback", "--reason", "bad record"]).unwrap();
+    fleet.assert_serves(&good, true);
 }

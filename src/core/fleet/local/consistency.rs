@@ -15,6 +15,7 @@ use crate::base::metrics::{self, Exposition};
 use crate::base::text::format_list;
 use crate::base::time::CurrentTime;
 use crate::dns::wire::digest::stable_digest;
+use crate::fleet::commit_history::PeerCommit;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::member_state::{LOAD_SOURCES_KEY, MemberSummary, SUMMARY_KEY};
 use crate::fleet::members::FleetMember;
@@ -136,6 +137,11 @@ fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     stable_digest([&letters[..]])
 }
 
+fn latest_summary(peer: &FleetMember) -> &MemberSummary {
+    let newest = &peer.unconfirmed_state().summary;
+    if newest.files.is_empty() { &peer.state().summary } else { newest }
+}
+
 impl LocalMember {
     /// Publishes what this server serves, so that peers can detect differences.
     pub fn publish_summary(&mut self, snapshot: &Snapshot, mut inputs: SummaryInputs, time: CurrentTime) {
@@ -168,6 +174,24 @@ impl LocalMember {
         self.publish_if_changed(SUMMARY_KEY, &to_json(&self.summary), GossipPriority::Normal, time);
     }
 
+    /// Returns the commits of the reachable peers. Empty during a fleet-wide rollback, which puts all members on one commit
+    /// even if their summaries do not show that yet.
+    pub fn peer_commits(&self, now: Instant) -> Vec<PeerCommit> {
+        if self.is_fleet_pinned() {
+            return Vec::new();
+        }
+
+        let mut commits = Vec::new();
+        for (name, peer) in self.peers.iter() {
+            if self.is_reachable(name, peer, now)
+                && let Some(id) = latest_summary(peer).commit.as_deref()
+            {
+                commits.push(PeerCommit { member: Arc::clone(name), id: id.into() });
+            }
+        }
+        commits
+    }
+
     /// Returns the fleet's section of `/status`, with this server listed first.
     pub fn status_json(&self, digests: &RecordDigests, now: Instant) -> Value {
         let records = format!("{:016x}", digests.local);
@@ -193,10 +217,8 @@ impl LocalMember {
             .commands()
             .filter(|signed| !self.commands.has_long_ended(&signed.envelope, self.pruned_at.unix_time));
         for (name, peer) in self.peers.iter().chain(unknown.iter().map(|name| (name, &never_seen))) {
-            let newest = &peer.unconfirmed_state().summary;
-            let summary = if newest.files.is_empty() { &peer.state().summary } else { newest };
             let region = peer.raw_value(REGION_KEY).map_or("", |region| region);
-            let mut json = row(name, region, summary);
+            let mut json = row(name, region, latest_summary(peer));
 
             let is_reachable = self.is_reachable(name, peer, now);
             if is_reachable {
