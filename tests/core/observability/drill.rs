@@ -180,7 +180,7 @@ fn added_latency_does_not_depend_on_how_a_canary_divides_the_clients() {
         ["clusters = [\"sin\", \"fra\"]", "share = { europe = 95, ams = 5 }"].map(|policy| {
             let clusters = clusters.replace("[policy.everywhere]", &format!("[policy.everywhere]\n{policy}"));
             let (before, after) = snapshots_before_and_after(&small_plan(&clusters, SERVICES), &["sin"]);
-            let impact = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.6)
+            let impact = ImpactBaseline::new(&before, &locations, &DemandModel::ClusterSize, 0.6)
                 .compute_impact(&after, None);
             let added_ms = single_service(&impact).moves[0].added_ms.unwrap();
             [added_ms.median, added_ms.p95]
@@ -321,7 +321,8 @@ fn predicted_load_matches_the_converged_load_balancer() {
         let plan = small_plan(clusters, SERVICES);
         let (before, after) = snapshots_before_and_after(&plan, &["fra"]);
         let locations = geofeed_locations();
-        let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.6);
+        let counts = BTreeMap::from([("sin".into(), 100), ("fra".into(), 300)]);
+        let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AnswerCounts(counts), 0.6);
         let mut now = Instant::now();
         let steady_state = simulate_rebalance(&baseline, &before, &after, now).unwrap();
         let impact = baseline.compute_impact(&after, Some(&steady_state));
@@ -436,7 +437,7 @@ fn drill_prediction_matches_actual_answers() {
     let now = Instant::now();
     let mut publisher = Publisher::new_simulated(Arc::clone(&plan), |_| false, now);
     let before = publisher.publish(now).0.unwrap();
-    let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.7);
+    let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::ClusterSize, 0.7);
     let mut rng = SeededRng::new(7);
     let clusters: Vec<&str> = plan.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
     for round in 0..5 {

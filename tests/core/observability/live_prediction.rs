@@ -329,7 +329,7 @@ fn live_predictions_equal_what_the_server_then_answers() {
         let moves = before.iter().zip(&after).filter_map(|(old, new)| cluster_of(old).zip(cluster_of(new)));
         let moves: BTreeSet<_> = moves.filter(|(from, to)| from != to).collect();
         if seed < SCENARIOS / 2 && !moves.is_empty() {
-            let baseline = ImpactBaseline::new(&current, &locations, &DemandModel::AddressSpace, 0.7);
+            let baseline = ImpactBaseline::new(&current, &locations, &DemandModel::ClusterSize, 0.7);
             let impact = baseline.compute_impact(&predicted, None);
             for (from, to) in moves {
                 let is_listed = |listed: &FailoverMove| {

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub use self::demand::DemandModel;
-use self::demand::is_same_map;
+use self::demand::{DemandBasis, is_same_map};
 use super::assignment::{
     AssignedSlots, ClientAssignment, RouteAssignments, SlotAssigner, compute_node_shares,
 };
@@ -47,10 +47,7 @@ pub struct ImpactBaseline<'s> {
     load_per_demand: Option<f64>,
     /// A description of the source of the demand figures.
     demand_source: String,
-    /// Whether the demand comes from a server's counters.
-    has_query_counts: bool,
-    /// Whether the demand comes from the clusters' sizes.
-    is_weighted_by_size: bool,
+    basis: DemandBasis,
 }
 
 /// Services that have the same answers.
@@ -175,8 +172,7 @@ impl<'s> ImpactBaseline<'s> {
             cluster_demand: Vec::new(),
             load_per_demand: None,
             demand_source: String::new(),
-            has_query_counts: false,
-            is_weighted_by_size: false,
+            basis: DemandBasis::Addresses,
         }
     }
 
@@ -311,8 +307,8 @@ impl<'s> ImpactBaseline<'s> {
             moved: score.moved,
             unanswered: score.unanswered,
             added_ms: score.added_ms,
-            queries: self.has_query_counts.then_some(score.queries),
-            by_size: self.is_weighted_by_size.then_some(score.queries),
+            queries: (self.basis == DemandBasis::Queries).then_some(score.weighted),
+            by_size: (self.basis == DemandBasis::ClusterSize).then_some(score.weighted),
             fullest: clusters.iter().filter_map(|cluster| cluster.full_after).max_by(f64::total_cmp),
             clusters,
             balanced: rebalanced.is_some(),
@@ -389,7 +385,7 @@ impl<'s> ImpactBaseline<'s> {
         let ratio = |amount: f64, denominator: f64| amount / denominator.max(f64::MIN_POSITIVE);
         let count = group.names.len() as f64;
         let mut lost = 0.0;
-        let mut queries = QueryImpact::default();
+        let mut weighted = QueryImpact::default();
 
         for flow in flows {
             let share = flow.share.combined_share(group.weights.has_clients);
@@ -403,19 +399,19 @@ impl<'s> ImpactBaseline<'s> {
             if let ClientAssignment::Healthy(to) = flow.to {
                 immediate[usize::from(to.0)] += share * rate;
                 score.moved += share * count / service_count;
-                queries.moved += ratio(share * rate, total);
-                queries.added_ms += ratio(delta * rate, total);
+                weighted.moved += ratio(share * rate, total);
+                weighted.added_ms += ratio(delta * rate, total);
             } else {
                 lost += share;
-                queries.unanswered += ratio(share * client_rate, group.relative_demand);
+                weighted.unanswered += ratio(share * client_rate, group.relative_demand);
             }
         }
 
         score.unanswered = score.unanswered.max(lost);
-        if self.has_query_counts || self.is_weighted_by_size {
-            score.queries.moved += queries.moved;
-            score.queries.added_ms += queries.added_ms;
-            score.queries.unanswered = score.queries.unanswered.max(queries.unanswered);
+        if self.basis != DemandBasis::Addresses {
+            score.weighted.moved += weighted.moved;
+            score.weighted.added_ms += weighted.added_ms;
+            score.weighted.unanswered = score.weighted.unanswered.max(weighted.unanswered);
         }
     }
 
@@ -506,7 +502,7 @@ impl<'s> ImpactBaseline<'s> {
             share: share.combined_share(has_clients),
             ipv4: share.v4,
             ipv6: share.v6,
-            queries: self.has_query_counts.then_some(queries),
+            queries: (self.basis == DemandBasis::Queries).then_some(queries),
             by_size: None,
         };
         let sum = |predicate: fn(&ClientFlow) -> bool| {

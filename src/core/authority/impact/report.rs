@@ -186,7 +186,7 @@ pub(super) fn causes_overload(before: Option<f64>, after: Option<f64>) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ImpactScore {
     /// [`ImpactReport::queries`], or else [`ImpactReport::by_size`], or else zero.
-    pub queries: QueryImpact,
+    pub weighted: QueryImpact,
     /// [`ImpactReport::unanswered`].
     pub unanswered: f64,
     /// The highest utilization among the clusters that the failure overloads, or 0 if there are none.
@@ -205,7 +205,7 @@ impl ImpactScore {
     /// node. Figures weighted by queries or cluster size take precedence if they exist.
     pub fn cmp_severity(&self, other: &ImpactScore) -> Ordering {
         let sort_key = |score: &ImpactScore| {
-            let QueryImpact { unanswered, added_ms, moved } = score.queries;
+            let QueryImpact { unanswered, added_ms, moved } = score.weighted;
             [
                 unanswered,
                 score.unanswered,
@@ -254,7 +254,7 @@ impl ImpactReport {
     pub(crate) fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {
-            queries: self.queries.or(self.by_size).unwrap_or_default(),
+            weighted: self.queries.or(self.by_size).unwrap_or_default(),
             unanswered: self.unanswered,
             overload: self.overloaded_clusters().filter_map(|cluster| cluster.full_after).fold(0.0, f64::max),
             added_ms: self.added_ms,

@@ -110,12 +110,21 @@ fn clients_of_a_cluster_without_reports_avoid_only_a_full_neighbor() {
     }
 }
 
-/// The clients are spread like addresses, as `drill` assumes.
+/// The clients are spread like addresses.
 #[test]
 fn drill_predicts_the_loads_after_a_failover() {
     let mut sim = start_all_up(&config_files("FR"));
     let (before, locations) = (sim.snapshot.clone(), sim.geography.build_location_table());
-    let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AddressSpace, 0.7);
+    let by_size = ImpactBaseline::new(&before, &locations, &DemandModel::ClusterSize, 0.7);
+    let mut counts = std::collections::BTreeMap::new();
+    for (index, (key, ..)) in SITES.into_iter().enumerate() {
+        let failed =
+            sim.publisher().simulate_failure(|target| usize::from(target.cluster.0) == index, sim.now);
+        let address_share = by_size.compute_score(&failed).moved;
+        counts.insert(key.into(), (address_share * 1e12) as u64);
+    }
+
+    let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::AnswerCounts(counts), 0.7);
     let failed = sim.publisher().simulate_failure(|target| target.cluster.0 == 0, sim.now);
     let predicted =
         baseline.cluster_loads(&simulate_rebalance(&baseline, &before, &failed, sim.now).unwrap());

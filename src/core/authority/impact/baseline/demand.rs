@@ -20,14 +20,20 @@ use crate::topology::geo::location_table::LocationTable;
 #[derive(Clone, Debug, PartialEq)]
 pub enum DemandModel {
     /// With all nodes up, each cluster that has its own nodes and clients is at the peak utilization, unless a
-    /// traffic share, a tiny rule or a small `demand` shows that it has less. Falls back to
-    /// [`DemandModel::AddressSpace`] if none of them has a capacity.
+    /// traffic share, a tiny rule or a small `demand` shows that it has less. If none of them has a capacity, all
+    /// client addresses count equally, and the busiest cluster is at the peak utilization.
     ClusterSize,
-    /// All client addresses count equally, and the busiest cluster is at the peak utilization.
-    AddressSpace,
     /// By a server's answer counts per cluster key. A cluster's count is divided among its clients, and the busiest
     /// cluster is at the peak utilization.
     AnswerCounts(BTreeMap<Arc<str>, u64>),
+}
+
+/// What a baseline's clients are weighted by, once its [`DemandModel`] has been applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DemandBasis {
+    Addresses,
+    ClusterSize,
+    Queries,
 }
 
 /// A result of [`average_rates`], which is slow. Services and address families mostly share their maps and rates.
@@ -54,7 +60,7 @@ impl ImpactBaseline<'_> {
 
         self.update_cluster_demand();
         let source = match model {
-            DemandModel::ClusterSize | DemandModel::AddressSpace => {
+            DemandModel::ClusterSize => {
                 "estimated from each service's `demand`, with all client addresses weighted equally"
             }
             DemandModel::AnswerCounts(counts) => {
@@ -81,8 +87,8 @@ impl ImpactBaseline<'_> {
     /// service with the same map, or else with the most demand.
     pub(super) fn copy_demand_from(&mut self, old: &ImpactBaseline<'_>, locations: &LocationTable) {
         self.load_per_demand = old.load_per_demand;
-        self.is_weighted_by_size = old.is_weighted_by_size;
-        if old.is_weighted_by_size {
+        if old.basis == DemandBasis::ClusterSize {
+            self.basis = DemandBasis::ClusterSize;
             let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
             let mut cache = Vec::new();
             let before = self.before;
@@ -148,10 +154,10 @@ impl ImpactBaseline<'_> {
             self.groups.iter().map(|group| group.find_homes(&healthy)).collect();
 
         let spaces = self.sum_demand_by_home(&homes);
-        self.is_weighted_by_size = inventory.clusters.iter().zip(&spaces).any(|(cluster, space)| {
+        let has_sizes = inventory.clusters.iter().zip(&spaces).any(|(cluster, space)| {
             *space > 0.0 && cluster.target.is_none() && cluster.total_capacity().is_some()
         });
-        if !self.is_weighted_by_size {
+        if !has_sizes {
             return false;
         }
 
@@ -170,6 +176,7 @@ impl ImpactBaseline<'_> {
             }
         }
         self.limit_traffic_shares(&homes);
+        self.basis = DemandBasis::ClusterSize;
         true
     }
 
@@ -268,7 +275,7 @@ impl ImpactBaseline<'_> {
             let count = counts.get(&cluster.key).copied().unwrap_or(0) as f64;
             *rate = if *space > 0.0 { count * mean / space } else { 0.0 };
         }
-        self.has_query_counts = true;
+        self.basis = DemandBasis::Queries;
     }
 
     /// Derives the demand of groups and clusters from the list rates and the query rates.
