@@ -1,5 +1,6 @@
 //! Tests simulated drills against hand-computed numbers, invariants, and real answers.
 
+mod arithmetic;
 mod cluster_size;
 
 use std::collections::BTreeMap;

@@ -54,7 +54,10 @@ pub struct ImpactBaseline<'s> {
 struct BaselineGroup<'s> {
     route: &'s ServiceRoute,
     names: Vec<String>,
-    /// The total `demand` of these services.
+    /// The `demand` of each service in `names`.
+    service_demands: Vec<f64>,
+    /// The total `demand` of these services. For a [comparable](ImpactBaseline::build_comparable) baseline, it is what they
+    /// inherit from the old version.
     demand: f64,
     /// For each ranked list, the demand of its clients per share of address space. 1 unless clients are weighted by
     /// cluster size.
@@ -126,6 +129,7 @@ impl<'s> ImpactBaseline<'s> {
             let index = *group_indexes.entry((plan.choice_key(route), route.sticky)).or_insert(groups.len());
             if index < groups.len() {
                 groups[index].names.push(service.owner.to_string());
+                groups[index].service_demands.push(service.demand);
                 groups[index].demand += service.demand;
                 continue;
             }
@@ -154,6 +158,7 @@ impl<'s> ImpactBaseline<'s> {
                 route,
                 rtts: Arc::clone(rtts),
                 names,
+                service_demands: vec![demand],
                 demand,
                 list_rates: vec![1.0; weights.lists.len()],
                 relative_demand: 0.0,

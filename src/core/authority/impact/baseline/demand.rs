@@ -1,6 +1,6 @@
 //! Decides how much load the clients of a baseline cause.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{BaselineGroup, ImpactBaseline};
@@ -83,26 +83,69 @@ impl ImpactBaseline<'_> {
         }
     }
 
-    /// Gives each client the demand that it has in `old`. The clients of a new service are like those of the old
-    /// service with the same map, or else with the most demand.
+    /// Gives each client the demand that it has in `old`. A new name or address family, or another `demand`, adds no clients,
+    /// and so changes no load.
     pub(super) fn copy_demand_from(&mut self, old: &ImpactBaseline<'_>, locations: &LocationTable) {
+        let inherited = self.inherit_demand(old);
+        for (group, sources) in self.groups.iter_mut().zip(&inherited) {
+            group.demand = sources.values().sum();
+        }
+
         self.load_per_demand = old.load_per_demand;
         if old.basis == DemandBasis::ClusterSize {
             self.basis = DemandBasis::ClusterSize;
             let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
             let mut cache = Vec::new();
             let before = self.before;
-            for group in &mut self.groups {
-                group.list_rates = old.translate_rates(group, &before.plan, &ranges, &mut cache);
+            for (group, sources) in self.groups.iter_mut().zip(&inherited) {
+                group.list_rates = old.translate_rates(group, sources, &before.plan, &ranges, &mut cache);
             }
         }
         self.update_cluster_demand();
     }
 
-    /// Returns the list rates for `new_group`, which belongs to `new_plan`.
+    /// Returns, for each group, the demand that it takes over from the groups of `old`, by their index.
+    ///
+    /// Clients keep their service, and their address family if the service still has it. Those of a removed service pass to a
+    /// service with the same map, or else to a new one.
+    fn inherit_demand(&self, old: &ImpactBaseline<'_>) -> Vec<BTreeMap<usize, f64>> {
+        let old_names: HashSet<&String> = old.groups.iter().flat_map(|group| &group.names).collect();
+        let mut by_name: HashMap<&String, Vec<usize>> = HashMap::new();
+        let mut added = Vec::new();
+        for (index, group) in self.groups.iter().enumerate() {
+            for name in &group.names {
+                by_name.entry(name).or_default().push(index);
+            }
+            if group.names.iter().any(|name| !old_names.contains(name)) {
+                added.push(index);
+            }
+        }
+
+        let mut inherited = vec![BTreeMap::<usize, f64>::new(); self.groups.len()];
+        for (old_index, old_group) in old.groups.iter().enumerate() {
+            let old_map = old_group.map(&old.before.plan);
+            let same_map: Vec<usize> = (0..self.groups.len())
+                .filter(|index| is_same_map(self.groups[*index].map(&self.before.plan), old_map))
+                .collect();
+            let substitutes = if same_map.is_empty() { &added } else { &same_map };
+
+            for (name, demand) in old_group.names.iter().zip(&old_group.service_demands) {
+                let heirs = by_name.get(name).unwrap_or(substitutes);
+                let same_family =
+                    heirs.iter().find(|index| self.groups[**index].route.family == old_group.route.family);
+                if let Some(heir) = same_family.or(heirs.first()) {
+                    *inherited[*heir].entry(old_index).or_default() += *demand;
+                }
+            }
+        }
+        inherited
+    }
+
+    /// Returns the list rates for `new_group`, which belongs to `new_plan` and has inherited the demand in `sources`.
     fn translate_rates(
         &self,
         new_group: &BaselineGroup<'_>,
+        sources: &BTreeMap<usize, f64>,
         new_plan: &Plan,
         ranges: &[Vec<(u64, u64)>; 2],
         cache: &mut Vec<TranslatedRates>,
@@ -110,24 +153,9 @@ impl ImpactBaseline<'_> {
         let old_plan = &*self.before.plan;
         let new_map = new_group.map(new_plan);
 
-        // The old groups of these services, each with the part of its demand that they account for.
-        let mut sources = Vec::new();
-        let names: HashSet<&String> = new_group.names.iter().collect();
-        for group in self.groups.iter().filter(|group| group.route.family == new_group.route.family) {
-            let count = group.names.iter().filter(|name| names.contains(*name)).count();
-            if count > 0 {
-                sources.push((group, group.demand * count as f64 / group.names.len() as f64));
-            }
-        }
-        if sources.is_empty() {
-            let same_map = self.groups.iter().find(|group| is_same_map(group.map(old_plan), new_map));
-            let largest = self.groups.iter().max_by(|a, b| a.demand.total_cmp(&b.demand));
-            sources.extend(same_map.or(largest).map(|group| (group, 1.0)));
-        }
-
-        let total_demand: f64 = sources.iter().map(|(_, demand)| demand).sum();
         let mut rates = vec![0.0; new_group.list_rates.len()];
-        for (group, demand) in sources {
+        for (old_index, demand) in sources {
+            let group = &self.groups[*old_index];
             let maps = [group.route.map, new_group.route.map];
             let cached = cache.iter().position(|entry| entry.maps == maps && entry.old == group.list_rates);
             let index = cached.unwrap_or(cache.len());
@@ -137,7 +165,7 @@ impl ImpactBaseline<'_> {
             }
 
             for (rate, translated) in rates.iter_mut().zip(&cache[index].new) {
-                *rate += translated * demand / total_demand;
+                *rate += translated * demand / new_group.demand;
             }
         }
         rates
