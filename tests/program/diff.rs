@@ -234,6 +234,23 @@ fn thresholds_set_the_exit_status_and_broken_guarantees_are_listed() {
     assert_eq!(stdout_text(&run_diff(dir, &["--fail-if-broken"])), "no clients move to another cluster\n");
 }
 
+const PLAY_SERVICE: &str = "service.play = { check = 'web', policy = 'p' }\n";
+
+/// Returns a repository with [`PLAY_SERVICE`] and these clusters.
+fn platform_repo(clusters: &str) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join("zones")).unwrap();
+    for (file, text) in [
+        ("steerdns.toml", "edition = 2\nlisten = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\n"),
+        (CLUSTERS_FILE, clusters),
+        (SERVICES_FILE, PLAY_SERVICE),
+        (ZONE_FILE, "$TTL 1h\n@ SOA ns.example. h 1 1h 15m 2w 5m\n@ NS ns.example.\n"),
+    ] {
+        fs::write(directory.path().join(file), text).unwrap();
+    }
+    init_repo(directory)
+}
+
 /// Indonesia has few addresses, but most of this platform's capacity.
 #[test]
 fn gates_see_a_large_market_with_few_addresses() {
@@ -241,17 +258,7 @@ fn gates_see_a_large_market_with_few_addresses() {
         cluster.jkt = { place = 'Jakarta', capacity = 100, node.a = ['192.0.2.1'] }\n\
         cluster.fra = { place = 'Frankfurt', capacity = 200, node.a = ['192.0.2.2'] }\n\
         policy.p.rule = [{ from.country = ['ID'], prefer = ['jkt'] }, { prefer = ['fra'] }]\n";
-    let directory = tempfile::tempdir().unwrap();
-    fs::create_dir(directory.path().join("zones")).unwrap();
-    for (file, text) in [
-        ("steerdns.toml", "edition = 2\nlisten = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\n"),
-        (CLUSTERS_FILE, clusters),
-        (SERVICES_FILE, "service.play = { check = 'web', policy = 'p' }\n"),
-        (ZONE_FILE, "$TTL 1h\n@ SOA ns.example. h 1 1h 15m 2w 5m\n@ NS ns.example.\n"),
-    ] {
-        fs::write(directory.path().join(file), text).unwrap();
-    }
-    let repo = init_repo(directory);
+    let repo = platform_repo(clusters);
 
     let by_address = &["--fail-if-moved", "5%"][..];
     let by_size = &["--fail-if-moved", "5%", "--weight-by-size"][..];
@@ -277,6 +284,46 @@ fn gates_see_a_large_market_with_few_addresses() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.success(), error.is_none(), "{to} {flags:?}: {stderr}");
         assert!(stderr.contains(error.unwrap_or_default()), "{to} {flags:?}: {stderr}");
+    }
+}
+
+/// At the default peak, Jakarta survives the failure of a node, and neither cluster survives that of the other.
+#[test]
+fn review_passes_routine_commits_and_rejects_lost_capacity() {
+    let clusters = "check.web.kind = 'http'\n\
+        policy.p.rule = [{ from.country = ['ID'], prefer = ['jkt'] }, { prefer = ['fra'] }]\n\
+        [cluster.jkt]\nplace = 'Jakarta'\nregion = 'asia'\ncapacity = 100\n\
+        node.a = ['192.0.2.1']\nnode.b = ['192.0.2.2']\nnode.c = ['192.0.2.3']\nnode.d = ['192.0.2.4']\n\
+        [cluster.fra]\nplace = 'Frankfurt'\nregion = 'europe'\ncapacity = 200\nnode.e = ['192.0.2.5']\n";
+    let repo = platform_repo(clusters);
+    let second_service = format!("{PLAY_SERVICE}{}", PLAY_SERVICE.replace("play", "api"));
+    let backup = PLAY_SERVICE.replace(" }", ", backup = 'play-backup' }");
+    let low_demand = PLAY_SERVICE.replace(" }", ", demand = 0.01 }");
+    let mut dual_stack = clusters.to_owned();
+    for host in 1..=5 {
+        dual_stack = dual_stack.replace(&format!(".2.{host}'"), &format!(".2.{host}', '2001:db8::{host}'"));
+    }
+
+    for (clusters, services, error) in [
+        (clusters.to_owned(), second_service.as_str(), None),
+        (clusters.to_owned(), backup.as_str(), None),
+        (dual_stack, PLAY_SERVICE, None),
+        (format!("{clusters}node.f = ['192.0.2.6']\n"), PLAY_SERVICE, None),
+        (clusters.replace("node.e", "node.f"), PLAY_SERVICE, None),
+        (clusters.replace("node.e = ['192.0.2.5']", "node.f = ['192.0.2.6']"), PLAY_SERVICE, None),
+        (clusters.replace("node.d = ['192.0.2.4']\n", ""), PLAY_SERVICE, Some("cluster jkt is at 105%")),
+        (
+            clusters.replace("capacity = 100", "capacity = 50"),
+            low_demand.as_str(),
+            Some("with all nodes up, cluster jkt is at 140%"),
+        ),
+    ] {
+        fs::write(repo.path().join(CLUSTERS_FILE), &clusters).unwrap();
+        fs::write(repo.path().join(SERVICES_FILE), services).unwrap();
+        let output = run_diff(repo.path(), &["--fail-if-broken"]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), error.is_none(), "{clusters}{services}{stderr}");
+        assert!(stderr.contains(error.unwrap_or_default()), "{clusters}{services}{stderr}");
     }
 }
 

@@ -1,12 +1,12 @@
 //! Finds the single failures that a new version of the configuration survives worse than the old one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE};
 use super::simulation::{FailureSimulator, SimulatedFailure};
 use steerdns_core::authority::impact::report::{ClusterLoadImpact, ImpactReport};
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::cluster::{Cluster, Inventory};
 use steerdns_core::topology::succession::ClusterSuccession;
 
 /// An overload that the old version had too is reported if it grows by more than this factor. Otherwise a platform
@@ -19,15 +19,20 @@ pub(super) fn find_worse_failures(
     (new_inventory, new_simulator): (&Inventory, &FailureSimulator<'_>),
 ) -> Vec<String> {
     let old_keys = OldKeys::new(old_inventory, new_inventory);
-    let mut old_failures = HashMap::new();
-    for failure in simulate_all(old_inventory, old_simulator) {
-        old_failures.insert(failure.target.to_string(), failure);
-    }
-    let mut new_failures = simulate_all(new_inventory, new_simulator);
+    let old_failures = simulate_all(old_inventory, old_simulator);
+    let old_by_target: HashMap<String, &SimulatedFailure> =
+        old_failures.iter().map(|failure| (failure.target.to_string(), failure)).collect();
+    let old_worst_nodes = find_worst_nodes(&old_failures);
+    let new_failures = simulate_all(new_inventory, new_simulator);
+
+    // A node that the old version lacks is compared with the worst node of its cluster.
+    let find_old_worst_node =
+        |target: &NodeSelector| old_worst_nodes.get(old_keys.cluster(cluster_of_node(target)?));
 
     let mut messages = Vec::new();
     for SimulatedFailure { target, sums } in &new_failures {
-        let previous = old_failures.get(&old_keys.target(target)).map_or(0.0, |old| old.sums.unanswered);
+        let old_failure = old_by_target.get(&old_keys.target(target)).or_else(|| find_old_worst_node(target));
+        let previous = old_failure.map_or(0.0, |old| old.sums.unanswered);
         if sums.unanswered > previous + ROUNDING_TOLERANCE {
             messages.push(format!(
                 "with {target} down, {:.1}% of clients of the worst-affected service get no healthy node \
@@ -45,24 +50,74 @@ pub(super) fn find_worse_failures(
         messages.extend(describe_overloads("all nodes up", overloads, Some(&before), &old_keys));
     }
 
-    new_failures.retain(|failure| failure.sums.overload > 0.0);
-    for killed in new_simulator.most_severe(new_failures) {
-        let old_target = old_keys.target(&killed);
-        // A new or renamed node is compared with its whole cluster.
-        let old_failure =
-            old_failures.get(&old_target).or_else(|| old_failures.get(old_target.split_once('/')?.0));
-        let before = old_failure.map(|old| old_simulator.compute_impact(std::slice::from_ref(&old.target)));
+    // Node failures have a budget of their own, so that they do not displace the failures of clusters and regions.
+    let mut node_failures = Vec::new();
+    for (key, failure) in find_worst_nodes(&new_failures) {
+        let old_cluster = find_cluster(old_inventory, old_keys.cluster(key));
+        let has_grown = old_cluster
+            .zip(find_cluster(new_inventory, key))
+            .is_none_or(|(old, new)| has_gained_nodes(old, new));
+        if !has_grown {
+            node_failures.push(failure.clone());
+        }
+    }
+    let mut site_failures = new_failures;
+    site_failures.retain(|failure| cluster_of_node(&failure.target).is_none());
 
-        let impact = new_simulator.compute_impact(std::slice::from_ref(&killed));
-        let situation = format!("{killed} down");
-        messages.extend(describe_overloads(
-            &situation,
-            impact.overloaded_clusters(),
-            before.as_ref(),
-            &old_keys,
-        ));
+    for mut failures in [site_failures, node_failures] {
+        failures.retain(|failure| failure.sums.overload > 0.0);
+        for killed in new_simulator.most_severe(failures) {
+            let impact = new_simulator.compute_impact(std::slice::from_ref(&killed));
+            if impact.overloaded_clusters().next().is_none() {
+                continue;
+            }
+
+            let old_failure =
+                find_old_worst_node(&killed).or_else(|| old_by_target.get(&old_keys.target(&killed)));
+            let before =
+                old_failure.map(|old| old_simulator.compute_impact(std::slice::from_ref(&old.target)));
+            let situation = format!("{killed} down");
+            messages.extend(describe_overloads(
+                &situation,
+                impact.overloaded_clusters(),
+                before.as_ref(),
+                &old_keys,
+            ));
+        }
     }
     messages
+}
+
+/// Returns the node failure that causes the highest overload, by cluster key.
+fn find_worst_nodes(failures: &[SimulatedFailure]) -> BTreeMap<&str, &SimulatedFailure> {
+    let mut worst_nodes: BTreeMap<&str, &SimulatedFailure> = BTreeMap::new();
+    for failure in failures {
+        let Some(key) = cluster_of_node(&failure.target) else { continue };
+        let worst = worst_nodes.entry(key).or_insert(failure);
+        let order = failure.sums.overload.total_cmp(&worst.sums.overload);
+        if order.then(failure.sums.cmp_severity(&worst.sums)).is_gt() {
+            *worst = failure;
+        }
+    }
+    worst_nodes
+}
+
+/// Returns `None` unless `target` is a single node.
+fn cluster_of_node(target: &NodeSelector) -> Option<&str> {
+    match target {
+        NodeSelector::Nodes { cluster, .. } if !target.selects_entire_clusters() => Some(&**cluster),
+        _ => None,
+    }
+}
+
+fn find_cluster<'i>(inventory: &'i Inventory, key: &str) -> Option<&'i Cluster> {
+    inventory.find_id(key).map(|id| inventory.cluster(id))
+}
+
+/// Such a cluster survives a node failure no worse than before, although the figures can suggest otherwise: the failure of
+/// one of two nodes overloads the other, whereas that of the only node left nothing to overload.
+fn has_gained_nodes(old: &Cluster, new: &Cluster) -> bool {
+    new.nodes.len() > old.nodes.len() && new.total_capacity() >= old.total_capacity()
 }
 
 /// Describes the `overloads` that are new or much worse. `before` is the same situation in the old version.

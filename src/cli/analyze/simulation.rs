@@ -103,6 +103,7 @@ pub(crate) struct FailureSimulator<'p> {
 }
 
 /// A failure, and its impact before load is rebalanced.
+#[derive(Clone)]
 pub(crate) struct SimulatedFailure {
     pub(crate) target: NodeSelector,
     pub(crate) sums: ImpactScore,

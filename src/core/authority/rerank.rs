@@ -3,7 +3,6 @@
 //!
 //! Runs once a second with the current snapshot and the latest measurements, outside the publisher thread.
 
-mod capacity;
 mod missing_loads;
 mod overloads;
 mod remap;
@@ -14,13 +13,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::capacity::{CapacityTracker, ClusterAvailability};
 pub use self::missing_loads::LoadSourceKind;
 use self::missing_loads::MissingLoadTracker;
 use self::overloads::OverloadTracker;
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
 use self::reports::{ClusterReports, NodeReports};
+use crate::authority::capacity::{CapacityTracker, ClusterAvailability};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{PoolSnapshot, Snapshot};
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};

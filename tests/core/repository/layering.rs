@@ -26,6 +26,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["authority::plan"],
             &["authority::dynamic"],
             &["authority::snapshot"],
+            &["authority::capacity"],
             &["authority::answer", "authority::impact", "authority::rerank"],
             &["authority::content_steering", "authority::export", "authority::publisher"],
             &["authority::update"],

@@ -20,6 +20,7 @@ use super::report::{
     ShareBreakdown, causes_overload,
 };
 use super::rtt_sample::{RttSample, sample_clients};
+use crate::authority::capacity::capacity_in_rotation;
 use crate::authority::plan::{ChoiceKey, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::steering::address_weights::located_ranges;
@@ -43,6 +44,8 @@ pub struct ImpactBaseline<'s> {
     query_rates: Vec<f64>,
     /// The demand at each cluster.
     cluster_demand: Vec<f64>,
+    /// Each cluster's [`capacity_in_rotation`].
+    capacities: Vec<Option<f64>>,
     /// The load, in units of `capacity`, per unit of demand. `None` if no cluster with a capacity has demand.
     load_per_demand: Option<f64>,
     /// A description of the source of the demand figures.
@@ -175,6 +178,7 @@ impl<'s> ImpactBaseline<'s> {
             service_count,
             query_rates: vec![1.0; plan.inventory.clusters.len()],
             cluster_demand: Vec::new(),
+            capacities: plan.inventory.ids().map(|id| capacity_in_rotation(before, id)).collect(),
             load_per_demand: None,
             demand_source: String::new(),
             basis: DemandBasis::Addresses,
@@ -282,26 +286,20 @@ impl<'s> ImpactBaseline<'s> {
             .map_or_else(|| immediate.clone(), |rebalanced| self.compute_cluster_demand(rebalanced));
         [&mut immediate, &mut settled].into_iter().for_each(|demand| clear_rounding_errors(demand, total));
 
-        let clusters = plan
-            .inventory
-            .clusters
-            .iter()
-            .zip(self.cluster_demand.iter().zip(immediate.iter().zip(&settled)));
-        let clusters = clusters.map(|(cluster, (before, (immediate, settled)))| {
-            let share = |demand: f64| if total > 0.0 { demand / total } else { 0.0 };
-            let utilization =
-                |demand: f64| Some(demand * self.load_per_demand? / cluster.total_capacity()? as f64);
-            ClusterLoadImpact {
+        let capacities = self.capacities_after(after, &changed);
+        let share = |demand: f64| if total > 0.0 { demand / total } else { 0.0 };
+        let mut clusters = Vec::new();
+        for (index, cluster) in plan.inventory.clusters.iter().enumerate() {
+            clusters.push(ClusterLoadImpact {
                 cluster: cluster.key.to_string(),
-                share_before: share(*before),
-                share_after: share(*settled),
-                full_before: utilization(*before),
-                full_at_once: utilization(*immediate),
-                full_after: utilization(*settled),
+                share_before: share(self.cluster_demand[index]),
+                share_after: share(settled[index]),
+                full_before: self.utilization(self.cluster_demand[index], self.capacities[index]),
+                full_at_once: self.utilization(immediate[index], capacities[index]),
+                full_after: self.utilization(settled[index], capacities[index]),
                 is_elastic: cluster.is_elastic,
-            }
-        });
-        let clusters: Vec<_> = clusters.collect();
+            });
+        }
 
         ImpactReport {
             killed: Vec::new(),
@@ -326,14 +324,11 @@ impl<'s> ImpactBaseline<'s> {
     pub fn compute_score(&self, after: &Snapshot) -> ImpactScore {
         let changed = self.changed_clusters(after);
         let mut score = ImpactScore::default();
-        let mut immediate = Vec::new();
+        let mut immediate = self.cluster_demand.clone();
         let mut removed: HashMap<(u16, ClusterId), Vec<u8>> = HashMap::new();
 
         for group in &self.groups {
             let flows = self.compute_flows(group, after, &changed);
-            if !flows.is_empty() && immediate.is_empty() {
-                immediate.clone_from(&self.cluster_demand);
-            }
             self.accumulate_flows(group, &flows, &mut score, &mut immediate);
             for id in changed.iter().filter(|id| group.cluster_shares[usize::from(id.0)] > 0.0) {
                 let removed = removed
@@ -347,18 +342,27 @@ impl<'s> ImpactBaseline<'s> {
         }
 
         clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
-        let clusters = self.before.plan.inventory.clusters.iter();
-        for (cluster, (before, after)) in clusters.zip(self.cluster_demand.iter().zip(&immediate)) {
-            if cluster.is_elastic {
-                continue;
+        let capacities = self.capacities_after(after, &changed);
+        for (index, cluster) in self.before.plan.inventory.clusters.iter().enumerate() {
+            let full_before = self.utilization(self.cluster_demand[index], self.capacities[index]);
+            let full_after = self.utilization(immediate[index], capacities[index]);
+            if !cluster.is_elastic && causes_overload(full_before, full_after) {
+                score.overload = score.overload.max(full_after.unwrap_or(0.0));
             }
-            let utilization =
-                |demand: f64| Some(demand * self.load_per_demand? / cluster.total_capacity()? as f64);
-            let after =
-                utilization(*after).filter(|after| causes_overload(utilization(*before), Some(*after)));
-            score.overload = after.map_or(score.overload, |after| score.overload.max(after));
         }
         score
+    }
+
+    fn capacities_after(&self, after: &Snapshot, changed: &[ClusterId]) -> Vec<Option<f64>> {
+        let mut capacities = self.capacities.clone();
+        for id in changed {
+            capacities[usize::from(id.0)] = capacity_in_rotation(after, *id);
+        }
+        capacities
+    }
+
+    fn utilization(&self, demand: f64, capacity: Option<f64>) -> Option<f64> {
+        Some(demand * self.load_per_demand? / capacity?)
     }
 
     /// Returns the number of ranked lists over all groups. The time to simulate rebalancing grows with it.

@@ -153,7 +153,7 @@ pub struct ClusterLoadImpact {
     pub share_before: f64,
     /// The cluster's share of all demand after the failure.
     pub share_after: f64,
-    /// Utilization before the failure, as a fraction of capacity. `null` if the capacity is unknown.
+    /// Utilization before the failure, as a fraction of the capacity in rotation. `null` if the capacity is unknown.
     pub full_before: Option<f64>,
     /// Utilization immediately after the failure, when each client has moved to the next cluster in its list.
     pub full_at_once: Option<f64>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{assert_near, geofeed_locations, small_plan};
+use super::{assert_near, geofeed_locations, predict_impact, small_plan, snapshots_before_and_after};
 use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
@@ -122,5 +122,51 @@ fn commit_changes_the_loads_only_by_moving_clients() {
         let loads = predict_loads(&old, &new);
         assert_near(loads[0], 0.0);
         assert_near(loads[1], expected[0] + expected[1]);
+    }
+}
+
+#[test]
+fn utilization_is_the_load_over_the_capacity_in_rotation() {
+    for seed in 0..quick_or_full(30, 300) {
+        let mut rng = SeededRng::new(seed);
+        let platform = Platform::generate(&mut rng);
+        let plan = platform.compile();
+
+        // One of Frankfurt's nodes survives, so every client has an answer.
+        let mut failed = Vec::new();
+        let mut capacities = [0.0_f64; 2];
+        for (site, (key, _)) in SITES.into_iter().enumerate() {
+            let total_weight: usize = platform.weights[site].iter().sum();
+            for (node, weight) in platform.weights[site].iter().enumerate() {
+                if (key, node) != ("fra", 0) && rng.next_bool(50) {
+                    failed.push(format!("{key}/n{node}"));
+                } else {
+                    capacities[site] += platform.capacity(site) * *weight as f64 / total_weight as f64;
+                }
+            }
+        }
+        let expected = if capacities[0] > 0.0 {
+            [0, 1].map(|site| PEAK * platform.capacity(site) / capacities[site])
+        } else {
+            [0.0, PEAK * (platform.capacity(0) + platform.capacity(1)) / capacities[1]]
+        };
+
+        // It makes no difference which of the nodes were already down.
+        let failed: Vec<&str> = failed.iter().map(String::as_str).collect();
+        let (kill, down) = failed.split_at(rng.next_below(failed.len() + 1));
+        let impact = predict_impact(&plan, kill, down);
+        let already_down = predict_impact(&plan, &[], &failed);
+        for (site, expected) in expected.into_iter().enumerate() {
+            assert_near(impact.clusters[site].full_at_once.unwrap(), expected);
+            assert_near(impact.clusters[site].full_after.unwrap(), expected);
+            assert_near(already_down.clusters[site].full_before.unwrap(), expected);
+        }
+        assert_near(impact.clusters.iter().map(|cluster| cluster.share_after).sum(), 1.0);
+
+        // The score, which finds the worst failure, agrees.
+        let (before, after) = snapshots_before_and_after(&plan, &failed);
+        let baseline = ImpactBaseline::new(&before, &geofeed_locations(), &DemandModel::ClusterSize, PEAK);
+        let overload = expected.into_iter().filter(|load| *load > 1.0 + 1e-9).fold(0.0, f64::max);
+        assert_near(baseline.compute_score(&after).overload, overload);
     }
 }

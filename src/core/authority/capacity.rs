@@ -1,4 +1,4 @@
-//! Computes how much of each cluster's capacity is available.
+//! Computes how much of each cluster's capacity is available, for load balancing and for predictions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{Cluster, IpFamily, Node};
+use crate::topology::cluster::{Cluster, ClusterId, IpFamily, Node, NodeOrigin};
 
 /// A cluster's capacity, and the available fraction of it.
 pub(super) struct ClusterAvailability {
@@ -103,6 +103,25 @@ impl CapacityTracker {
             share,
         }
     }
+}
+
+/// Returns the capacity of the cluster's nodes that are in rotation, which its utilization is relative to. Returns the configured
+/// capacity, if any, for a cluster without such nodes, and for one whose inventory list is not available.
+pub(super) fn capacity_in_rotation(snapshot: &Snapshot, id: ClusterId) -> Option<f64> {
+    let plan = &*snapshot.plan;
+    let cluster = plan.inventory.cluster(id);
+    let configured = cluster.total_capacity()? as f64;
+    if cluster.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder) {
+        return Some(configured);
+    }
+
+    let groups = plan.groups.iter().filter(|group| group.candidates.contains(&id));
+    let kinds: Vec<(usize, f64)> = groups.map(|group| (usize::from(group.kind), group.demand)).collect();
+    let nodes = compute_node_availability(plan, cluster, &snapshot.pools[id], &kinds);
+    let availability = CapacityTracker::default().combine_nodes(cluster, &nodes, None);
+
+    let capacity = availability.nominal_capacity? * availability.share;
+    Some(if capacity > 0.0 { capacity } else { configured })
 }
 
 /// A node's health can differ by kind of pool, so the fractions are means weighted by traffic. `kinds` has
