@@ -327,6 +327,30 @@ fn review_passes_routine_commits_and_rejects_lost_capacity() {
     }
 }
 
+#[test]
+fn renamed_region_breaks_no_guarantee_but_a_larger_one_does() {
+    let clusters = "check.web.kind = 'http'\n\
+        cluster.jkt = { place = 'Jakarta', region = 'asia', capacity = 100, node.a = ['192.0.2.1'] }\n\
+        cluster.fra = { place = 'Frankfurt', region = 'europe', capacity = 100, node.a = ['192.0.2.2'] }\n\
+        policy.p = {}\n";
+    let expectation =
+        "[[expect]]\nname = 'play'\nclient = { country = ['ID'] }\ndown = ['region:asia']\ngets = ['fra']\n";
+    let repo = platform_repo(clusters);
+    let dir = repo.path();
+    fs::write(dir.join(EXPECTATIONS_FILE), expectation).unwrap();
+    run_git(dir, &["add", "."]);
+    run_git(dir, &["commit", "--quiet", "-m", "expect a failover"]);
+
+    replace_in_file(dir, CLUSTERS_FILE, "asia", "apac");
+    replace_in_file(dir, EXPECTATIONS_FILE, "asia", "apac");
+    let output = run_diff(dir, &["--fail-if-broken"]);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    replace_in_file(dir, CLUSTERS_FILE, "europe", "apac");
+    let report = stdout_text(&run_diff(dir, &[]));
+    assert!(report.contains("with region:apac down, 100.0% of clients"), "{report}");
+}
+
 /// Flags that gate a pull request.
 const GATE_FLAGS: [&str; 3] = ["--fail-if-moved", "5%", "--fail-if-broken"];
 

@@ -14,7 +14,7 @@ use super::git_revision::GitRevision;
 use super::impact_args::{ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use super::live_notes::LiveNotes;
 use super::live_server::LiveServer;
-use super::redundancy::find_worse_failures;
+use super::redundancy::{OldKeys, find_worse_failures};
 use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
@@ -33,6 +33,7 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::health::check::leaf_checks;
 use steerdns_core::health::detection_bound::DetectionBound;
+use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::expectation::spec::Expectation;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
@@ -96,8 +97,7 @@ struct ConfigVersion {
     masked_names: MaskedNames,
     /// A message for each expectation that fails.
     failed_expectations: Vec<String>,
-    /// The query of each expectation, with its domain name.
-    expectation_queries: BTreeMap<String, Name>,
+    expectations: Vec<Expectation>,
 }
 
 impl DiffArgs {
@@ -279,12 +279,22 @@ impl ConfigVersion {
 
     /// Returns a message for each name that has lost expectations since `old`.
     fn removed_expectations(&self, old: &ConfigVersion) -> Vec<String> {
-        let mut removed: BTreeMap<&Name, usize> = BTreeMap::new();
-        for (_, name) in
-            old.expectation_queries.iter().filter(|(query, _)| !self.expectation_queries.contains_key(*query))
-        {
-            *removed.entry(name).or_default() += 1;
+        // An expectation with a different answer to the same query replaces the old one, also across a rename.
+        let old_keys = OldKeys::new(&old.plan.inventory, &self.plan.inventory);
+        let mut queries = HashSet::new();
+        for expectation in &self.expectations {
+            queries.insert(query_key(expectation, NodeSelector::to_string));
+            queries.insert(query_key(expectation, |target| old_keys.target(target)));
         }
+
+        let mut removed: BTreeMap<&Name, usize> = BTreeMap::new();
+        for expectation in &old.expectations {
+            // Inserting the key counts a repeated query once.
+            if queries.insert(query_key(expectation, NodeSelector::to_string)) {
+                *removed.entry(&expectation.name).or_default() += 1;
+            }
+        }
+
         let format_message = |(name, count): (&Name, usize)| match count {
             1 => format!("1 expectation for {name} was removed"),
             _ => format!("{count} expectations for {name} were removed"),
@@ -325,26 +335,13 @@ impl ConfigVersion {
         earlier_load: Option<EarlierLoad<'_>>,
     ) -> Result<ConfigVersion, String> {
         let zones = Cell::default();
-        let queries = Cell::default();
+        let expectations = Cell::default();
         let effective_settings = Cell::default();
         let masked_names = Cell::default();
 
         let adjust = |validated: &mut ValidatedConfig| {
             let all = validated.expectations.iter().map(|raw| &raw.expectation);
-            // An expectation with a different answer to the same query replaces the old one.
-            let query_key = |expectation: &Expectation| {
-                format!(
-                    "{:?}",
-                    (
-                        &expectation.name,
-                        expectation.family,
-                        expectation.known_by,
-                        &expectation.clients,
-                        &expectation.down
-                    )
-                )
-            };
-            queries.set(all.map(|expectation| (query_key(expectation), expectation.name.clone())).collect());
+            expectations.set(all.cloned().collect());
             effective_settings.set(std::mem::take(&mut validated.effective_settings));
             masked_names.set(std::mem::take(&mut validated.masked_names));
             let all = validated.parts.zones.iter();
@@ -371,7 +368,6 @@ impl ConfigVersion {
         let failed_expectations =
             expected.failures.into_iter().map(|diagnostic| diagnostic.message).collect();
         let zones = zones.into_inner();
-        let queries = queries.into_inner();
         Ok(ConfigVersion {
             plan,
             locations,
@@ -383,9 +379,16 @@ impl ConfigVersion {
             masked_names: masked_names.into_inner(),
             state_dir: server.state,
             failed_expectations,
-            expectation_queries: queries,
+            expectations: expectations.into_inner(),
         })
     }
+}
+
+/// Identifies what an expectation tests, without the expected answer.
+fn query_key(expectation: &Expectation, format_target: impl Fn(&NodeSelector) -> String) -> String {
+    let Expectation { name, family, known_by, clients, down, expected: _, min_share: _ } = expectation;
+    let down: Vec<String> = down.iter().map(format_target).collect();
+    format!("{:?}", (name, family, known_by, clients, down))
 }
 
 fn describe_settings(server: &ServerConfig, table: Option<BuiltinTable>) -> BTreeMap<&'static str, String> {

@@ -1,6 +1,6 @@
 //! Finds the single failures that a new version of the configuration survives worse than the old one.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE};
 use super::simulation::{FailureSimulator, SimulatedFailure};
@@ -167,16 +167,30 @@ fn format_load(utilization: Option<f64>) -> String {
     utilization.map_or("n/a".into(), |utilization| format!("{:.0}%", utilization * 100.0))
 }
 
-/// The key that each cluster of the new version had in the old one.
-struct OldKeys(HashMap<String, String>);
+/// The key that each cluster of the new version had in the old one, and likewise for each region as `region:NAME`.
+pub(super) struct OldKeys(HashMap<String, String>);
 
 impl OldKeys {
-    fn new(old: &Inventory, new: &Inventory) -> OldKeys {
+    pub(super) fn new(old: &Inventory, new: &Inventory) -> OldKeys {
         let succession = ClusterSuccession::new(old, new);
         let mut keys = HashMap::new();
+        let mut old_regions: HashMap<&str, BTreeSet<Option<&str>>> = HashMap::new();
         for id in new.ids() {
-            if let Some(old_id) = succession.predecessor(id) {
-                keys.insert(new.cluster(id).key.to_string(), old.cluster(old_id).key.to_string());
+            let Some(old_id) = succession.predecessor(id) else { continue };
+            let cluster = new.cluster(id);
+            let old_cluster = old.cluster(old_id);
+            keys.insert(cluster.key.to_string(), old_cluster.key.to_string());
+            if let Some(region) = cluster.region.as_deref() {
+                old_regions.entry(region).or_default().insert(old_cluster.region.as_deref());
+            }
+        }
+
+        // A region succeeds the one that all of its old clusters were in.
+        for (region, candidates) in old_regions {
+            if candidates.len() == 1
+                && let Some(Some(old_region)) = candidates.first()
+            {
+                keys.insert(format!("region:{region}"), format!("region:{old_region}"));
             }
         }
         OldKeys(keys)
@@ -186,7 +200,7 @@ impl OldKeys {
         self.0.get(key).map_or(key, String::as_str)
     }
 
-    fn target(&self, target: &NodeSelector) -> String {
+    pub(super) fn target(&self, target: &NodeSelector) -> String {
         let text = target.to_string();
         match text.split_once('/') {
             Some((cluster, node)) => format!("{}/{node}", self.cluster(cluster)),
