@@ -22,7 +22,7 @@ use crate::cli::analyze::answer_weights::AnswerWeights;
 use crate::cli::analyze::impact_args::{FailureDomain, check_moved_limit, parse_percent};
 use crate::cli::analyze::live_notes::LiveNotes;
 use crate::cli::analyze::live_server::LiveServer;
-use crate::cli::analyze::simulation::{FailureSimulator, SimulationBaseline};
+use crate::cli::analyze::simulation::{FailureSimulator, SimulatedFailure, SimulationBaseline};
 use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::{EXIT_USAGE, ImpactFormat};
@@ -173,7 +173,17 @@ impl DrillArgs {
         };
         let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
 
-        let impacts = self.compute_impacts(&kill, &simulation.failure_simulator(&stage), &plan);
+        let simulator = simulation.failure_simulator(&stage);
+        let mut impacts = Vec::new();
+        let mut reasons = BTreeSet::new();
+        for kind in self.failure_kinds() {
+            let reports = match kind {
+                Some(kind) => simulate_extremes(kind, &simulator, &demand, &plan),
+                None => vec![simulator.compute_impact(&kill)],
+            };
+            reasons.extend(reports.iter().flat_map(|impact| self.threshold_violations(impact)));
+            impacts.extend(reports.into_iter().next().map(|worst| (kind, worst)));
+        }
         if let Some(kind) = self.worst
             && impacts.is_empty()
         {
@@ -181,8 +191,6 @@ impl DrillArgs {
         }
         self.print_impacts(&impacts, notes.as_ref());
 
-        let reasons: BTreeSet<String> =
-            impacts.iter().flat_map(|(_, impact)| self.threshold_violations(impact)).collect();
         for reason in &reasons {
             eprintln!("steerdns: {reason}");
         }
@@ -195,28 +203,12 @@ impl DrillArgs {
         })
     }
 
-    /// If `kill` is empty, returns the worst single failure of each kind, or only of the kind that --worst
-    /// selects.
-    fn compute_impacts(
-        &self,
-        kill: &[NodeSelector],
-        simulator: &FailureSimulator<'_>,
-        plan: &Plan,
-    ) -> Vec<(Option<FailureDomain>, ImpactReport)> {
-        if !kill.is_empty() {
-            return vec![(None, simulator.compute_impact(kill))];
+    /// `None` stands for the failure that --kill specifies.
+    fn failure_kinds(&self) -> Vec<Option<FailureDomain>> {
+        if self.kill.is_empty() && self.worst.is_none() {
+            return FailureDomain::ALL.map(Some).to_vec();
         }
-        let kinds = self.worst.map_or(FailureDomain::ALL.to_vec(), |kind| vec![kind]);
-        let worst = kinds.into_iter().filter_map(|kind| {
-            let candidates = simulator.most_severe(simulator.simulate_each(kind.selectors(&plan.inventory)));
-            let impacts = candidates.into_iter().map(|target| simulator.compute_impact(&[target]));
-            // Among equally severe failures, the first one that `FailureDomain::selectors` lists counts as
-            // the worst.
-            let worst =
-                impacts.reduce(|worst, next| if next.cmp_severity(&worst).is_gt() { next } else { worst });
-            Some((Some(kind), worst?))
-        });
-        worst.collect()
+        vec![self.worst]
     }
 
     fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)], notes: Option<&LiveNotes>) {
@@ -276,6 +268,47 @@ impl DrillArgs {
             }));
         }
         violations
+    }
+}
+
+/// Returns the worst single failure of this `kind`, if there is any. It is followed by the failures that move the most clients and
+/// that cause the highest overload, unless they are the same, because the limits apply to every failure.
+fn simulate_extremes(
+    kind: FailureDomain,
+    simulator: &FailureSimulator<'_>,
+    demand: &DemandModel,
+    plan: &Plan,
+) -> Vec<ImpactReport> {
+    let failures = simulator.simulate_each(kind.selectors(&plan.inventory));
+    let most_moved = failures.iter().max_by(|a, b| moved_share(a, demand).total_cmp(&moved_share(b, demand)));
+    let Some(most_moved) = most_moved.map(|failure| failure.target.clone()) else { return Vec::new() };
+
+    let mut candidates = simulator.most_severe(failures);
+    if !candidates.contains(&most_moved) {
+        candidates.push(most_moved.clone());
+    }
+    let reports: Vec<ImpactReport> =
+        candidates.iter().map(|target| simulator.compute_impact(std::slice::from_ref(target))).collect();
+
+    // Among equal failures, the first one that `FailureDomain::selectors` lists counts.
+    let worst = reports.iter().rev().max_by(|a, b| a.cmp_severity(b));
+    let most_moved = candidates.iter().position(|target| *target == most_moved).map(|index| &reports[index]);
+    let fullest = reports.iter().rev().max_by(|a, b| a.score().overload.total_cmp(&b.score().overload));
+
+    let mut extremes: Vec<ImpactReport> = Vec::new();
+    for report in [worst, most_moved, fullest].into_iter().flatten() {
+        if extremes.iter().all(|extreme| extreme.killed != report.killed) {
+            extremes.push(report.clone());
+        }
+    }
+    extremes
+}
+
+/// Returns the figure that --fail-if-moved limits.
+fn moved_share(failure: &SimulatedFailure, demand: &DemandModel) -> f64 {
+    match demand {
+        DemandModel::AnswerCounts(_) => failure.sums.weighted.moved,
+        DemandModel::ClusterSize => failure.sums.moved,
     }
 }
 

@@ -135,6 +135,32 @@ fn failed_gates_exit_with_1_and_invalid_arguments_with_2() {
     }
 }
 
+/// Singapore's failure is the most severe, because Singapore is larger, but Frankfurt's moves more addresses.
+#[test]
+fn limit_on_moved_clients_applies_to_every_simulated_failure() {
+    let fixture = ServerFixture::new();
+    let clusters = fixture
+        .clusters_toml(&["sin-1", "sin-2"], "")
+        .replace("[cluster.fra]\n", "[cluster.fra]\ncapacity = 10\n")
+        .replace("[cluster.sin]\n", "[cluster.sin]\ncapacity = 100\n");
+    fixture.write_file("zones/clusters.toml", &clusters);
+    let run_drill = |args: &[&str]| {
+        run_steerdns(&[&["drill", "--format", "json"], args].concat(), &fixture.config_path())
+    };
+    let sin = parse_json(&run_drill(&["--kill", "sin"]))["moved"].as_f64().unwrap();
+    let fra = parse_json(&run_drill(&["--kill", "fra"]))["moved"].as_f64().unwrap();
+    assert!(sin < fra, "{sin} {fra}");
+
+    for (limit, status) in [((sin + fra) / 2.0, 1), (fra + 0.01, 0)] {
+        let limit = format!("{}%", limit * 100.0);
+        for selection in [&["--worst", "cluster"][..], &[]] {
+            let output = run_drill(&[selection, &["--fail-if-moved", limit.as_str()]].concat());
+            assert_eq!(output.status.code(), Some(status), "{limit} {selection:?}: {}", stderr(&output));
+            assert_eq!(parse_json(&output)["worst"]["cluster"]["killed"][0], "sin");
+        }
+    }
+}
+
 #[test]
 fn a_real_drill_measures_removal_time_and_leaves_no_lasting_state() {
     let fixture = ServerFixture::new();

@@ -251,7 +251,7 @@ impl ImpactReport {
         self.clusters.iter().filter(|cluster| cluster.is_overloaded())
     }
 
-    pub(crate) fn score(&self) -> ImpactScore {
+    pub fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {
             weighted: self.queries.or(self.by_size).unwrap_or_default(),
