@@ -225,6 +225,11 @@ class GitHostTests:
         self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} failed.*limit of 5\.0%.*\| fra \| sin \|")
         self.assertEqual([posted["body"] for posted in self.api.comments[:-1]], [f"{COMMENT_MARKER}\nmine"] * 200)
 
+    def test_a_move_that_is_large_only_by_address_fails(self) -> None:
+        run = self.review(PullRequest(rule(["SG", "ID", "TH"], "fra")))
+        self.assertFalse(run.passed, run.log)
+        self.assertIn("(counted by address)", self.comment_body())
+
     def test_a_label_accepts_a_large_move_but_no_broken_expectation(self) -> None:
         run = self.review(PullRequest(LARGE_MOVE, labels=["dns", LABEL]))
         self.assertTrue(run.passed and "accepted by label" in self.comment_body(), run.log)
