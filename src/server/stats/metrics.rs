@@ -66,6 +66,7 @@ impl ServerStats {
         self.metrics.auth_failures.write_metrics(&mut text);
 
         write_verdict_metrics(&mut text, snapshot);
+        self.write_rotation_metrics(&mut text, snapshot, now);
         write_override_metrics(&mut text, snapshot);
         write_dynamic_record_metrics(&mut text, snapshot);
         write_failback_metrics(&mut text, snapshot);
@@ -107,6 +108,18 @@ impl ServerStats {
             serials.add_sample(&[("zone", &zone.origin.to_string())], u64::from(snapshot.serial(index)));
         }
         text
+    }
+
+    fn write_rotation_metrics(&self, text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
+        let help = "Fraction (0 to 1) of a cluster's nodes that are in rotation, as in `steerdns status`. Nodes \
+                    that are still booting are not counted. Absent for an unused cluster, and until the first \
+                    probes finish.";
+        let mut ratios = text.family("steerdns_cluster_in_rotation_ratio", MetricKind::Gauge, help);
+        for cluster in self.cluster_statuses(snapshot, &self.cluster_shares(), now) {
+            if let Some(ratio) = cluster.rotation_ratio() {
+                ratios.add_sample(&[("cluster", &cluster.cluster)], ratio);
+            }
+        }
     }
 
     fn write_reload_metrics(&self, text: &mut Exposition) {

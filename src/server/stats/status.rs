@@ -104,7 +104,7 @@ impl ServerStats {
 
     /// Omits the load balancer's results if they were computed for a configuration other than the one in
     /// `snapshot`.
-    fn cluster_statuses(
+    pub(super) fn cluster_statuses(
         &self,
         snapshot: &Snapshot,
         shares: &ClusterShares,

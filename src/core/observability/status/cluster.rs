@@ -282,4 +282,16 @@ impl ClusterStatus {
             nodes.iter().filter(|node| !is_bypassed && SERVING_STATES.contains(&node.state)).count();
         NodeStateCounts { in_rotation, total: nodes.len(), other_states: other_states.join(", ") }
     }
+
+    /// Returns the fraction of the nodes that are [in rotation](NodeStateCounts::in_rotation), not counting those
+    /// without a health status yet. Returns `None` if the cluster is unused, or has not been probed yet.
+    pub fn rotation_ratio(&self) -> Option<f64> {
+        if !self.used || self.state == DisplayState::Unknown {
+            return None;
+        }
+
+        let uncounted = [DisplayState::Starting, DisplayState::Unknown, DisplayState::Unused];
+        let total = self.nodes.iter().filter(|node| !uncounted.contains(&node.state)).count();
+        Some(self.count_nodes().in_rotation as f64 / total.max(1) as f64)
+    }
 }
