@@ -12,7 +12,7 @@ use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::text::wording::closest_match;
 use steerdns_core::base::text::format_list;
-use steerdns_core::observability::alert::delivery::receiver::AlertReceiver;
+use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
 use steerdns_core::observability::alert::text::message;
 use steerdns_core::observability::status::ServerStatus;
 use steerdns_io::admin::control;
@@ -40,8 +40,8 @@ enum AlertSubcommand {
 /// Send a test alert to each receiver.
 ///
 /// Sends a test alert and a resolved notification to each receiver in steerdns.toml, regardless of alert
-/// filters, and prints the results. Exits with status 1 if any delivery fails. Does not require a running
-/// server.
+/// filters, and prints the results. Alertmanager gets only the alert, which expires after four minutes. Exits
+/// with status 1 if any delivery fails. Does not require a running server.
 #[derive(Debug, clap::Args)]
 struct AlertTestArgs {
     /// Test only this receiver
@@ -147,7 +147,7 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
 
 /// Returns `None` on success, or else which message failed and why.
 pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'static str, String)> {
-    let count = if notifier.receiver.send_resolved { 2 } else { 1 };
+    let count = if is_test_resolved(&notifier.receiver) { 2 } else { 1 };
     for (notification, label) in message::test_notifications(unix_now())
         .iter()
         .zip(["the test alert", "the resolved notification"])
@@ -158,6 +158,11 @@ pub(crate) async fn send_test_alert(notifier: &NotifyDestination) -> Option<(&'s
         }
     }
     None
+}
+
+/// Alertmanager notifies nobody of an alert that ends within its `group_wait`, so its test alert is left to expire.
+fn is_test_resolved(receiver: &AlertReceiver) -> bool {
+    receiver.send_resolved && !matches!(receiver.delivery, DeliveryMethod::Alertmanager(_))
 }
 
 fn format_test_result(
@@ -171,7 +176,7 @@ fn format_test_result(
             let reason = failure.as_ref().map(|(_, reason)| reason);
             format!("{}\n", json!({ "receiver": receiver, "taken": reason.is_none(), "why": reason }))
         }
-        (OutputFormat::Text, None) if !notifier.receiver.send_resolved => {
+        (OutputFormat::Text, None) if !is_test_resolved(&notifier.receiver) => {
             format!("{receiver}: delivered the test alert\n")
         }
         (OutputFormat::Text, None) => {

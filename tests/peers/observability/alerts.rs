@@ -11,6 +11,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
+use crate::support::mock_webhook::MockWebhook;
 use crate::support::ports::free_port;
 use crate::support::server_process::{TEST_TIMEOUT, run_steerdns, wait_until_with_details};
 use serde_json::Value;
@@ -39,9 +40,10 @@ struct AlertmanagerProcess {
 }
 
 impl AlertmanagerProcess {
-    fn start() -> AlertmanagerProcess {
+    fn start(config: &str) -> AlertmanagerProcess {
         let mut alertmanager =
             AlertmanagerProcess { addr: free_port(), dir: tempfile::tempdir().unwrap(), process: None };
+        std::fs::write(alertmanager.dir.path().join("config.yml"), config).unwrap();
         alertmanager.spawn_process();
         alertmanager
     }
@@ -49,8 +51,6 @@ impl AlertmanagerProcess {
     /// Starts or restarts Alertmanager, and waits until it listens.
     fn spawn_process(&mut self) {
         let path = |name: &str| self.dir.path().join(name);
-        std::fs::write(path("config.yml"), "route: { receiver: none }\nreceivers: [ { name: none } ]\n")
-            .unwrap();
         let log = File::create(path("log")).unwrap();
         let child = Command::new(ALERTMANAGER)
             .arg(format!("--config.file={}", path("config.yml").display()))
@@ -64,6 +64,15 @@ impl AlertmanagerProcess {
         self.process = Some(ChildGuard(child.unwrap()));
         let log = || std::fs::read_to_string(path("log")).unwrap_or_default();
         wait_until_with_details("Alertmanager listens", || TcpStream::connect(self.addr).is_ok(), log);
+    }
+
+    /// Returns a fixture whose receiver `oncall` is this Alertmanager.
+    fn create_fixture(&self) -> ServerFixture {
+        let fixture = ServerFixture::new();
+        let receiver =
+            format!("[alert.to.oncall]\nkind = \"alertmanager\"\nurl = \"http://{}\"\n", self.addr);
+        fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{TIMING}{receiver}"));
+        fixture
     }
 
     fn kill_process(&mut self) {
@@ -91,18 +100,35 @@ impl AlertmanagerProcess {
 }
 
 #[test]
+fn test_alert_reaches_the_receiver_behind_alertmanager() {
+    if !Path::new(ALERTMANAGER).exists() {
+        return report_missing("prometheus-alertmanager");
+    }
+    let pager = MockWebhook::start(&[]);
+    let alertmanager = AlertmanagerProcess::start(&format!(
+        "route: {{ receiver: pager, group_wait: 2s }}\n\
+         receivers: [ {{ name: pager, webhook_configs: [ {{ url: 'http://{}/' }} ] }} ]\n",
+        pager.address
+    ));
+    let fixture = alertmanager.create_fixture();
+
+    let output = run_steerdns(&["alert", "test"], &fixture.config_path());
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "oncall: delivered the test alert\n");
+    assert!(output.status.success());
+
+    let notification = pager.wait_for_requests(1).remove(0).body;
+    assert_eq!(notification["status"], "firing");
+    assert_eq!(notification["commonLabels"]["alertname"], "Test");
+}
+
+#[test]
 fn alertmanager_receives_firing_and_resolved_alerts_even_after_a_restart() {
     if !Path::new(ALERTMANAGER).exists() {
         return report_missing("prometheus-alertmanager");
     }
-    let mut alertmanager = AlertmanagerProcess::start();
-    let mut fixture = ServerFixture::new();
-    let receiver =
-        format!("[alert.to.oncall]\nkind = \"alertmanager\"\nurl = \"http://{}\"\n", alertmanager.addr);
-    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{TIMING}{receiver}"));
-    let output = run_steerdns(&["alert", "test"], &fixture.config_path());
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    assert!(alertmanager.firing_alerts().is_empty(), "the test alert was resolved");
+    let mut alertmanager =
+        AlertmanagerProcess::start("route: { receiver: none }\nreceivers: [ { name: none } ]\n");
+    let mut fixture = alertmanager.create_fixture();
     let served = fixture.start_warm_server();
     fixture.backends[0].close();
     let firing = alertmanager.wait_for_alerts(1).remove(0);

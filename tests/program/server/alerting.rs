@@ -2,6 +2,7 @@
 //! receiver fails.
 
 use serde_json::{Value, json};
+use steerdns_core::observability::alert::text::message::parse_rfc3339;
 
 use crate::support::fixture::{SERVER_TOML, ServerFixture, fetch_status};
 use crate::support::mock_smtp::MockSmtpServer;
@@ -258,6 +259,21 @@ fn a_test_alert_carries_the_token_and_the_response_is_reported() {
     let output = run_steerdns(&["alert", "test", "chta"], &fixture.config_path());
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(message, "steerdns: unknown receiver `chta` (did you mean `chat`?)\n");
+}
+
+#[test]
+fn a_test_alert_for_alertmanager_is_left_to_expire() {
+    let hook = MockWebhook::start(&[]);
+    let receiver = format!("[alert.to.am]\nkind = \"alertmanager\"\nurl = \"http://{}\"\n", hook.address);
+    let fixture = fixture_with_receivers(&receiver);
+    let output = run_steerdns(&["alert", "test"], &fixture.config_path());
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "am: delivered the test alert\n");
+
+    let requests = hook.wait_for_requests(1);
+    assert_eq!(requests.len(), 1, "{requests:#?}");
+    let time = |key: &str| parse_rfc3339(requests[0].body[0][key].as_str().unwrap()).unwrap();
+    let lifetime_secs = (time("endsAt") - time("startsAt")).as_secs();
+    assert!((180..360).contains(&lifetime_secs), "{requests:#?}");
 }
 
 #[test]
