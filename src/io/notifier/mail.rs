@@ -6,7 +6,7 @@
 use std::fs;
 use std::time::Duration;
 
-use lettre::message::Mailbox;
+use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::AsyncSmtpConnection;
@@ -105,7 +105,7 @@ impl OutgoingEmail {
         for recipient in &config.to {
             builder = builder.to(parse_mailbox(recipient)?);
         }
-        let built = builder.body(text);
+        let built = builder.singlepart(SinglePart::plain(text));
         let built =
             built.map_err(|error| DeliveryError::Permanent(format!("cannot build the email: {error}")))?;
         Ok(OutgoingEmail { from: from.email, to: to.email, bytes: built.formatted() })
@@ -237,13 +237,7 @@ mod tests {
         }
     }
 
-    /// Sends an email to a server that follows `script`. Returns the result and the elapsed seconds.
-    async fn send_to_mock_server(script: ServerScript) -> (Result<(), DeliveryError>, u64) {
-        let start = Instant::now();
-        let (client, server) = duplex(1024);
-        tokio::spawn(run_mock_server(server, script));
-        let name = ClientId::default();
-        let connection = AsyncSmtpConnection::connect_with_transport(Box::new(MemoryStream(client)), &name);
+    fn build_email(summary: &str) -> OutgoingEmail {
         let config = EmailConfig {
             host: "mail.example.com".into(),
             port: 25,
@@ -253,18 +247,38 @@ mod tests {
             from: "steerdns@example.com".into(),
             to: vec!["ana@example.com".into(), "bo@example.com".into()],
         };
-        let notification = &message::test_notifications(Duration::ZERO)[0];
-        let email = OutgoingEmail::new(
+        let [fired, _] = message::test_notifications(Duration::ZERO);
+        OutgoingEmail::new(
             &config,
             "ana@example.com",
-            notification,
+            &Notification { summary: summary.into(), ..fired },
             MessageContext { server: "test", runbook: &Default::default() },
         )
-        .unwrap();
+        .unwrap()
+    }
+
+    /// Sends an email to a server that follows `script`. Returns the result and the elapsed seconds.
+    async fn send_to_mock_server(script: ServerScript) -> (Result<(), DeliveryError>, u64) {
+        let start = Instant::now();
+        let (client, server) = duplex(1024);
+        tokio::spawn(run_mock_server(server, script));
+        let name = ClientId::default();
+        let connection = AsyncSmtpConnection::connect_with_transport(Box::new(MemoryStream(client)), &name);
+        let email = build_email("test");
         let text = String::from_utf8(email.bytes.clone()).unwrap();
         assert!(text.contains("To: ana@example.com, bo@example.com\r\n"), "{text}");
         let result = email.send_and_quit(connection.await.unwrap()).await;
         (result, start.elapsed().as_secs())
+    }
+
+    #[test]
+    fn email_declares_utf8_and_needs_no_8bit_transport() {
+        let text = String::from_utf8(build_email("更换硬盘").bytes).unwrap();
+        let (head, _) = text.split_once("\r\n\r\n").unwrap();
+        for header in ["MIME-Version: 1.0", "Content-Type: text/plain; charset=utf-8"] {
+            assert!(head.lines().any(|line| line == header), "{text}");
+        }
+        assert!(text.is_ascii(), "{text}");
     }
 
     #[test]
