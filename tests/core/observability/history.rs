@@ -381,6 +381,42 @@ fn every_gap_in_the_log_is_reported_with_its_cause() {
 }
 
 #[test]
+fn incident_that_spans_a_restart_ends_only_once_its_recovery_is_logged() {
+    // The new process may find the outage again, and move the clients to the same cluster or to another.
+    for to in ["fra", "gru"] {
+        let entries = [
+            (0, event_json("start")),
+            (12, outage_json(10, 2, None)),
+            (12, move_json(("sin", "fra"), 12, 12, 0.5)),
+            (20, event_json("stop")),
+            (25, event_json("start")),
+            (28, outage_json(26, 2, None)),
+            (28, move_json(("sin", to), 28, 28, 0.5)),
+            (40, outage_json(26, 2, Some(40))),
+            (45, move_json(("sin", to), 28, 45, 0.0)),
+        ];
+        let build_report = |count: usize, until_secs: u64| {
+            IncidentReport::from_logs(&[server_log("ns1", &entries[..count])], &[], period(0, until_secs))
+        };
+
+        let report = build_report(entries.len(), 50);
+        assert!(report.summary.ended, "{to}");
+        assert_eq!(report.summary.until.map(|until| until.0 - START_MS), Some(45_000));
+        assert!(report.gaps.iter().any(|gap| gap.since.0 == START_MS + 20_000), "{:?}", report.gaps);
+
+        for count in 2..entries.len() {
+            assert!(!build_report(count, 50).summary.ended, "the history stops after {count} entries");
+        }
+        for until_secs in [15, 22, 30, 42] {
+            assert!(
+                !build_report(entries.len(), until_secs).summary.ended,
+                "the period ends at {until_secs}"
+            );
+        }
+    }
+}
+
+#[test]
 fn events_from_servers_with_skewed_clocks_are_merged() {
     let change = |from: &str| json!({ "kind": "change", "who": "ana", "from": from, "what": "override", "asked": "", "done": true, "outcome": "" });
     let alert = json!({ "kind": "alert", "alert": "NodeDown", "event": "fired", "summary": "sin-1 is down" });

@@ -1,6 +1,6 @@
 //! The key figures of an incident: what failed, when, how quickly it was handled, and the traffic affected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -35,20 +35,42 @@ impl IncidentSummary {
         servers: &[ServerQueryWeight],
     ) -> IncidentSummary {
         let spans = || {
-            let failures = failures.iter().map(|failure| (failure.since, failure.until, failure.ended));
-            failures.chain(shifts.iter().map(|shift| (shift.since, shift.until, shift.ended)))
+            let failures = failures.iter().map(|failure| (failure.since, failure.until));
+            failures.chain(shifts.iter().map(|shift| (shift.since, shift.until)))
         };
         let nodes: BTreeSet<_> = failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect();
         let phases: Vec<_> = shifts.iter().map(TrafficShift::as_phased).collect();
         IncidentSummary {
             nodes: nodes.len(),
             clusters: failures.iter().map(|failure| failure.cluster.clone()).collect(),
-            since: spans().map(|(since, ..)| since).min(),
-            until: spans().map(|(_, until, _)| until).max(),
-            ended: spans().all(|(.., has_ended)| has_ended),
+            since: spans().map(|(since, _)| since).min(),
+            until: spans().map(|(_, until)| until).max(),
+            ended: have_nodes_recovered(failures) && have_clients_returned(shifts),
             detection_s: failures.iter().filter_map(|failure| failure.detection_s).max_by(f64::total_cmp),
             failover_s: failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp),
             traffic: TrafficImpact::measure(&phases, servers),
         }
     }
+}
+
+/// `failures` are in time order. Only the last one of each node and check counts, because a restart cuts a failure
+/// off, and the new process may log the rest as another.
+pub(super) fn have_nodes_recovered<'f>(failures: impl IntoIterator<Item = &'f NodeFailure>) -> bool {
+    let mut has_ended = BTreeMap::new();
+    for failure in failures {
+        has_ended.insert((&failure.cluster, &failure.node, &failure.check), failure.ended);
+    }
+    has_ended.into_values().all(|has_ended| has_ended)
+}
+
+/// `shifts` are in time order. A server logs all of its shifts together, so one that a restart cut off is superseded
+/// by any that the server logged later.
+fn have_clients_returned(shifts: &[TrafficShift]) -> bool {
+    let mut last_starts: BTreeMap<&String, WallTime> = BTreeMap::new();
+    for shift in shifts {
+        last_starts.extend(shift.servers.iter().map(|server| (server, shift.since)));
+    }
+    shifts
+        .iter()
+        .all(|shift| shift.ended || shift.servers.iter().any(|server| last_starts[server] > shift.until))
 }

@@ -10,6 +10,7 @@ use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::observability::history::outages::is_drill_cause;
 use crate::observability::history::report::NodeFailure;
+use crate::observability::history::summary::have_nodes_recovered;
 
 impl ReportSectionBuilder<'_> {
     pub(super) fn summary_lines(&self) -> Vec<(&'static str, String)> {
@@ -104,7 +105,7 @@ impl ReportSectionBuilder<'_> {
             match drills.iter().any(|drill| failures.iter().all(|failure| failure.until < drill.since)) {
                 true => (
                     failures.iter().map(|failure| failure.until).max().unwrap_or(until),
-                    failures.iter().all(|failure| failure.ended),
+                    have_nodes_recovered(failures.iter().copied()),
                 ),
                 false => (until, summary.ended),
             };
