@@ -539,14 +539,33 @@ async fn https_probe_requires_an_unexpired_certificate_for_the_name() {
         probe_to_text(https(HttpCheck { body: Some("alive".into()), ..default_http() }, any), addr).await,
         "succeeded"
     );
+}
 
-    let key = KeyPair::generate().unwrap();
-    let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
-    (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
-    let cert = params.self_signed(&key).unwrap();
-    let (addr, roots) = spawn_https_server(CertifiedKey { cert, signing_key: key }).await;
-    let expired = probe_to_text(https(default_http(), tls_config(None, true, Some(roots))), addr).await;
-    assert!(expired.to_lowercase().contains("expired"), "{expired}");
+#[tokio::test]
+async fn certificate_outside_its_validity_period_has_a_constant_cause() {
+    let ca_key = KeyPair::generate().unwrap();
+    let mut ca_params = CertificateParams::default();
+    ca_params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    ca_params.distinguished_name.push(rcgen::DnType::CommonName, "test CA");
+    let ca = ca_params.self_signed(&ca_key).unwrap();
+    let issuer = rcgen::Issuer::new(ca_params, ca_key);
+
+    for (year, cause) in
+        [(2020, "tls: the certificate has expired"), (2999, "tls: the certificate is not valid yet")]
+    {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
+        params.not_before = date_time_ymd(year, 1, 1);
+        params.not_after = date_time_ymd(year + 1, 1, 1);
+        let cert = params.signed_by(&key, &issuer).unwrap();
+        let (addr, own_roots) = spawn_https_server(CertifiedKey { cert, signing_key: key }).await;
+
+        // A certificate that is itself listed in `roots` is verified by other code.
+        for roots in [ca.pem().into_bytes().into(), own_roots] {
+            let check = CheckKind::Https(default_http(), tls_config(None, true, Some(roots)));
+            assert_eq!(probe_to_text(check, addr).await, cause);
+        }
+    }
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use super::tls_client::describe_validity_error;
+
 /// The description of a refused connection.
 ///
 /// Do not reword: state files store this text, and `FailureCause::from_stored` recognizes it.
@@ -18,6 +20,6 @@ pub fn describe_error(error: &io::Error) -> String {
         io::ErrorKind::NetworkUnreachable => "network unreachable".into(),
         io::ErrorKind::TimedOut => "timed out".into(),
         io::ErrorKind::PermissionDenied => "blocked by a firewall".into(),
-        _ => error.to_string(),
+        _ => describe_validity_error(error).map_or_else(|| error.to_string(), String::from),
     }
 }

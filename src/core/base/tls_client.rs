@@ -2,6 +2,7 @@
 //! certificates.
 
 use std::fmt;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -249,6 +250,23 @@ impl ServerCertVerifier for ServerVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+/// Describes a certificate that is outside its validity period. The messages of rustls contain the current time, so
+/// each attempt would count as a different error.
+pub(super) fn describe_validity_error(error: &io::Error) -> Option<&'static str> {
+    let Error::InvalidCertificate(cause) = error.get_ref()?.downcast_ref::<Error>()? else {
+        return None;
+    };
+    match cause {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            Some("the certificate has expired")
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            Some("the certificate is not valid yet")
+        }
+        _ => None,
     }
 }
 

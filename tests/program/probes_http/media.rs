@@ -64,8 +64,7 @@ async fn stalled_playlist_fails_after_max_age_and_recovers_with_the_next_segment
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert!(started.elapsed() >= Duration::from_millis(300));
-    assert!(result.starts_with("playlist: has not advanced for "), "{result}");
-    assert!(result.ends_with(" s (limit 0.3 s); still waiting for segment 10"), "{result}");
+    assert_eq!(result, "playlist: has not advanced for over 0.3 s; still waiting for segment 10");
     *text.lock().unwrap() = media_playlist(8);
     assert_eq!(prober.probe_result().await, "succeeded");
     *text.lock().unwrap() = media_playlist(0);

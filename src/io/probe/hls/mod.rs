@@ -231,18 +231,18 @@ fn validate_playlist(
     let mut stale_sequences: Vec<u64> =
         positions.stale_positions(max_age, now).map(|(next, _)| next).collect();
     stale_sequences.dedup();
-    let stale_for = format_seconds(stale_for);
+    // A cause that contained `stale_for` would count as a different error at each probe.
     let max_age = format_seconds(max_age);
     if let [first, second, ..] = stale_sequences[..] {
         let reason = format!(
-            "has not advanced for {stale_for} (limit {max_age}); the server alternates between stale \
+            "has not advanced for over {max_age}; the server alternates between stale \
              playlists that end before segments {first} and {second}"
         );
         return Err(ProbeError::at_layer(LAYER, reason));
     }
 
     if position != (media.next_sequence(), media.parts) {
-        let reason = format!("has gained only gaps (EXT-X-GAP) for {stale_for} (limit {max_age})");
+        let reason = format!("has gained only gaps (EXT-X-GAP) for over {max_age}");
         return Err(ProbeError::at_layer(LAYER, reason));
     }
 
@@ -252,9 +252,7 @@ fn validate_playlist(
         count => format!(" ({count} parts so far)"),
     };
     let next = media.next_sequence();
-    let reason = format!(
-        "has not advanced for {stale_for} (limit {max_age}); still waiting for segment {next}{parts}"
-    );
+    let reason = format!("has not advanced for over {max_age}; still waiting for segment {next}{parts}");
     Err(ProbeError::at_layer(LAYER, reason))
 }
 
@@ -318,7 +316,7 @@ mod tests {
             [(0, media_playlist(5, 3, 0)), (1, media_playlist(5, 3, 0)), (2, media_playlist(6, 3, 0))];
         let expected = [
             Some("local: playlist is 3600.0 s old; waiting for it to advance".into()),
-            Some("playlist: has not advanced for 3601.0 s (limit 6.0 s); still waiting for segment 8".into()),
+            Some("playlist: has not advanced for over 6.0 s; still waiting for segment 8".into()),
             None,
         ];
         assert_eq!(collect_failures_with_age(&hls_check(None), old_age, &observations), expected);
@@ -354,18 +352,19 @@ mod tests {
     }
 
     #[test]
-    fn stale_playlist_fails_with_its_position_and_age() {
-        let expected = "playlist: has not advanced for 7.0 s (limit 6.0 s); still waiting for segment 9";
+    fn stale_playlist_fails_with_its_position_and_a_constant_cause() {
+        let expected = "playlist: has not advanced for over 6.0 s; still waiting for segment 9";
         let observations = [
             (0, media_playlist(5, 3, 0)),
             (2, media_playlist(6, 3, 0)),
             (8, media_playlist(6, 3, 0)),
             (9, media_playlist(6, 3, 0)),
-            (10, media_playlist(7, 3, 0)),
+            (10, media_playlist(6, 3, 0)),
+            (11, media_playlist(7, 3, 0)),
         ];
         assert_eq!(
             collect_failures(&hls_check(None), &observations),
-            [None, None, None, Some(expected.into()), None]
+            [None, None, None, Some(expected.into()), Some(expected.into()), None]
         );
     }
 
@@ -380,7 +379,7 @@ mod tests {
         ];
         assert_eq!(collect_failures(&hls_check(None), &observations), [const { None }; 5]);
         let expected =
-            "playlist: has not advanced for 7.0 s (limit 6.0 s); still waiting for segment 8 (1 part so far)";
+            "playlist: has not advanced for over 6.0 s; still waiting for segment 8 (1 part so far)";
         assert_eq!(
             collect_failures(&hls_check(None), &[(0, media_playlist(5, 3, 1)), (7, media_playlist(5, 3, 1))])
                 [1]
@@ -393,7 +392,7 @@ mod tests {
     fn two_stale_packagers_behind_one_address_fail_with_both_positions() {
         let observations: Vec<_> =
             (0..9).map(|second| (second, media_playlist(117 + second % 2, 3, 0))).collect();
-        let expected = "playlist: has not advanced for 8.0 s (limit 6.0 s); the server alternates between \
+        let expected = "playlist: has not advanced for over 6.0 s; the server alternates between \
                         stale playlists that end before segments 120 and 121";
         let failures = collect_failures(&hls_check(None), &observations);
         assert!(failures[..7].iter().all(Option::is_none), "{failures:?}");
@@ -441,7 +440,7 @@ mod tests {
         let lenient = hls_check(Some(Duration::from_secs(60)));
         let observations =
             [(0, media_playlist(5, 3, 0)), (60, media_playlist(5, 3, 0)), (61, media_playlist(5, 3, 0))];
-        let expected = "playlist: has not advanced for 61.0 s (limit 60.0 s); still waiting for segment 8";
+        let expected = "playlist: has not advanced for over 60.0 s; still waiting for segment 8";
         assert_eq!(collect_failures(&lenient, &observations), [None, None, Some(expected.into())]);
     }
 
