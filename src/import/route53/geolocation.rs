@@ -19,9 +19,10 @@ pub(super) fn area_rank(clients: &ClientMatch) -> usize {
     is_set.iter().position(|is_set| *is_set).unwrap_or(is_set.len())
 }
 
-/// Returns whether `wider` is a larger location that contains the location `clients`, and is thus its fallback.
+/// Returns whether `wider` is a larger location that contains the location `clients`, and is thus its fallback. Only
+/// the default contains a network.
 pub(super) fn encloses(wider: &ClientMatch, clients: &ClientMatch) -> bool {
-    if clients.prefixes.is_some() || area_rank(wider) <= area_rank(clients) {
+    if area_rank(wider) <= area_rank(clients) {
         return false;
     }
 

@@ -82,6 +82,24 @@ fn clients_leave_their_region_only_when_its_standby_is_down_too() {
 }
 
 #[test]
+fn network_fails_over_to_the_default_but_the_default_not_to_the_network() {
+    let policy =
+        |location: &str| json!({ "CidrRoutingConfig": { "LocationName": location }, "HealthCheckId": "c" });
+    let records =
+        record_sets_json(&[("play", "192.0.2.1", policy("carrier")), ("play", "192.0.2.2", policy("*"))]);
+    let checks = health_checks_json(&json!({}));
+    let blocks = json!({ "CidrBlocks": [{ "CidrBlock": CLIENT_DE, "LocationName": "carrier" }] }).to_string();
+    let files = [("z.json", &*records), ("checks.json", &*checks), ("blocks.json", &*blocks)];
+
+    let play = "play.example.com";
+    for (down, carrier_answer) in [(1, "192.0.2.2"), (2, "192.0.2.1")] {
+        let (mut sim, _) = serve_imported(import_in_memory(ImportFormat::Route53, &files));
+        fail_addresses(&mut sim, &[down]);
+        assert_answers(&sim, &[(play, "A", CLIENT_DE, carrier_answer), (play, "A", CLIENT_US, "192.0.2.2")]);
+    }
+}
+
+#[test]
 fn sites_stay_dual_stack_if_only_ipv4_has_a_standby() {
     let europe = json!({ "GeoLocation": { "ContinentCode": "EU" } });
     let elsewhere = json!({ "GeoLocation": { "CountryCode": "*" } });
