@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use super::model::{ImportedRule, ImportedService, ImportedSite};
+use super::model::{ImportedNode, ImportedRule, ImportedService, ImportedSite};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::cluster::IpFamily;
@@ -224,7 +224,7 @@ pub(super) fn choose_ipv6_setting(
 }
 
 fn is_in_rotation(site: &ImportedSite) -> bool {
-    site.nodes.iter().any(|node| !matches!(node.override_state, Some(("down" | "drain", _))))
+    site.nodes.iter().any(ImportedNode::is_in_rotation)
 }
 
 /// Returns whether the source gives the clients of this site only AAAA records.

@@ -190,6 +190,11 @@ impl ImportedNode {
         self.addresses.iter().filter(|address| IpFamily::from_address(**address) == family).count()
     }
 
+    /// Returns `false` if an override keeps clients away from the node.
+    pub(super) fn is_in_rotation(&self) -> bool {
+        !matches!(self.override_state, Some(("down" | "drain", _)))
+    }
+
     pub(super) fn from_hostname(name: impl Into<String>, target: Name, span: SourceSpan) -> ImportedNode {
         let target = Some(HostnameTarget { name: target, span, probes: None });
         ImportedNode { name: name.into(), addresses: Vec::new(), weight: 1, override_state: None, target }

@@ -3,6 +3,7 @@
 mod accounting;
 mod bind;
 mod cdn;
+mod cnames;
 mod dnscontrol;
 mod gdnsd;
 mod generated;

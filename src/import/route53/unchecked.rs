@@ -51,8 +51,8 @@ pub(super) fn resolve_unchecked_nodes(
     }
     let message =
         format!("some records for `{owner}` have no health check, so Route 53 treats them as always healthy");
-    let hint = "their nodes are imported with an override that forces them up; if the nodes pass the imported \
-         health check, remove `override` in zones/clusters.toml";
+    let hint = "their nodes are imported with an override that forces them up, unless they point to records \
+         with health checks; if the nodes pass the imported health check, remove `override` in zones/clusters.toml";
     has_forced_nodes.then(|| Diagnostic::warning(span.clone(), message).with_hint(hint).advisory())
 }
 
