@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use super::guess_location::registered_country;
+use super::guess_location::locate_addresses;
 use super::merge::SiteRouting;
 use super::model::{ImportedRule, ImportedService, ImportedSite, add_node};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_core::steering::rules::ClientMatch;
-use steerdns_core::topology::geo::location::{Country, GeoPoint};
+use steerdns_core::topology::geo::location::{Country, GeoLocation, GeoPoint, Subdivision};
 
 /// What identifies a site across address families.
 #[derive(PartialEq)]
@@ -23,8 +23,10 @@ struct SiteRole {
     rules: Vec<usize>,
     /// The site's tier in each of these rules. Empty if the other fields identify the site.
     tiers: Vec<usize>,
-    /// Where the addresses are registered. `None` if the other fields identify the site.
+    /// Where the addresses geolocate. `None` if the earlier fields identify the site.
     country: Option<Country>,
+    /// Like `country`. The two addresses of a machine often differ here, so it is only the last resort.
+    subdivision: Option<Subdivision>,
 }
 
 /// Indexes of sites, in failover tiers.
@@ -169,6 +171,7 @@ fn site_roles(service: &ImportedService) -> Vec<SiteRole> {
             rules: Vec::new(),
             tiers: Vec::new(),
             country: None,
+            subdivision: None,
         });
     }
     for (index, rule) in service.rules.iter().enumerate() {
@@ -184,10 +187,14 @@ fn site_roles(service: &ImportedService) -> Vec<SiteRole> {
     // The sites of `pickclosest` share a tier. A site in an unknown country could be any of them.
     let alike: Vec<usize> =
         (0..roles.len()).filter(|site| find_unique(&roles, &roles[*site]).is_none()).collect();
-    let countries: Option<Vec<Country>> =
-        alike.iter().map(|site| registered_country(&service.sites[*site])).collect();
-    for (site, country) in alike.into_iter().zip(countries.unwrap_or_default()) {
-        roles[site].country = Some(country);
+    let locations: Option<Vec<GeoLocation>> =
+        alike.iter().map(|site| locate_addresses(&service.sites[*site])).collect();
+    let locations = locations.unwrap_or_default();
+    for (site, location) in alike.into_iter().zip(&locations) {
+        roles[site].country = location.country;
+        if locations.iter().filter(|other| other.country == location.country).count() > 1 {
+            roles[site].subdivision = location.subdivision;
+        }
     }
     roles
 }

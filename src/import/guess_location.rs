@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::external_targets::provider_name;
 use super::model::{ImportedRule, ImportedService, ImportedSite};
 use steerdns_core::topology::geo::embedded::BuiltinTable;
-use steerdns_core::topology::geo::location::{Continent, Country, GeoPoint};
+use steerdns_core::topology::geo::location::{Continent, GeoLocation, GeoPoint};
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::geo::places::PlaceMatch;
 use steerdns_core::topology::geo::{countries, places};
@@ -21,19 +21,27 @@ pub(super) struct LocationGuess {
     pub(super) comment: String,
     /// The cluster's name if the source has none.
     pub(super) default_name: String,
-    pub(super) is_guessed: bool,
+    pub(super) basis: LocationBasis,
 }
 
-/// Determines the geographic location of `service.sites[site_index]`, an imported address group, from the
-/// first of these that is known:
-///
-/// 1. The coordinates in the imported configuration.
-/// 2. The city or cloud region that the site's name identifies exactly.
-/// 3. The first country or subdivision whose rule prefers the site.
-/// 4. The country where its addresses are registered.
-/// 5. The center of the first continent whose rule prefers the site.
-///
-/// For an external host name, such as a CDN's, only the imported coordinates are used.
+/// What a location is derived from, least reliable first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LocationBasis {
+    Unknown,
+    /// The first continent whose rule prefers the site.
+    Continent,
+    /// The first country or subdivision whose rule prefers the site.
+    Area,
+    /// The site's addresses in the built-in region table.
+    Addresses,
+    /// The city or cloud region that the site's name identifies exactly.
+    Name,
+    /// The imported configuration. Only this is not a guess.
+    Source,
+}
+
+/// Locates `service.sites[site_index]` by the most reliable [`LocationBasis`] that is known. For an external host
+/// name, such as a CDN's, only the imported coordinates are used.
 pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) -> LocationGuess {
     let site = &service.sites[site_index];
     let named = places::find_place(&site.name);
@@ -43,7 +51,7 @@ pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) 
             location: site.location,
             comment,
             default_name: provider_name(target),
-            is_guessed: false,
+            basis: LocationBasis::Source,
         };
     }
 
@@ -62,59 +70,48 @@ pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) 
         }
     });
     let continent = client_matches().find_map(|clients| clients.continents.first().copied());
-    let registered = registered_country(site);
+    let address_area = locate_addresses(site).and_then(|location| {
+        let subdivision = location.subdivision.map(|subdivision| subdivision.to_string());
+        Some((subdivision.or_else(|| Some(location.country?.to_string()))?, location.point?))
+    });
 
-    let code =
-        preferred_area.as_ref().map(|(code, _)| code.clone()).or_else(|| Some(registered?.to_string()));
+    let code = preferred_area.as_ref().or(address_area.as_ref()).map(|(code, _)| code.clone());
     let code = code.or_else(|| Some(continent?.code().to_owned()));
     let default_name =
         code.unwrap_or_else(|| service.owner.to_string().split('.').next().unwrap_or_default().into());
 
-    let guess = |(location, comment), is_guessed| LocationGuess {
-        location: Some(location),
-        comment,
-        default_name: default_name.clone(),
-        is_guessed,
-    };
-    if let Some(location) = site.location {
-        return guess((location, name_of_nearby_city(&named, location)), false);
-    }
-    if let Some(city) = named.city() {
-        return guess((city.point(), format!("{}, inferred from the name", city.name)), true);
-    }
-
-    let candidate = preferred_area.map(|(code, point)| {
+    let (basis, location, comment) = if let Some(location) = site.location {
+        (LocationBasis::Source, location, name_of_nearby_city(&named, location))
+    } else if let Some(city) = named.city() {
+        (LocationBasis::Name, city.point(), format!("{}, inferred from the name", city.name))
+    } else if let Some((code, point)) = address_area {
         (
+            LocationBasis::Addresses,
             point,
-            format!("assumed to be {code}, because clients in that area are routed to this cluster first"),
+            format!("assumed to be {code}, because the addresses geolocate there"),
         )
-    });
-    let candidate = candidate.or_else(|| {
-        let country = registered?;
-        Some((
-            countries::country_point(country)?,
-            format!("assumed to be {country}, because the addresses are registered in that country"),
-        ))
-    });
-    let candidate = candidate.or_else(|| {
-        let continent = continent?;
-        Some((
-            population_center(continent),
-            format!("assumed to be the population center of continent {}", continent.code()),
-        ))
-    });
-    guess(
-        candidate
-            .unwrap_or_else(|| (point_from_degrees(0.0, 0.0), "UNKNOWN: set the cluster's location".into())),
-        true,
-    )
+    } else if let Some((code, point)) = preferred_area {
+        let comment =
+            format!("assumed to be {code}, because clients in that area are routed to this cluster first");
+        (LocationBasis::Area, point, comment)
+    } else if let Some(continent) = continent {
+        let comment = format!("assumed to be the population center of continent {}", continent.code());
+        (LocationBasis::Continent, population_center(continent), comment)
+    } else {
+        (
+            LocationBasis::Unknown,
+            point_from_degrees(0.0, 0.0),
+            "UNKNOWN: set the cluster's location".to_owned(),
+        )
+    };
+    LocationGuess { location: Some(location), comment, default_name, basis }
 }
 
-/// Returns the first country in which an address of the site is registered.
-pub(super) fn registered_country(site: &ImportedSite) -> Option<Country> {
-    static COUNTRIES: LazyLock<LocationTable> = LazyLock::new(|| BuiltinTable::Countries.load_locations());
-    let mut addresses = site.nodes.iter().flat_map(|node| &node.addresses);
-    addresses.find_map(|address| COUNTRIES.lookup(*address).country)
+/// Returns the location of the site's first address that the built-in region table knows.
+pub(super) fn locate_addresses(site: &ImportedSite) -> Option<GeoLocation> {
+    static REGIONS: LazyLock<LocationTable> = LazyLock::new(|| BuiltinTable::Regions.load_locations());
+    let addresses = site.nodes.iter().flat_map(|node| &node.addresses);
+    addresses.map(|address| *REGIONS.lookup(*address)).find(GeoLocation::is_located)
 }
 
 /// Returns the name of the first city in `named` that is near `location`, or an empty string.

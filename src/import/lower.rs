@@ -9,7 +9,7 @@ use super::answer_differences::{choose_answer_count, choose_ipv6_setting, ensure
 use super::checks::{OutputCheck, OutputChecks};
 use super::external_targets::{provider_name, split_sites_by_target};
 use super::format_truncated_list;
-use super::guess_location::{LocationGuess, guess_site_location};
+use super::guess_location::{LocationBasis, LocationGuess, guess_site_location};
 use super::merge::MAX_RULES;
 use super::model::{ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
 use super::simplify::simplify_service;
@@ -52,7 +52,7 @@ pub(super) struct OutputCluster {
     site: ImportedSite,
     /// The first label of the cluster's service, used to distinguish clusters with the same name.
     service_label: String,
-    is_guessed: bool,
+    location_basis: LocationBasis,
 }
 
 impl OutputCluster {
@@ -104,6 +104,9 @@ pub(super) struct OutputService {
     pub(super) answers: usize,
     /// The `ipv6` setting, which applies if only some clusters have IPv6. `None` if all or none have it.
     pub(super) ipv6: Option<&'static str>,
+    span: SourceSpan,
+    /// The clusters between which some clients choose by distance, so that their locations matter.
+    clusters_by_distance: BTreeSet<usize>,
 }
 
 /// Addresses without a health check get a TCP check on `default_port`.
@@ -130,10 +133,8 @@ pub(super) fn lower_model(
         databases: model.databases,
     };
 
-    let mut first_span: Option<SourceSpan> = None;
     for mut zone in model.zones {
         let services = std::mem::take(&mut zone.services);
-        first_span = first_span.or_else(|| services.first().map(|service| service.span.clone()));
         let output_services = services.iter().filter(|service| !service.sites.is_empty());
         let output_services =
             output_services.map(|service| config.add_service(service, &checks, diagnostics)).collect();
@@ -142,9 +143,7 @@ pub(super) fn lower_model(
 
     config.checks = checks.into_list();
     config.make_cluster_keys_unique();
-    if let Some(span) = first_span {
-        config.warn_guessed_locations(span, diagnostics);
-    }
+    diagnostics.extend(config.warn_guessed_locations());
     config
 }
 
@@ -224,6 +223,11 @@ impl OutputConfig {
                 false => choose_answer_count(service, diagnostics).clamp(1, MAX_ANSWERS),
             },
             ipv6,
+            span: service.span.clone(),
+            clusters_by_distance: (0..clusters.len())
+                .filter(|site| is_selected_by_distance(service, *site))
+                .map(|site| clusters[site])
+                .collect(),
         }
     }
 
@@ -252,7 +256,7 @@ impl OutputConfig {
             return same;
         }
 
-        let LocationGuess { location, comment, default_name, is_guessed } =
+        let LocationGuess { location, comment, default_name, basis } =
             guess_site_location(service, site_index);
         let service_name = service.owner.to_string();
         self.clusters.push(OutputCluster {
@@ -265,7 +269,7 @@ impl OutputConfig {
             nodes: assign_node_keys(&site.nodes),
             site: site.clone(),
             service_label: sanitize_key(service_name.split('.').next().unwrap_or_default(), "apex"),
-            is_guessed: is_guessed && is_selected_by_distance(service, site_index),
+            location_basis: basis,
         });
         self.clusters.len() - 1
     }
@@ -287,19 +291,46 @@ impl OutputConfig {
         }
     }
 
-    /// Adds one warning that lists the clusters whose location was guessed, if there are any.
-    fn warn_guessed_locations(&self, span: SourceSpan, diagnostics: &mut Vec<Diagnostic>) {
-        let guessed: Vec<&str> =
-            self.clusters.iter().filter(|cluster| cluster.is_guessed).map(|cluster| &*cluster.key).collect();
-        if guessed.is_empty() {
-            return;
+    /// Covers the guesses that affect answers, and the unknown locations that `steerdns check` warns about.
+    fn warn_guessed_locations(&self) -> Option<Diagnostic> {
+        let warning = self.warn_about_clusters(
+            |service, cluster| {
+                let basis = self.clusters[cluster].location_basis;
+                let is_relevant =
+                    basis == LocationBasis::Unknown || service.clusters_by_distance.contains(&cluster);
+                basis != LocationBasis::Source
+                    && is_relevant
+                    && self.policies[service.policy].clusters.len() > 1
+            },
+            |keys| {
+                format!("guessed the location of {keys} because the source configuration has no coordinates")
+            },
+        )?;
+        Some(warning.with_hint("review each `place` in zones/clusters.toml"))
+    }
+
+    /// Returns one warning for all pairs of a service and the index of one of its clusters for which `is_affected`
+    /// holds. `format_message` gets the list of those clusters.
+    fn warn_about_clusters(
+        &self,
+        is_affected: impl Fn(&OutputService, usize) -> bool,
+        format_message: impl FnOnce(&str) -> String,
+    ) -> Option<Diagnostic> {
+        let mut clusters: BTreeSet<usize> = BTreeSet::new();
+        let mut services: Vec<&OutputService> = Vec::new();
+        for service in self.zones.iter().flat_map(|(_, services)| services) {
+            let used = self.policies[service.policy].clusters.iter().copied();
+            let affected: Vec<usize> = used.filter(|cluster| is_affected(service, *cluster)).collect();
+            if !affected.is_empty() {
+                clusters.extend(affected);
+                services.push(service);
+            }
         }
-        let message = format!(
-            "guessed the location of {} because the source configuration has no coordinates",
-            format_truncated_list(guessed)
-        );
-        diagnostics
-            .push(Diagnostic::warning(span, message).with_hint("review each `place` in zones/clusters.toml"));
+
+        let span = services.first()?.span.clone();
+        let keys = format_truncated_list(clusters.iter().map(|cluster| &self.clusters[*cluster].key));
+        let warning = Diagnostic::warning(span, format_message(&keys));
+        Some(services.iter().fold(warning, |warning, service| warning.affecting(&service.owner)))
     }
 }
 

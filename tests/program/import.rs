@@ -303,7 +303,7 @@ fn powerdns_lua_records_and_geoip_backend_become_services() {
         &sim,
         &[
             ("www.example.com", "A", CLIENT_DE, "81.2.69.142"),
-            ("www.example.com", "A", CLIENT_BR, "216.160.83.56"),
+            ("www.example.com", "A", CLIENT_US, "216.160.83.56"),
             ("play.example.com", "A", CLIENT_GB, "192.0.2.1"),
             ("play.example.com", "AAAA", CLIENT_US, "2001:db8::2"),
             ("play.example.com", "A", CLIENT_MY, "192.0.2.3"),

@@ -236,3 +236,26 @@ fn closest_ipv6_address_does_not_depend_on_the_order_of_the_ipv4_addresses() {
     let www = "www.example.com";
     assert_answers(&sim, &[(www, "AAAA", CLIENT_DE, "2003::1"), (www, "AAAA", CLIENT_US, "2600:1700::1")]);
 }
+
+#[test]
+fn two_coasts_get_their_own_locations_and_the_warning_concerns_their_service() {
+    // The machine in the west is listed first for IPv4, and last for IPv6.
+    let zone = format!(
+        "{ZONE_HEADER}api LUA A \"ifportup(8080, {{'192.0.2.11'}})\"\n\
+         www LUA A \"ifportup(8080, {{'128.32.0.9', '128.59.0.9'}}, {{selector='pickclosest'}})\"\n\
+         www LUA AAAA \"ifportup(8080, {{'2001:19f0::10', '2607:f140::1'}}, {{selector='pickclosest'}})\"\n"
+    );
+    let imported = import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]);
+    let clusters = generated_file(&imported, "clusters.toml");
+    assert!(clusters.contains(r#"["128.32.0.9", "2607:f140::1"]"#), "{clusters}");
+    let approximated = &imported.as_ref().unwrap().summary.approximated_names;
+    assert_eq!(approximated.iter().map(ToString::to_string).collect::<Vec<_>>(), ["www.example.com."]);
+
+    let (sim, _) = serve_imported(imported);
+    let www = "www.example.com";
+    for (client, v4, v6) in
+        [(CLIENT_JP, "128.32.0.9", "2607:f140::1"), (CLIENT_GB, "128.59.0.9", "2001:19f0::10")]
+    {
+        assert_answers(&sim, &[(www, "A", client, v4), (www, "AAAA", client, v6)]);
+    }
+}
