@@ -80,9 +80,16 @@ pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) 
     let default_name =
         code.unwrap_or_else(|| service.owner.to_string().split('.').next().unwrap_or_default().into());
 
+    // If a machine has several names, they describe its clients, as in one Route 53 record for each country.
+    let has_other_names = service
+        .sites
+        .iter()
+        .any(|other| other.first_address() == site.first_address() && other.name != site.name);
+    let named_city = if has_other_names && address_area.is_some() { None } else { named.city() };
+
     let (basis, location, comment) = if let Some(location) = site.location {
         (LocationBasis::Source, location, name_of_nearby_city(&named, location))
-    } else if let Some(city) = named.city() {
+    } else if let Some(city) = named_city {
         (LocationBasis::Name, city.point(), format!("{}, inferred from the name", city.name))
     } else if let Some((code, point)) = address_area {
         (

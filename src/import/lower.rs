@@ -1,7 +1,8 @@
 //! Lowers the import model to the output configuration: unique keys, locations, checks that detect failures
 //! within one TTL, and deduplicated policies.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ pub(super) struct OutputCluster {
     pub(super) check: Option<String>,
     pub(super) min_nodes: usize,
     pub(super) nodes: Vec<ImportedNode>,
-    /// The site that the cluster was created from. Sites for which `is_same_cluster` holds share one cluster.
+    /// Sites for which `is_same_cluster` holds share one cluster. This is the first with the most reliable location.
     site: ImportedSite,
     /// The first label of the cluster's service, used to distinguish clusters with the same name.
     service_label: String,
@@ -144,6 +145,7 @@ pub(super) fn lower_model(
     config.checks = checks.into_list();
     config.make_cluster_keys_unique();
     diagnostics.extend(config.warn_guessed_locations());
+    diagnostics.extend(config.warn_shared_addresses());
     config
 }
 
@@ -157,11 +159,13 @@ impl OutputConfig {
     ) -> OutputService {
         let keys: Vec<String> = service.sites.iter().map(|site| checks.key_for_site(site)).collect();
         let check = keys.first().filter(|first| keys.iter().all(|key| key == *first)).cloned();
-        let clusters = (0..).zip(&keys).map(|(index, key)| {
+        let mut clusters: Vec<usize> = Vec::new();
+        for (site_index, key) in keys.iter().enumerate() {
             let cluster_check = check.is_none().then_some(key);
-            self.find_or_add_cluster(service, index, cluster_check)
-        });
-        let clusters: Vec<usize> = clusters.collect();
+            let excluded = clusters_before_primary(service, site_index, &clusters);
+            let cluster = self.find_or_add_cluster(service, site_index, cluster_check, excluded);
+            clusters.push(cluster);
+        }
         let unique_clusters = dedup_in_order(clusters.iter().copied());
 
         let ipv6 = choose_ipv6_setting(service, diagnostics);
@@ -231,35 +235,19 @@ impl OutputConfig {
         }
     }
 
-    /// `check` names the cluster's own health check, if it has one.
+    /// `check` names the cluster's own health check, if it has one. The `excluded` clusters are not reused.
     fn find_or_add_cluster(
         &mut self,
         service: &ImportedService,
         site_index: usize,
         check: Option<&String>,
+        excluded: &[usize],
     ) -> usize {
         let site = &service.sites[site_index];
-        let same = self.clusters.iter().position(|cluster| {
-            let has_compatible_check =
-                check.is_none() || cluster.check.is_none() || cluster.check.as_ref() == check;
-            has_compatible_check && is_same_cluster(&cluster.site, site)
-        });
-        if let Some(same) = same {
-            let existing = &mut self.clusters[same];
-            existing.check = existing.check.take().or_else(|| check.cloned());
-            // A target that several sites point to is named after its provider instead of any one site.
-            if let Some(target) = site.target()
-                && existing.site.name != site.name
-            {
-                existing.key = sanitize_key(&provider_name(target), "site");
-            }
-            return same;
-        }
-
         let LocationGuess { location, comment, default_name, basis } =
             guess_site_location(service, site_index);
         let service_name = service.owner.to_string();
-        self.clusters.push(OutputCluster {
+        let new = OutputCluster {
             key: sanitize_key(if site.name.is_empty() { &default_name } else { &site.name }, "site"),
             region: None,
             location,
@@ -270,8 +258,31 @@ impl OutputConfig {
             site: site.clone(),
             service_label: sanitize_key(service_name.split('.').next().unwrap_or_default(), "apex"),
             location_basis: basis,
+        };
+
+        let same = self.clusters.iter().enumerate().position(|(index, cluster)| {
+            let has_compatible_check =
+                check.is_none() || cluster.check.is_none() || cluster.check.as_ref() == check;
+            has_compatible_check && is_same_cluster(&cluster.site, site) && !excluded.contains(&index)
         });
-        self.clusters.len() - 1
+        let Some(same) = same else {
+            self.clusters.push(new);
+            return self.clusters.len() - 1;
+        };
+
+        let existing = &mut self.clusters[same];
+        let check = existing.check.take().or_else(|| check.cloned());
+        if new.location_basis > existing.location_basis {
+            *existing = new;
+        }
+        existing.check = check;
+        // A target that several sites point to is named after its provider instead of any one site.
+        if let Some(target) = site.target()
+            && existing.site.name != site.name
+        {
+            existing.key = sanitize_key(&provider_name(target), "site");
+        }
+        same
     }
 
     /// Appends the label of each cluster's service to a shared name, and a number if needed.
@@ -307,6 +318,28 @@ impl OutputConfig {
             },
         )?;
         Some(warning.with_hint("review each `place` in zones/clusters.toml"))
+    }
+
+    fn warn_shared_addresses(&self) -> Option<Diagnostic> {
+        let mut first_users: HashMap<IpAddr, usize> = HashMap::new();
+        let mut sharing: BTreeSet<usize> = BTreeSet::new();
+        for (index, cluster) in self.clusters.iter().enumerate() {
+            for address in cluster.nodes.iter().flat_map(|node| &node.addresses) {
+                let first = *first_users.entry(*address).or_insert(index);
+                if first != index {
+                    sharing.extend([first, index]);
+                }
+            }
+        }
+
+        let warning = self.warn_about_clusters(
+            |_, cluster| sharing.contains(&cluster),
+            |keys| format!("some addresses are in more than one of the clusters {keys}"),
+        )?;
+        Some(warning.with_hint(
+            "these clusters differ in their other nodes or their settings; merge them in zones/clusters.toml, or \
+             drain such an address in each of them; until they are merged, `steerdns check --strict` fails",
+        ))
     }
 
     /// Returns one warning for all pairs of a service and the index of one of its clusters for which `is_affected`
@@ -368,31 +401,52 @@ fn is_selected_by_distance(service: &ImportedService, site_index: usize) -> bool
     }
 }
 
+/// Returns the clusters that a site must not reuse, because they would put it ahead of its primary: an earlier site
+/// in the same tier and location. Such sites fail over in the order in which the policy first lists their clusters.
+/// `clusters` has the cluster of each earlier site.
+fn clusters_before_primary<'c>(
+    service: &ImportedService,
+    site_index: usize,
+    clusters: &'c [usize],
+) -> &'c [usize] {
+    let Some(location) = service.sites[site_index].location else { return &[] };
+    let tiers = service.rules.iter().flat_map(|rule| &rule.tiers).filter(|tier| tier.contains(&site_index));
+
+    let mut count = 0;
+    for &other in tiers.flatten() {
+        if other < site_index && service.sites[other].location == Some(location) {
+            count = count.max(clusters.iter().take_while(|cluster| **cluster != clusters[other]).count());
+        }
+    }
+    &clusters[..count]
+}
+
 fn dedup_in_order(clusters: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut seen = BTreeSet::new();
     clusters.filter(|cluster| seen.insert(*cluster)).collect()
 }
 
-/// True if they have the same location, and either the same name, nodes and `min_nodes`, or the same target
-/// and override.
+/// True if they have the same target, location and override, or the same nodes and `min_nodes` without conflicting
+/// locations.
 fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
     if let (Some(name), [node], [other_node]) = (site.target(), &site.nodes[..], &other.nodes[..]) {
         return other.target() == Some(name)
             && site.location == other.location
             && node.override_state == other_node.override_state;
     }
-    let is_similar = site.name == other.name
-        && site.location == other.location
-        && site.min_nodes == other.min_nodes
+    let is_similar = site.location.zip(other.location).is_none_or(|(ours, theirs)| ours == theirs)
+        && site.min_nodes.max(1) == other.min_nodes.max(1)
         && site.nodes.len() == other.nodes.len();
     let nodes = |site: &ImportedSite| -> BTreeSet<_> {
         site.nodes
             .iter()
-            .map(|node| (node.addresses.clone(), node.weight, node.override_state.clone()))
+            .map(|node| {
+                (BTreeSet::from_iter(node.addresses.clone()), node.weight, node.override_state.clone())
+            })
             .collect()
     };
     // Most sites differ in their first address, which avoids building the sets.
-    let first = site.nodes.first().and_then(|node| node.addresses.first());
+    let first = site.first_address();
     let has_first_address =
         || other.nodes.iter().flat_map(|node| &node.addresses).any(|address| Some(address) == first);
     is_similar && has_first_address() && nodes(site) == nodes(other)

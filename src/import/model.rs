@@ -168,6 +168,10 @@ impl ImportedSite {
         self.address_count(family) > 0
     }
 
+    pub(super) fn first_address(&self) -> Option<&IpAddr> {
+        self.nodes.first()?.addresses.first()
+    }
+
     /// Returns the first host name target among the nodes.
     pub(super) fn target(&self) -> Option<&Name> {
         self.nodes.iter().find_map(ImportedNode::target)

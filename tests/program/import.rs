@@ -16,6 +16,7 @@ mod route53;
 mod route53_failover;
 mod server_accounting;
 mod server_misreads;
+mod shared_clusters;
 mod summary;
 mod terraform;
 mod unsupported;
@@ -171,6 +172,21 @@ fn serve_imported(imported: Result<ImportOutput, Vec<Diagnostic>>) -> (SimServer
     let mut sim = SimServer::start(&texts).unwrap_or_else(|errors| panic!("{errors}\n{dump}"));
     sim.bring_all_up();
     (sim, render_diagnostics(&diagnostics, DiagnosticFormat::Short))
+}
+
+/// Asserts that `steerdns check --strict` accepts the imported configuration.
+#[track_caller]
+fn assert_passes_strict_check(imported: &ImportOutput) {
+    let mut texts = MemoryFiles::default();
+    imported.files.iter().for_each(|(path, text)| texts.insert(path.to_str().unwrap(), text));
+    // The test database lacks most countries, so rules for them would match no clients.
+    texts.append("steerdns.toml", "\n[geoip]\nbuiltin = \"countries\"\n");
+    let diagnostics = texts.load().unwrap().diagnostics;
+    assert!(
+        diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Note),
+        "{}",
+        render_diagnostics(&diagnostics, DiagnosticFormat::Full)
+    );
 }
 
 /// Resolves `name` for the subnet `client`, following CNAMEs. Returns the sorted addresses, a CNAME target
