@@ -1,4 +1,4 @@
-//! Simplifies services by removing unused sites and merging rules that have the same sites.
+//! Simplifies services by removing unreachable rules and unused sites, and merging rules that have the same sites.
 
 use std::collections::BTreeSet;
 
@@ -6,16 +6,19 @@ use super::merge::intersect_clients;
 use super::model::{ImportedRule, ImportedService};
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::cluster::WEIGHT_MAX;
+use steerdns_core::topology::geo::countries;
+use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
 
 /// The reason for draining a node with weight 0. The minimum weight in steerdns is 1.
 const ZERO_WEIGHT_REASON: &str = "weight was 0 in the imported configuration";
 
-/// Removes empty and unused sites, merges rules, and scales node weights down to the allowed range.
+/// GeoIP databases disagree on the continents of these countries.
+const TRANSCONTINENTAL: [&str; 13] =
+    ["AM", "AZ", "CC", "CX", "CY", "EG", "GE", "GL", "KZ", "RU", "TL", "TR", "UM"];
+
+/// Removes unreachable rules and unused sites, merges rules, and scales node weights down to the allowed range.
 pub(super) fn simplify_service(service: &mut ImportedService) {
-    let catch_all = service.rules.iter().position(|rule| rule.clients == ClientMatch::default());
-    if let Some(last) = catch_all {
-        service.rules.truncate(last + 1);
-    }
+    service.rules = remove_unreachable_rules(std::mem::take(&mut service.rules));
 
     let referenced: BTreeSet<usize> = service.rules.iter().flat_map(ImportedRule::site_indexes).collect();
     let is_used = |index: &usize| {
@@ -66,6 +69,49 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
     }
 
     service.rules = merge_rules(std::mem::take(&mut service.rules));
+}
+
+/// Removes the rules that match no client, or only those of one earlier rule. Merging nested routing policies
+/// produces both kinds, and `steerdns check` warns about them.
+fn remove_unreachable_rules(rules: Vec<ImportedRule>) -> Vec<ImportedRule> {
+    let mut reachable: Vec<ImportedRule> = Vec::new();
+    for rule in rules {
+        let Some(clients) = add_implied_conditions(&rule.clients) else { continue };
+        if !reachable.iter().any(|earlier| is_superset(&earlier.clients, &clients)) {
+            reachable.push(rule);
+        }
+    }
+    reachable
+}
+
+/// Adds the countries of the subdivisions, and the continents of the countries. Returns `None` if they contradict the
+/// other conditions.
+fn add_implied_conditions(clients: &ClientMatch) -> Option<ClientMatch> {
+    let countries = clients.subdivisions.iter().map(Subdivision::country).collect();
+    let clients = intersect_clients(clients, &ClientMatch { countries, ..ClientMatch::default() })?;
+
+    let continents: Option<Vec<Continent>> =
+        clients.countries.iter().copied().map(certain_continent).collect();
+    let continents = continents.unwrap_or_default();
+    intersect_clients(&clients, &ClientMatch { continents, ..ClientMatch::default() })
+}
+
+fn certain_continent(country: Country) -> Option<Continent> {
+    if TRANSCONTINENTAL.contains(&country.code()) { None } else { countries::continent(country) }
+}
+
+/// Returns whether each condition of `wider` follows from the same condition of `clients`.
+fn is_superset(wider: &ClientMatch, clients: &ClientMatch) -> bool {
+    /// An empty list matches every value.
+    fn includes<T: PartialEq>(wider: &[T], values: &[T]) -> bool {
+        wider.is_empty() || !values.is_empty() && values.iter().all(|value| wider.contains(value))
+    }
+    let ClientMatch { continents, countries, subdivisions, asns, prefixes } = wider;
+    includes(continents, &clients.continents)
+        && includes(countries, &clients.countries)
+        && includes(subdivisions, &clients.subdivisions)
+        && includes(asns, &clients.asns)
+        && (prefixes.is_none() || *prefixes == clients.prefixes)
 }
 
 /// Merges rules with the same sites within each run of rules that match on the same single criterion. A rule

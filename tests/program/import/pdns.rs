@@ -259,3 +259,22 @@ fn two_coasts_get_their_own_locations_and_the_warning_concerns_their_service() {
         assert_answers(&sim, &[(www, "A", client, v4), (www, "AAAA", client, v6)]);
     }
 }
+
+#[test]
+fn unreachable_rules_are_removed_unless_they_depend_on_the_database() {
+    for (condition, is_kept) in [
+        ("country('DE')", false),
+        ("continent('NA') and country('JP')", false),
+        ("country('JP')", true),
+        ("country({'DE', 'JP'})", true),
+        ("country('RU')", true),
+    ] {
+        let zone = format!(
+            "{ZONE_HEADER}www LUA A \";if continent('EU') then return '192.0.2.1' end \
+             if {condition} then return '192.0.2.2' end return '192.0.2.3'\"\n"
+        );
+        let imported = import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]);
+        let clusters = generated_file(&imported, "clusters.toml");
+        assert_eq!(clusters.contains("192.0.2.2"), is_kept, "{condition}: {clusters}");
+    }
+}
