@@ -1,5 +1,6 @@
 //! Imports generated dual-stack sources from Route 53 and PowerDNS, and compares the answers with the source's
 //! own rules: for several clients, in both address families, while healthy and after each single failure.
+//! An import that is called exact must also pass `check --strict`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,7 +12,10 @@ use steerdns_core::health::verdict::ProbeResult;
 use steerdns_import::ImportFormat;
 
 use super::route53::record_sets_json;
-use super::{CLIENT_DE, CLIENT_GB, CLIENT_JP, CLIENT_US, import_in_memory, resolve_name, serve_imported};
+use super::{
+    CLIENT_DE, CLIENT_GB, CLIENT_JP, CLIENT_US, assert_passes_strict_check, import_in_memory, resolve_name,
+    serve_imported,
+};
 use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::SimServer;
@@ -39,8 +43,13 @@ const AREAS: [&str; 5] = ["DE", "GB", "US", "EU", "NA"];
 /// The warnings that excuse another number of addresses, but no other address.
 const COUNT_WARNINGS: [&str; 3] =
     ["only a subset at others", "different numbers of addresses", "weighted group"];
-/// The warning that excuses another address after a failure.
-const FAILOVER_WARNING: &str = "weight 0 below another weighted record";
+/// The warnings that excuse another address after a failure.
+const FAILOVER_WARNINGS: [&str; 3] =
+    ["weight 0 below another weighted record", "points to addresses with weight 0", "has nested weights"];
+
+/// The port of every health check in the sources. A check that the import adds has another.
+const CHECK_PORT: u16 = 80;
+const WEIGHTS: [[u32; 2]; 5] = [[1, 1], [3, 1], [1, 0], [0, 5], [0, 0]];
 
 /// How a source answers the queries of one address family. Every address has a health check.
 #[derive(Debug)]
@@ -101,16 +110,28 @@ impl Routing {
 }
 
 /// The Route 53 policies that a record set may use. Each value allows the policies of the earlier ones.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Policies {
     Weighted = 1,
     Failover = 2,
     All = 4,
 }
 
+/// How the Route 53 records of a source are connected.
+#[derive(Clone, Copy, PartialEq)]
+enum Layout {
+    /// Aliases link the records, and each record has its own machine.
+    Aliases,
+    /// Like `Aliases`, but records that are not below weighted ones may use the same machine.
+    SharedMachines,
+    /// CNAME records point to dual-stack hosts and pools.
+    Cnames,
+}
+
 /// Generates the routing of one address family. The same seed gives both families a similar shape.
 struct Generator {
     record_type: &'static str,
+    layout: Layout,
     /// Decides where this family deviates from the common shape.
     deviations: SeededRng,
     addresses: Vec<IpAddr>,
@@ -119,21 +140,26 @@ struct Generator {
 impl Generator {
     fn new(record_type: &'static str, seed: u64) -> Generator {
         let deviations = SeededRng::new(2 * seed + u64::from(record_type == "A") + 1_000_000);
-        Generator { record_type, deviations, addresses: Vec::new() }
+        Generator { record_type, layout: Layout::Aliases, deviations, addresses: Vec::new() }
     }
 
     /// Returns the random numbers for one part of the routing.
     fn part_rng(&mut self, parent: &mut SeededRng) -> SeededRng {
         let common = parent.fork();
-        if self.deviations.next_bool(12) { self.deviations.fork() } else { common }
+        if self.layout != Layout::Cnames && self.deviations.next_bool(12) {
+            self.deviations.fork()
+        } else {
+            common
+        }
     }
 
+    /// The addresses geolocate to Germany, because an import with unknown locations is not exact.
     fn pool(&mut self, size: usize) -> Routing {
         let first = self.addresses.len();
         for number in first + 1..=first + size {
             self.addresses.push(match self.record_type {
-                "A" => IpAddr::V4(Ipv4Addr::new(192, 0, 2, number as u8)),
-                _ => IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, number as u16)),
+                "A" => IpAddr::V4(Ipv4Addr::new(91, 0, 0, number as u8)),
+                _ => IpAddr::V6(Ipv6Addr::new(0x2003, 0, 0, 0, 0, 0, 0, number as u16)),
             });
         }
         Routing::Pool(self.addresses[first..].to_vec())
@@ -141,14 +167,21 @@ impl Generator {
 
     fn route53(&mut self, parent: &mut SeededRng, depth: usize, policies: Policies) -> Routing {
         let rng = &mut self.part_rng(parent);
+        if self.layout == Layout::Cnames && depth > 0 {
+            return self.cname_target(rng);
+        }
         if rng.next_bool([0, 40, 75, 100][depth]) {
+            let may_share = self.layout == Layout::SharedMachines && policies != Policies::Weighted;
+            if may_share && !self.addresses.is_empty() && rng.next_bool(50) {
+                return Routing::Pool(vec![self.addresses[rng.next_below(self.addresses.len())]]);
+            }
             return self.pool(1 + usize::from(rng.next_bool(20)));
         }
 
         let depth = depth + 1;
         match rng.next_below(policies as usize) {
             0 => {
-                let weights = [[1, 1], [3, 1], [1, 0], [0, 5], [0, 0]][rng.next_below(5)];
+                let weights = WEIGHTS[rng.next_below(WEIGHTS.len())];
                 let children = weights.map(|weight| (weight, self.route53(rng, depth, Policies::Weighted)));
                 Routing::Weighted(children.into())
             }
@@ -168,6 +201,17 @@ impl Generator {
                     areas.into_iter().map(|area| (area, self.route53(rng, depth, policies))).collect(),
                 )
             }
+        }
+    }
+
+    fn cname_target(&mut self, rng: &mut SeededRng) -> Routing {
+        match rng.next_below(5) {
+            0 => self.pool(2),
+            1 => {
+                let weights = WEIGHTS[rng.next_below(WEIGHTS.len())];
+                Routing::Weighted(weights.map(|weight| (weight, self.pool(1))).into())
+            }
+            _ => self.pool(1),
         }
     }
 
@@ -249,6 +293,30 @@ fn add_route53_records(name: &str, record_type: &str, routing: &Routing, records
     }
 }
 
+/// Turns the A records of `play` into CNAME records, which also replace its AAAA records. A record with an address
+/// points to a new host instead, and keeps its health check.
+fn link_by_cname(records: &mut Vec<Value>) {
+    let mut cnames = Vec::new();
+    for record in records.iter_mut().filter(|record| record["Name"] == "play.example.com.") {
+        let index = record["SetIdentifier"].as_str().unwrap().trim_start_matches("set-");
+        let target = format!("play-{index}.example.com.");
+        if record["Type"] == "A" {
+            let mut cname = record.clone();
+            cname.as_object_mut().unwrap().remove("AliasTarget");
+            cname["Type"] = json!("CNAME");
+            cname["TTL"] = json!(60);
+            cname["ResourceRecords"] = json!([{ "Value": target }]);
+            cnames.push(cname);
+        }
+        if let Some(values) = record.get("ResourceRecords").cloned() {
+            *record = json!({ "Name": target, "Type": record["Type"], "TTL": 60, "ResourceRecords": values });
+        }
+    }
+
+    records.retain(|record| record["Name"] != "play.example.com.");
+    records.extend(cnames);
+}
+
 fn is_continent(area: &str) -> bool {
     matches!(area, "EU" | "NA")
 }
@@ -270,7 +338,7 @@ fn format_lua(routing: &Routing) -> String {
             let selector = if matches!(groups[0], Routing::Pool(_)) { "all" } else { "random" };
             let groups: Vec<String> =
                 groups.iter().map(|group| format!("{{{}}}", format_lua(group))).collect();
-            format!("ifportup(443, {{{}}}, {{selector='{selector}'}})", groups.join(","))
+            format!("ifportup({CHECK_PORT}, {{{}}}, {{selector='{selector}'}})", groups.join(","))
         }
         Routing::Branches(branches) => {
             let mut code = String::from("\";\"");
@@ -290,7 +358,7 @@ fn format_lua(routing: &Routing) -> String {
     }
 }
 
-/// Returns a new server with the plan of `imported`, on which only `down` fails its health check.
+/// Returns a new server with the plan of `imported`, on which only `down` fails the health check of the source.
 fn restart_with_failure(imported: &SimServer, down: Option<IpAddr>) -> SimServer {
     let mut sim = SimServer::from_plan(Arc::clone(&imported.snapshot.plan));
     let targets = sim.select_targets("all", None);
@@ -299,25 +367,41 @@ fn restart_with_failure(imported: &SimServer, down: Option<IpAddr>) -> SimServer
     }
 
     let down = down.map(|address| address.to_string());
-    for target in targets.iter().filter(|target| Some(target.spec.key.address.to_string()) == down) {
-        sim.bring_down(target);
+    for target in &targets {
+        if target.spec.check.port == CHECK_PORT && Some(target.spec.key.address.to_string()) == down {
+            sim.bring_down(target);
+        }
     }
     sim
 }
 
+struct Comparison {
+    has_same_answers: bool,
+    /// Whether the summary reports nothing as approximated or left out.
+    is_called_exact: bool,
+}
+
 /// Asserts that `play.example.com` is answered as the two `families` prescribe, or that a warning covers the
-/// difference. Returns whether all answers were the same.
+/// difference.
 fn compare_with_source(
     format: ImportFormat,
     files: &[(&str, &str)],
     families: &[(Generator, Routing)],
-) -> bool {
-    let (imported, diagnostics) = serve_imported(import_in_memory(format, files));
+) -> Comparison {
+    let output = import_in_memory(format, files).unwrap();
+    let summary = &output.summary;
+    let is_called_exact =
+        summary.approximated_names.is_empty() && summary.approximated_settings + summary.omitted == 0;
+    if is_called_exact {
+        assert_passes_strict_check(&output);
+    }
+
+    let (imported, diagnostics) = serve_imported(Ok(output));
     let warnings: String = diagnostics.lines().filter(|line| line.contains("`play.example.com.`")).collect();
     let is_count_reported = COUNT_WARNINGS.iter().any(|warning| warnings.contains(*warning));
-    let is_failover_reported = warnings.contains(FAILOVER_WARNING);
+    let is_failover_reported = FAILOVER_WARNINGS.iter().any(|warning| warnings.contains(*warning));
 
-    let mut is_exact = true;
+    let mut has_same_answers = true;
     let addresses = families.iter().flat_map(|(generator, _)| &generator.addresses);
     for down in std::iter::once(None).chain(addresses.copied().map(Some)) {
         let sim = restart_with_failure(&imported, down);
@@ -343,46 +427,56 @@ fn compare_with_source(
                     "{} gets {text} instead of one of {expected:?} while {down:?} is down\n{routing:?}\n{files:?}\n{diagnostics}",
                     client.subnet
                 );
-                is_exact = false;
+                has_same_answers = false;
             }
         }
     }
-    is_exact
+    Comparison { has_same_answers, is_called_exact }
 }
 
-/// Runs `compare` for each seed. Most sources must be imported exactly, so that warnings cannot excuse everything.
-fn assert_mostly_exact(compare: fn(u64) -> bool) {
+/// Runs `compare` for each seed. Most sources must keep their answers, and some must have no warning, so that
+/// warnings cannot excuse everything.
+fn assert_mostly_exact(compare: fn(u64) -> Comparison) {
     let count: usize = quick_or_full(20, 200);
-    let exact = (0..count).filter(|seed| compare(*seed as u64)).count();
+    let results: Vec<Comparison> = (0..count).map(|seed| compare(seed as u64)).collect();
+    let exact = results.iter().filter(|result| result.has_same_answers).count();
     assert!(2 * exact >= count, "only {exact} of {count} sources were imported exactly");
+    assert!(results.iter().any(|result| result.is_called_exact), "no import was called exact");
+}
+
+fn compare_with_route53(seed: u64, layout: Layout) -> Comparison {
+    let mut zone: Value = serde_json::from_str(&record_sets_json(&[])).unwrap();
+    let records = zone["ResourceRecordSets"].as_array_mut().unwrap();
+    let mut families = Vec::new();
+    for record_type in ["A", "AAAA"] {
+        let mut generator = Generator { layout, ..Generator::new(record_type, seed) };
+        let routing = generator.route53(&mut SeededRng::new(seed), 0, Policies::All);
+        add_route53_records("play", record_type, &routing, records);
+        families.push((generator, routing));
+    }
+    if layout == Layout::Cnames {
+        link_by_cname(records);
+    }
+
+    let zone = zone.to_string();
+    let config = json!({ "Type": "TCP", "Port": CHECK_PORT, "RequestInterval": 10 });
+    let checks = json!({ "HealthChecks": [{ "Id": "c", "HealthCheckConfig": config }] }).to_string();
+    compare_with_source(ImportFormat::Route53, &[("z.json", &zone), ("checks.json", &checks)], &families)
 }
 
 #[test]
 fn generated_route53_records_keep_their_answers_or_get_a_warning() {
-    assert_mostly_exact(|seed| {
-        let mut zone: Value = serde_json::from_str(&record_sets_json(&[])).unwrap();
-        let mut families = Vec::new();
-        for record_type in ["A", "AAAA"] {
-            let mut generator = Generator::new(record_type, seed);
-            let routing = generator.route53(&mut SeededRng::new(seed), 0, Policies::All);
-            add_route53_records(
-                "play",
-                record_type,
-                &routing,
-                zone["ResourceRecordSets"].as_array_mut().unwrap(),
-            );
-            families.push((generator, routing));
-        }
+    assert_mostly_exact(|seed| compare_with_route53(seed, Layout::Aliases));
+}
 
-        let zone = zone.to_string();
-        let checks =
-            r#"{ "HealthChecks": [{ "Id": "c", "HealthCheckConfig": { "Type": "TCP", "Port": 80 } }] }"#;
-        compare_with_source(
-            ImportFormat::Route53,
-            &[("z.json", zone.as_str()), ("checks.json", checks)],
-            &families,
-        )
-    });
+#[test]
+fn generated_route53_records_that_share_machines_keep_their_answers_or_get_a_warning() {
+    assert_mostly_exact(|seed| compare_with_route53(seed, Layout::SharedMachines));
+}
+
+#[test]
+fn generated_route53_cnames_keep_their_answers_or_get_a_warning() {
+    assert_mostly_exact(|seed| compare_with_route53(seed, Layout::Cnames));
 }
 
 #[test]
