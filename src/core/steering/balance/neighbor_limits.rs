@@ -61,9 +61,18 @@ impl NeighborLimits {
         self.placed_slots[list as usize * self.spare.len() + cluster] -= slots.count_ones() as u8;
     }
 
-    /// Returns how many more slots of `list` are safe at `rank`. There is no limit for the home, or for a cluster that has
-    /// a better path than the home.
+    /// Returns how many more slots of `list` are safe at `rank`.
     pub(super) fn count_safe_slots(&self, input: &BalanceInput<'_>, list: u32, rank: u8) -> u32 {
+        self.compute_margin(input, list, rank).try_into().unwrap_or(0)
+    }
+
+    pub(super) fn has_unsafe_slots(&self, input: &BalanceInput<'_>, list: u32, rank: u8) -> bool {
+        self.compute_margin(input, list, rank) < 0
+    }
+
+    /// Returns the safe number of slots minus the current one. There is no limit for the home, or for a cluster that has a
+    /// better path than the home.
+    fn compute_margin(&self, input: &BalanceInput<'_>, list: u32, rank: u8) -> i32 {
         let ranked = &input.lists()[list as usize];
         if rank == 0 || ranked.cost_at(rank) < ranked.cost_at(0) {
             return SLOTS.into();
@@ -72,7 +81,7 @@ impl NeighborLimits {
         let cluster = ranked.cluster_at(rank);
         let safe =
             count_fitting_slots(SLOTS.into(), self.spare[cluster], self.worst_slot_demands[list as usize]);
-        safe.saturating_sub(self.placed_slots[list as usize * self.spare.len() + cluster].into())
+        safe as i32 - i32::from(self.placed_slots[list as usize * self.spare.len() + cluster])
     }
 }
 
