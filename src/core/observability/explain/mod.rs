@@ -3,6 +3,7 @@
 mod addresses;
 mod dominant_prefix;
 mod ranking;
+mod selection;
 mod short;
 mod ttl;
 
@@ -12,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use self::addresses::AnswerAddresses;
 use self::dominant_prefix::find_dominant_part;
 pub use self::ranking::{ExplainedCluster, ExplainedNode};
 use self::ranking::{ExplainedPath, explain_ranked_list};
+use self::selection::{AnswerSelection, MappedQuery};
 use self::ttl::explain_ttl;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
@@ -139,39 +140,17 @@ pub fn explain_name(
     let client = plan.identify_client(route, subnet, peer);
     let placement = plan.map_client(route, &client);
     let locating_resolver = plan.resolver_fallback_client(route, &client);
-    let division = view.find_division(&placement, client.source);
-    let backup = division.and_then(|division| division.choose_backup());
-    let result = backup.map_or_else(|| view.choose_cluster(&placement), Ok);
-    let choice = result.ok();
-    let pools = snapshot.pools_for_client(route, &placement);
-    let target = choice.and_then(|choice| view.cname_target(pools, &choice, placement.node_slot));
 
-    let division = if backup.is_none() { division } else { None };
-    let slot_counts = division.map(|division| division.count_slots()).unwrap_or_default();
-    let (divided_addresses, divided_ttl) = match division {
-        Some(division) if target.is_none() => {
-            AnswerAddresses::from_division(&division, route, choice, now).unzip()
-        }
-        _ => (None, None),
+    let query = MappedQuery {
+        view,
+        mapping: placement,
+        source: client.source,
+        subnet,
+        peer,
+        is_aaaa_query: context.is_aaaa_query,
     };
-
-    let mut choices =
-        choice.map(|choice| snapshot.choices_in_answer(pools, route, &placement, choice)).unwrap_or_default();
-    let find_addresses = |choices: &[ClusterChoice]| match (plan.find_service_alias(route.service), choices) {
-        (Some(alias), [choice, ..]) if context.is_aaaa_query && nodes.is_none() => {
-            AnswerAddresses::behind_cname(snapshot, alias.aaaa, choice.cluster, subnet, peer)
-        }
-        _ => AnswerAddresses::new(view, &placement, client.source, choices),
-    };
-    let mut addresses = find_addresses(&choices);
-    let others = slot_counts.iter().map(|(other, _)| *other);
-    let others = others.filter(|other| choice.is_none_or(|choice| choice.cluster != other.cluster));
-    if let Some(divided) = divided_addresses {
-        addresses = divided;
-        choices.extend(others);
-    } else {
-        others.for_each(|other| addresses.add_alternative(find_addresses(&[other])));
-    }
+    let AnswerSelection { result, cname_target, choices, addresses, slot_counts, divided_ttl } =
+        query.select_answer(now);
     let cluster_key = |choice: &ClusterChoice| plan.inventory.cluster(choice.cluster).key.to_string();
 
     let dominant = context.vicinity.map(|vicinity| {
@@ -196,7 +175,7 @@ pub fn explain_name(
     };
     let divided_among: Vec<_> =
         slot_counts.iter().map(|(choice, count)| (cluster_key(choice), *count)).collect();
-    let mut list = explain_ranked_list(view, &placement, choice, ranking, path_for, now);
+    let mut list = explain_ranked_list(view, &placement, result.ok(), ranking, path_for, now);
     for entry in list.iter_mut().filter(|entry| divided_among.iter().any(|(key, _)| *key == entry.cluster)) {
         entry.skipped = None;
     }
@@ -215,7 +194,7 @@ pub fn explain_name(
         service: if nodes.is_some() { name } else { plan.route_name(route) }.to_string(),
         family: view.rtype_name(),
         share: share.unwrap_or_default(),
-        target: target.map(ToString::to_string),
+        target: cname_target.map(ToString::to_string),
         policy: service.policy_key.to_string(),
         client: match locating_resolver {
             Some(resolver) => {
