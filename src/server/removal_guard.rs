@@ -188,7 +188,7 @@ fn find_placeholder_port(plan: &Plan) -> Option<u16> {
     };
     let clusters = &plan.inventory.clusters;
     if plan.has_dynamic_zone()
-        || clusters.iter().any(|cluster| cluster.target.is_some() || cluster.nodes.is_empty())
+        || clusters.iter().any(|cluster| cluster.is_external() || cluster.nodes.is_empty())
     {
         return None;
     }

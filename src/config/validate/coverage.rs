@@ -65,7 +65,7 @@ pub(super) fn check_coverage(
                     only.iter().copied().filter(|id| policy.clusters.contains(id)).collect();
                 let can_answer = |id: &ClusterId| {
                     let cluster = inventory.cluster(*id);
-                    cluster.target.is_some() || cluster.has_family(family)
+                    cluster.is_external() || cluster.has_family(family)
                 };
                 if allowed.iter().any(can_answer) {
                     continue;
@@ -137,7 +137,7 @@ fn resolve_address_families(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<IpFamily> {
     let has_family = |family| move |id: &&ClusterId| inventory.cluster(**id).has_family(family);
-    let is_internal = |id: &&ClusterId| inventory.cluster(**id).target.is_none();
+    let is_internal = |id: &&ClusterId| !inventory.cluster(**id).is_external();
     let mut families = Vec::new();
     if policy.clusters.iter().any(|id| has_family(IpFamily::V4)(&id)) {
         families.push(IpFamily::V4);
@@ -176,7 +176,7 @@ fn check_fallback_families(
     use crate::zone_config::RawAllDown::Fallback;
     let Fallback(key) = &service.raw.all_down else { return };
     let Some(id) = service.fallback() else { return };
-    let is_external = inventory.cluster(id).target.is_some();
+    let is_external = inventory.cluster(id).is_external();
     for family in families.iter().filter(|family| !is_external && !inventory.cluster(id).has_family(**family))
     {
         let message = format!(

@@ -114,7 +114,7 @@ fn resolve_dynamic_zone(
     let keys = resolve_keys(&raw.keys);
 
     for (key, _) in &raw.writer_clusters {
-        if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).target.is_some()) {
+        if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).is_external()) {
             let message = format!(
                 "cluster `{}` is an external target, so it cannot publish addresses in a dynamic zone",
                 format_value(&key.value)

@@ -37,7 +37,7 @@ pub(super) fn check_external_targets(
 
         let owner = &service.raw.owner;
         let candidates = policy.clusters.iter().copied().chain(service.fallback());
-        let external = candidates.into_iter().find(|id| inventory.cluster(*id).target.is_some());
+        let external = candidates.into_iter().find(|id| inventory.cluster(*id).is_external());
         let external_key = external.map_or("", |id| &inventory.cluster(id).key);
         let origin = &config.zones[service.zone_index].origin;
 
@@ -69,7 +69,7 @@ pub(super) fn check_external_targets(
         check_bindings(service, external_key, diagnostics);
         require_ipv4_clusters(service, policy, inventory, external_key, diagnostics);
 
-        for id in policy.clusters.iter().filter(|id| inventory.cluster(**id).target.is_none()) {
+        for id in policy.clusters.iter().filter(|id| !inventory.cluster(**id).is_external()) {
             let key = &inventory.cluster(*id).key;
             let Some(name) = generate_cluster_name(&owner.value, origin, key) else {
                 let message = format!(

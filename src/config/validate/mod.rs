@@ -441,7 +441,7 @@ fn build_inventory(
     }
     // By default, a CDN has the capacity of all other clusters combined.
     let total_capacity = clusters.iter().filter_map(Cluster::max_capacity).reduce(u64::saturating_add);
-    for cdn in clusters.iter_mut().filter(|cluster| cluster.target.is_some()) {
+    for cdn in clusters.iter_mut().filter(|cluster| cluster.is_external()) {
         cdn.capacity = cdn.capacity.or(total_capacity);
     }
     Inventory { clusters }

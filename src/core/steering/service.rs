@@ -60,11 +60,7 @@ impl Service {
 /// answers every client and every query type with a CNAME, so that the existence of records never depends on
 /// the client.
 pub fn has_external_target(clusters: &[ClusterId], all_down: AllDownAction, inventory: &Inventory) -> bool {
-    clusters
-        .iter()
-        .copied()
-        .chain(all_down.fallback_cluster())
-        .any(|id| inventory.cluster(id).target.is_some())
+    clusters.iter().copied().chain(all_down.fallback_cluster()).any(|id| inventory.cluster(id).is_external())
 }
 
 /// The label below a zone's apex under which steerdns generates names.

@@ -403,6 +403,11 @@ impl Cluster {
         }
     }
 
+    /// Returns whether this is an external target, such as a CDN: see [`Cluster::target`].
+    pub fn is_external(&self) -> bool {
+        self.target.is_some()
+    }
+
     pub fn configured_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.origin == NodeOrigin::Configured)
     }

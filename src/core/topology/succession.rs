@@ -213,7 +213,7 @@ pub(crate) fn all_addresses(inventory: &Inventory) -> HashSet<IpAddr> {
 /// Yields the addresses that identify a machine, unlike those of an inventory or a CDN.
 pub(crate) fn fixed_addresses(cluster: &Cluster, node: &Node) -> impl Iterator<Item = IpAddr> {
     node_endpoints(cluster, node).into_iter().filter_map(|endpoint| match endpoint {
-        Endpoint::Address(ip) if cluster.target.is_none() => Some(ip),
+        Endpoint::Address(ip) if !cluster.is_external() => Some(ip),
         _ => None,
     })
 }

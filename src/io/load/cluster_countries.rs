@@ -100,8 +100,12 @@ fn geofeed_country(geo_data: &GeoData, address: IpAddr) -> Option<Country> {
 
 /// Each of an inventory's `networks` counts with its first address.
 fn node_countries(cluster: &Cluster, lookup: impl Fn(IpAddr) -> Option<Country>) -> BTreeSet<Country> {
+    if cluster.is_external() {
+        return BTreeSet::new();
+    }
+
     let configured = cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip);
     let networks =
         cluster.discovery.iter().flat_map(|discovery| &discovery.networks).map(|network| network.address());
-    configured.chain(networks).filter(|_| cluster.target.is_none()).filter_map(lookup).collect()
+    configured.chain(networks).filter_map(lookup).collect()
 }

@@ -72,7 +72,7 @@ pub(super) fn lint_cluster_locations(
 fn address_countries(cluster: &Cluster, locations: &LocationTable) -> BTreeSet<Country> {
     let addresses = cluster.configured_nodes().flat_map(|node| &node.addresses).map(|address| address.ip);
     let public =
-        addresses.filter(|ip| cluster.target.is_none() && !overlaps_unroutable(&Prefix::new_masked(*ip, 32)));
+        addresses.filter(|ip| !cluster.is_external() && !overlaps_unroutable(&Prefix::new_masked(*ip, 32)));
     public.filter_map(|ip| locations.lookup(ip).country).collect()
 }
 

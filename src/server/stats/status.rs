@@ -122,7 +122,7 @@ impl ServerStats {
         for (index, ((cluster, pools), nodes)) in clusters.enumerate() {
             let path = |(family, path): (IpFamily, _)| (family.rtype().into(), path);
             let reported_load = reports.cluster_load(cluster, pools);
-            let is_balanced = nodes.is_used && cluster.target.is_none() && pools.has_node_in_rotation();
+            let is_balanced = nodes.is_used && !cluster.is_external() && pools.has_node_in_rotation();
             let shed_share =
                 balance.and_then(|balance| balance.reranking.shed_shares.get(&cluster.key).copied());
             statuses.push(status::ClusterStatus {

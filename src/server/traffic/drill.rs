@@ -376,7 +376,7 @@ fn is_in_rotation(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> b
     let Some(id) = snapshot.plan.inventory.find_id(cluster) else { return false };
     let pools = &snapshot.pools[id];
     // The only node of an external target has a placeholder address that never appears in a response.
-    let is_external = snapshot.plan.inventory.cluster(id).target.is_some();
+    let is_external = snapshot.plan.inventory.cluster(id).is_external();
     let contains_address = |pool: &PoolSnapshot| match is_external {
         true => pool.pool.status == PoolStatus::Up && pool.slots.iter().any(|slots| *slots > 0),
         false => pool.sets.contains(address),

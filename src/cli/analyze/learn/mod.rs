@@ -190,7 +190,7 @@ fn warn_about_unmeasured_clusters(rows: &[RttRow], inventory: &Inventory) -> Opt
         is_measured[usize::from(row.cluster.0)] |= row.networks > 0;
     }
     let clusters = inventory.clusters.iter().zip(is_measured);
-    let unmeasured = clusters.filter(|(cluster, is_measured)| !is_measured && cluster.target.is_none());
+    let unmeasured = clusters.filter(|(cluster, is_measured)| !is_measured && !cluster.is_external());
     let keys: Vec<&str> = unmeasured.map(|(cluster, _)| &*cluster.key).collect();
     (!rows.is_empty() && !keys.is_empty()).then(|| {
         format!("no usable samples for {}; using distance-based estimates instead", format_list(&keys, "and"))

@@ -89,7 +89,7 @@ pub(super) fn answer_service_cname(
         rtype::AAAA => alias.and_then(|alias| alias.aaaa),
         _ => None,
     };
-    let has_own_nodes = plan.inventory.cluster(choice.cluster).target.is_none();
+    let has_own_nodes = !plan.inventory.cluster(choice.cluster).is_external();
     let may_add_addresses =
         has_own_nodes && !has_trusted_subnet(plan, query, peer) && rdata_start <= POINTER_OFFSET_MAX;
     let address_route = if may_add_addresses { address_route } else { None };

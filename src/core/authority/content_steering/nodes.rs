@@ -117,7 +117,7 @@ impl NodeRanker<'_> {
     ) -> Vec<(NodePreference, (Pathway, Name))> {
         let plan = &*self.snapshot.plan;
         let slot = self.schedule.slot;
-        if plan.inventory.cluster(cluster).target.is_some() {
+        if plan.inventory.cluster(cluster).is_external() {
             return Vec::new();
         }
 

@@ -29,7 +29,7 @@ pub(super) fn estimate_sizes(inventory: &Inventory) -> Vec<f64> {
     let mut known_weight = 0.0;
     let mut own_weight = 0.0;
     let mut own_count = 0.0_f64;
-    for cluster in inventory.clusters.iter().filter(|cluster| cluster.target.is_none()) {
+    for cluster in inventory.clusters.iter().filter(|cluster| !cluster.is_external()) {
         let weight = total_node_weight(cluster);
         own_weight += weight;
         own_count += 1.0;
@@ -44,7 +44,7 @@ pub(super) fn estimate_sizes(inventory: &Inventory) -> Vec<f64> {
     let mean_weight = f64::max(own_weight / own_count.max(1.0), 1.0);
     let sizes = inventory.clusters.iter().map(|cluster| match cluster.total_capacity() {
         Some(capacity) if has_capacities && !cluster.is_elastic => capacity as f64,
-        _ if cluster.target.is_some() => mean_weight * size_per_weight,
+        _ if cluster.is_external() => mean_weight * size_per_weight,
         _ => total_node_weight(cluster) * size_per_weight,
     });
     sizes.collect()
@@ -76,7 +76,7 @@ pub(super) fn find_reference_clusters(
     inventory: &Inventory,
 ) -> Vec<Option<ClusterId>> {
     let mut references: Vec<Option<ClusterId>> =
-        homes.iter().map(|home| home.filter(|id| inventory.cluster(*id).target.is_none())).collect();
+        homes.iter().map(|home| home.filter(|id| !inventory.cluster(*id).is_external())).collect();
 
     let split_lists: BTreeSet<u32> = map.split_lists().flatten().map(|(_, list)| *list).collect();
     let mut unsplit_shares = vec![0.0_f64; inventory.clusters.len()];

@@ -138,7 +138,7 @@ impl Plan {
             "ramp_s": Duration::as_secs_f64(&cluster.slow_start),
             "failback": cluster.failback.keyword(),
             "override": cluster.static_override.as_ref().map(override_to_json),
-            "nodes": cluster.nodes.iter().map(|node| node_to_json(node, cluster.target.is_none())).collect::<Vec<_>>(),
+            "nodes": cluster.nodes.iter().map(|node| node_to_json(node, !cluster.is_external())).collect::<Vec<_>>(),
         });
         if let Some(discovery) = &cluster.discovery {
             description["inventory"] = discovery_to_json(discovery);

@@ -285,7 +285,7 @@ impl AddressAssignment {
         let mut assignment = AddressAssignment { node_assignment, addresses: Vec::new(), overrides };
         for (node, address) in cluster.members(family).take(FAMILY_ADDRESSES_MAX) {
             // An external target has one member, which is up or down, but no address.
-            if cluster.target.is_none() {
+            if !cluster.is_external() {
                 assignment.addresses.push(address.ip);
             }
             assignment.overrides.push(

@@ -133,7 +133,7 @@ impl ServiceCompiler<'_> {
     ) -> Option<SteeredName> {
         let inventory = self.route_builder.inventory;
         let has_own_cluster =
-            self.selectable_clusters(service).any(|id| inventory.cluster(id).target.is_none());
+            self.selectable_clusters(service).any(|id| !inventory.cluster(id).is_external());
         if !has_own_cluster || service.is_exposed || service.owner == *origin {
             return None;
         }

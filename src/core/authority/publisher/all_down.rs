@@ -63,7 +63,7 @@ impl Publisher {
     fn update_own_nodes_down(&mut self, index: usize, now: Instant) {
         let plan = Arc::clone(&self.plan);
         let group = &plan.groups[index];
-        let is_own = |id: &&ClusterId| plan.inventory.cluster(**id).target.is_none();
+        let is_own = |id: &&ClusterId| !plan.inventory.cluster(**id).is_external();
         if group.candidates.iter().all(|id| is_own(&id)) {
             return;
         }

@@ -79,7 +79,7 @@ impl MissingLoadTracker {
         for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
             // An isolated server has another alert.
             let is_watched =
-                cluster.target.is_none() && snapshot.isolated_since.is_none() && pools.has_node_in_rotation();
+                !cluster.is_external() && snapshot.isolated_since.is_none() && pools.has_node_in_rotation();
             let has_other_source = reports.cluster_load(cluster, pools).is_some();
             let is_restored = is_watched && self.restored.contains_key(&cluster.key);
             if has_other_source {

@@ -140,7 +140,7 @@ impl Snapshot {
         let (mut list, mut first) = self.current_ranking(route, mapping);
         // An `only` rule may leave this client nothing but CDNs, although the CNAME's source allowed it a cluster.
         if owner_kind == OwnerKind::Wildcard
-            && list.iter().all(|id| self.plan.inventory.cluster(*id).target.is_some())
+            && list.iter().all(|id| self.plan.inventory.cluster(*id).is_external())
         {
             list = &self.plan.map(route.map).candidates;
             first = 0;
@@ -169,7 +169,7 @@ impl Snapshot {
         cluster: ClusterId,
     ) -> bool {
         let pool = pools[cluster].pool(route.kind).pool;
-        self.plan.inventory.cluster(cluster).target.is_none() && pool.accepts_slot(mapping.slot)
+        !self.plan.inventory.cluster(cluster).is_external() && pool.accepts_slot(mapping.slot)
     }
 
     /// Returns the client's current ranked list and the index to try first, which is 0 unless load balancing

@@ -66,7 +66,7 @@ impl Snapshot {
         choice: ClusterChoice,
     ) -> Vec<ClusterChoice> {
         // A CNAME to an external target points to one cluster.
-        if self.plan.inventory.cluster(choice.cluster).target.is_some() {
+        if self.plan.inventory.cluster(choice.cluster).is_external() {
             return vec![choice];
         }
         let (chosen, count) = self.choose_spread_clusters(pools, route, mapping, choice);

@@ -86,7 +86,7 @@ impl AnswerAddresses {
     ) -> AnswerAddresses {
         let plan = &*snapshot.plan;
         let route = match route {
-            Some(route) if plan.inventory.cluster(cluster).target.is_none() => plan.route(route),
+            Some(route) if !plan.inventory.cluster(cluster).is_external() => plan.route(route),
             _ => return AnswerAddresses::default(),
         };
 

@@ -183,7 +183,7 @@ impl ImpactBaseline<'_> {
 
         let spaces = self.sum_demand_by_home(&homes);
         let has_sizes = inventory.clusters.iter().zip(&spaces).any(|(cluster, space)| {
-            *space > 0.0 && cluster.target.is_none() && cluster.total_capacity().is_some()
+            *space > 0.0 && !cluster.is_external() && cluster.total_capacity().is_some()
         });
         if !has_sizes {
             return false;
@@ -276,7 +276,7 @@ impl ImpactBaseline<'_> {
         let clusters = before.plan.inventory.clusters.iter().zip(self.sum_demand_by_home(homes));
         let limits: Vec<f64> = clusters
             .map(|(cluster, demand)| match cluster.total_capacity() {
-                Some(capacity) if cluster.target.is_none() => (capacity as f64 / demand).min(1.0),
+                Some(capacity) if !cluster.is_external() => (capacity as f64 / demand).min(1.0),
                 _ => 1.0,
             })
             .collect();
