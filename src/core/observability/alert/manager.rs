@@ -169,7 +169,13 @@ impl AlertManager {
     /// to detect for reused batches.
     pub fn update_batches(&mut self, active: Vec<ConditionBatch>, now: Duration) {
         if !self.batches.as_ref().is_some_and(|last| are_batches_equivalent(last, &active)) {
-            self.update_conditions(active.concat(), now);
+            let conditions = active.concat();
+            debug_assert_eq!(
+                find_kind_without_inhibitors(&conditions),
+                None,
+                "add this kind to `AlertKind::inhibitors`"
+            );
+            self.update_conditions(conditions, now);
         }
         self.batches = Some(active);
     }
@@ -586,6 +592,12 @@ fn grouping_scope(
         .filter(|region| regional_outages.contains(region) && !condition.identity.is_full_node())
         .map(|(_, region_key)| AlertScope::Region(region_key));
     Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(&affected.cluster))))
+}
+
+/// Returns the kind of an inhibited condition that [`AlertKind::inhibitors`] does not cover.
+fn find_kind_without_inhibitors(conditions: &[AlertCondition]) -> Option<AlertKind> {
+    let inhibited = conditions.iter().filter(|condition| condition.is_inhibited);
+    inhibited.map(|condition| condition.identity.kind).find(|kind| kind.inhibitors().is_empty())
 }
 
 #[cfg(test)]

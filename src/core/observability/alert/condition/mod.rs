@@ -411,7 +411,7 @@ pub struct AlertCondition {
     /// The affected cluster, if there is exactly one.
     pub place: Option<AffectedCluster>,
     /// Whether a more severe condition covers this one, which is then not reported separately. The state file
-    /// uses the older name `is_said`.
+    /// uses the older name `is_said`. Only a kind that has [inhibitors](AlertKind::inhibitors) may set this.
     #[serde(rename = "is_said")]
     pub is_inhibited: bool,
     /// Whether a drill is the only cause. Earlier releases omit it.
