@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
-use crate::support::message::{ParsedMessage, parse_edns_options};
+use crate::support::message::{ParsedMessage, parse_edns_options, with_length_prefix};
 use crate::support::report_skipped;
 use crate::support::retry_interrupted;
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, connect_udp, udp_exchange, wait_until};
@@ -77,14 +77,9 @@ fn connect_from(source: [u8; 4], server: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Prepends the two-byte length prefix of DNS over TCP.
-fn frame_message(message: &[u8]) -> Vec<u8> {
-    [&(message.len() as u16).to_be_bytes()[..], message].concat()
-}
-
 /// Sends a DNS message over TCP and reads one response.
 fn exchange_tcp(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<Vec<u8>> {
-    stream.write_all(&frame_message(message))?;
+    stream.write_all(&with_length_prefix(message))?;
     let mut len = [0; 2];
     stream.read_exact(&mut len)?;
     let mut answer = vec![0; usize::from(u16::from_be_bytes(len))];
@@ -312,7 +307,7 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
     let process = fixture.start_server();
     let server = process.addresses[0];
     let before = resident_memory_kib(&process);
-    let query = frame_message(&soa_query());
+    let query = with_length_prefix(&soa_query());
     let mut held = Vec::new();
     for i in 0..HELD_CONNECTIONS {
         let address = [127, 3, (i / 200) as u8, (i % 200) as u8 + 1];
@@ -350,7 +345,7 @@ fn ten_thousand_idle_connections_do_not_block_other_clients() {
 fn client_that_never_reads_uses_bounded_memory() {
     let process = ServerFixture::new().start_server();
     let before = resident_memory_kib(&process);
-    let queries: Vec<u8> = frame_message(&soa_query()).repeat(2000);
+    let queries: Vec<u8> = with_length_prefix(&soa_query()).repeat(2000);
     let mut streams: Vec<TcpStream> =
         (0..50).map(|i| connect_from([127, 4, 0, i + 1], process.addresses[0])).collect();
     for stream in &mut streams {
@@ -388,7 +383,7 @@ fn unread_zone_transfers_use_bounded_memory() {
     let process = fixture.start_warm_server();
     let mut question = TestQuery::new(ZONE, "SOA");
     question.qtype = 252;
-    let packet = frame_message(&question.to_bytes());
+    let packet = with_length_prefix(&question.to_bytes());
     let before = resident_memory_kib(&process);
     let stalled: Vec<TcpStream> = (0..40)
         .map(|i| {

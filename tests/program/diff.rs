@@ -1,6 +1,7 @@
 //! Tests `steerdns diff`, which reports how a change affects clients. Compares commits and directories, and
 //! checks the report against the real responses of both versions.
 
+use crate::support::server_process::stdout_text;
 use crate::support::{countries, report_skipped};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -93,10 +94,6 @@ fn run_diff(directory: &Path, args: &[&str]) -> Output {
         .args(args)
         .output()
         .unwrap()
-}
-
-fn stdout_text(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
 }
 
 const CLUSTERS_FILE: &str = "zones/clusters.toml";

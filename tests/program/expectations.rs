@@ -3,18 +3,15 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use crate::support::git::TestRepository;
-use crate::support::server_process::{run_steerdns, without_age_note};
+use crate::support::repo_path;
+use crate::support::server_process::{combined_output, run_steerdns, without_age_note};
 use tempfile::TempDir;
 
 const EXPECTATIONS_FILE: &str = "zones/live.example.com.expect.toml";
-
-fn repo_path(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
-}
 
 /// Copies the example configuration to a temporary directory.
 fn copy_example() -> TempDir {
@@ -28,10 +25,6 @@ fn copy_example() -> TempDir {
         fs::copy(repo_path(name), scratch.path().join(name)).unwrap();
     }
     scratch
-}
-
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Runs `check` on the example with these expectations. Returns whether it passed, and one line per

@@ -12,6 +12,7 @@ use rustls::{
 };
 
 use super::fixture::ServerFixture;
+use super::message::with_length_prefix;
 use super::retry_interrupted;
 use super::server_process::{ServerProcess, TEST_TIMEOUT};
 
@@ -173,8 +174,4 @@ pub fn query_over_stream(stream: &mut (impl Read + Write), query: &[u8]) -> Vec<
     let mut response = vec![0; usize::from(u16::from_be_bytes(len))];
     stream.read_exact(&mut response).unwrap();
     response
-}
-
-fn with_length_prefix(message: &[u8]) -> Vec<u8> {
-    [&(message.len() as u16).to_be_bytes()[..], message].concat()
 }

@@ -205,3 +205,8 @@ pub(crate) fn wait_for_verdict(server: &ServerProcess, node: &str, verdict: &str
         fetch_verdicts(server).iter().any(|(key, actual, _)| key == node && actual == verdict)
     });
 }
+
+/// Returns the `alerts` of the server's status as JSON text.
+pub fn alerts_json(server: &ServerProcess) -> String {
+    fetch_status(server)["alerts"].to_string()
+}

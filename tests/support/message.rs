@@ -312,3 +312,12 @@ pub fn parse_edns_options(bytes: &[u8]) -> Vec<(u16, Vec<u8>)> {
     }
     Vec::new()
 }
+
+/// Prepends the two-byte length prefix of DNS over TCP.
+pub fn with_length_prefix(message: &[u8]) -> Vec<u8> {
+    [&u16::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
+}
+
+pub fn message_id(message: &[u8]) -> u16 {
+    u16::from_be_bytes([message[0], message[1]])
+}

@@ -38,6 +38,7 @@ pub mod updates;
 pub mod web;
 
 use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proptest::prelude::ProptestConfig;
@@ -71,6 +72,15 @@ pub fn parse_zone(origin: &str, text: &str) -> ZoneInput {
         dnssec: None,
         dynamic: None,
     }
+}
+
+/// Resolves `path` against the root of the repository.
+pub fn repo_path(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+pub fn read_repo_file(path: &str) -> String {
+    std::fs::read_to_string(repo_path(path)).unwrap()
 }
 
 /// Returns whether `STEERDNS_FULL` is 1, as in CI. `STEERDNS_LONG` implies it.

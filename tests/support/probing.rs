@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::health::check::{CheckKind, DnsCheck, DnsCheckTransport, ExecCheck, HealthCheck};
+use steerdns_core::health::check::{
+    CheckKind, DnsCheck, DnsCheckTransport, ExecCheck, HealthCheck, RtmpCheck, SrtCheck, SrtRejectPolicy,
+};
+use steerdns_core::health::http_resource::HttpResource;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::{ProbeSpec, TargetKey};
 use steerdns_core::health::verdict::ProbeResult;
@@ -100,4 +103,17 @@ pub(crate) fn exec_check(args: &[&str]) -> CheckKind {
         load_label: "load".into(),
         unknown_is_failure: false,
     })
+}
+
+pub(crate) fn http_resource(path: &str) -> HttpResource {
+    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
+}
+
+/// Returns an RTMP check that plays `stream` from the app `live`.
+pub(crate) fn rtmp_play_check(stream: &str) -> RtmpCheck {
+    RtmpCheck { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
+}
+
+pub(crate) fn srt_check(streamid: Option<&str>, on_reject: SrtRejectPolicy) -> CheckKind {
+    CheckKind::Srt(SrtCheck { streamid: streamid.map(Into::into), on_reject, publish: None })
 }

@@ -58,6 +58,19 @@ pub fn run_steerdns_with_env(args: &[&str], config: &Path, env_vars: &[(&str, &s
     command.stdin(Stdio::null()).output().unwrap()
 }
 
+pub fn stdout_text(output: &Output) -> String {
+    String::from_utf8(output.stdout.clone()).unwrap()
+}
+
+pub fn stderr_text(output: &Output) -> String {
+    String::from_utf8(output.stderr.clone()).unwrap()
+}
+
+/// Returns stdout followed by stderr.
+pub fn combined_output(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
 impl ServerProcess {
     /// Starts the server, and waits until it logs its addresses. Panics with its output if it does not.
     pub fn start(config: &Path) -> ServerProcess {

@@ -432,3 +432,13 @@ impl SimServer {
         }
     }
 }
+
+/// Brings up all probe targets that `selector` matches.
+pub fn mark_up(sim: &mut SimServer, selector: &str) {
+    sim.select_targets(selector, None).iter().for_each(|target| sim.bring_up(target));
+}
+
+/// Brings down all probe targets that `selector` matches.
+pub fn mark_down(sim: &mut SimServer, selector: &str) {
+    sim.select_targets(selector, None).iter().for_each(|target| sim.bring_down(target));
+}

@@ -14,7 +14,7 @@ use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_fleet::exchange_votes;
-use crate::support::sim_server::{MemoryFiles, SimServer};
+use crate::support::sim_server::{MemoryFiles, SimServer, mark_up};
 
 const CLUSTERS: &str = r#"
 [check.edge]
@@ -53,10 +53,6 @@ fn query_play(sim: &SimServer) -> (Vec<String>, u32) {
     let mut addresses: Vec<String> = answer.addresses().iter().map(ToString::to_string).collect();
     addresses.sort();
     (addresses, answer.message.answers[0].ttl)
-}
-
-fn mark_up(sim: &mut SimServer, selector: &str) {
-    sim.select_targets(selector, None).iter().for_each(|target| sim.bring_up(target));
 }
 
 /// Returns the votes of a peer with the same configuration, which reports `status_for(cluster)` for every

@@ -3,6 +3,7 @@
 
 use crate::config::short_ttl::{FLEET, init_files};
 use crate::support::generated_page::assert_page_is_current;
+use crate::support::read_repo_file;
 use crate::support::report_missing;
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,10 +26,6 @@ use steerdns_core::observability::alert::condition::AlertKind;
 
 /// The page that maps RFCs, limits and security properties to their tests.
 const TEST_INDEX: &str = "tests/README.md";
-
-pub(super) fn read_repo_file(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
-}
 
 /// Returns the paths of all Rust files under tests/.
 fn test_source_files() -> Vec<PathBuf> {

@@ -2,7 +2,7 @@
 
 use steerdns_core::authority::plan::input::VERSION;
 
-use super::documentation::read_repo_file;
+use crate::support::read_repo_file;
 
 const PACKAGE_VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -16,7 +16,7 @@ use steerdns_core::observability::shares::{ClusterShare, ClusterShareBasis};
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_server::stats::ServerStats;
 
-use crate::support::sim_server::{MemoryFiles, SimServer};
+use crate::support::sim_server::{MemoryFiles, SimServer, mark_down, mark_up};
 
 /// Three clusters; the first two use manual failback. There is one service with manual failback and one
 /// without.
@@ -62,14 +62,6 @@ fn healthy_server() -> SimServer {
     let mut sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
     sim.bring_all_up();
     sim
-}
-
-fn mark_down(sim: &mut SimServer, selector: &str) {
-    sim.select_targets(selector, None).iter().for_each(|target| sim.bring_down(target));
-}
-
-fn mark_up(sim: &mut SimServer, selector: &str) {
-    sim.select_targets(selector, None).iter().for_each(|target| sim.bring_up(target));
 }
 
 /// Returns the cluster that clients of `route` get.

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use rcgen::generate_simple_self_signed;
 use steerdns_core::health::check::{
-    CheckKind, CheckTlsConfig, DnsCheck, DnsCheckTransport, ExecCheck, HttpCheck, RtmpCheck, SrtCheck,
-    SrtRejectPolicy,
+    CheckKind, CheckTlsConfig, DnsCheck, DnsCheckTransport, ExecCheck, HttpCheck, RtmpCheck, SrtRejectPolicy,
 };
 use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::io::copy_bidirectional;
@@ -23,7 +22,8 @@ use crate::support::nginx;
 use crate::support::peers::{PeerKind, PeerServer, ZoneText};
 use crate::support::ports::free_port;
 use crate::support::probing::{
-    LONG_TIMEOUT, SHORT_TIMEOUT, dns_check, exec_check, probe_once, probe_with_details,
+    LONG_TIMEOUT, SHORT_TIMEOUT, dns_check, exec_check, probe_once, probe_with_details, rtmp_play_check,
+    srt_check,
 };
 use crate::support::programs::{ChildProcess, are_installed};
 use crate::support::web::default_http_check;
@@ -118,10 +118,6 @@ async fn probes_classify_all_nginx_responses() {
     }
 }
 
-fn rtmp_play_check(stream: &str) -> RtmpCheck {
-    RtmpCheck { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
-}
-
 /// Starts a TLS proxy in front of the plaintext server `upstream`. Returns its address and its root
 /// certificate in PEM format.
 pub(crate) async fn start_tls_proxy(upstream: SocketAddr) -> (SocketAddr, Arc<[u8]>) {
@@ -203,10 +199,6 @@ async fn nginx_plays_what_ffmpeg_publishes_over_rtmp_and_rtmps_until_it_stops() 
     {
         assert!(stopped_at.elapsed() < LONG_TIMEOUT, "the stream still plays without a publisher");
     }
-}
-
-fn srt_check(streamid: Option<&str>, rejected: SrtRejectPolicy) -> CheckKind {
-    CheckKind::Srt(SrtCheck { streamid: streamid.map(Into::into), on_reject: rejected, publish: None })
 }
 
 /// Starts srt-live-transmit as a listener with the URL parameters in `options`. Returns `None` if it is not

@@ -2,6 +2,7 @@
 //! node-media-server (HTTP-FLV), aiortc (ICE behind WHIP) and the reference gRPC server.
 
 use crate::support::media;
+use crate::support::probing::http_resource;
 use crate::support::web;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,15 +11,11 @@ use crate::support::ports::free_port;
 use crate::support::programs::{ChildProcess, are_installed, find_node_module, find_python_with_module};
 use crate::support::web::TestProber;
 use steerdns_core::health::check::CheckKind;
-use steerdns_core::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, HttpResource, WhipCheck};
+use steerdns_core::health::http_resource::{FlvCheck, GrpcCheck, HlsCheck, WhipCheck};
 use tempfile::TempDir;
 
 /// The time that a server may take to start and produce its first segment.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
-
-fn http_resource(path: &str) -> HttpResource {
-    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
-}
 
 /// Probes until `is_expected` accepts the result, and returns that result.
 async fn probe_until(prober: &TestProber, is_expected: impl Fn(&str) -> bool) -> String {

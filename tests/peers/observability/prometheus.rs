@@ -4,7 +4,6 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
@@ -14,14 +13,11 @@ use tempfile::TempDir;
 use crate::support::full_stats::{send_varied_queries, start_busy_server};
 use crate::support::ports::free_port;
 use crate::support::programs::{ChildProcess, are_installed};
+use crate::support::repo_path;
 use crate::support::server_process::{ServerProcess, wait_until, wait_until_with_details};
 
 const PROMETHEUS: &str = "/usr/bin/prometheus";
 const PROMTOOL: &str = "/usr/bin/promtool";
-
-fn repo_path(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
-}
 
 /// Runs promtool with `args`, and with `input` on its standard input.
 fn run_promtool(args: &[&str], input: &str) -> Output {

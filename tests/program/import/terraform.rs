@@ -8,6 +8,7 @@ mod private_zones;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::support::sim_server::mark_down;
 
 /// Builds the output of `terraform show -json` for a state with these (type, values) resources in a nested
 /// module.
@@ -46,11 +47,6 @@ fn diagnostic_lines(imported: &ImportOutput) -> String {
     render_diagnostics(&imported.diagnostics, DiagnosticFormat::Short)
 }
 
-/// Marks all probe targets of `cluster` as down.
-fn fail_cluster(sim: &mut SimServer, cluster: &str) {
-    sim.select_targets(cluster, None).iter().for_each(|target| sim.bring_down(target));
-}
-
 #[test]
 fn plan_of_new_resources_links_zones_checks_and_pools_by_reference() {
     let imported = import_test_data(ImportFormat::Terraform, &["terraform/plan.json"], None);
@@ -76,7 +72,7 @@ fn plan_of_new_resources_links_zones_checks_and_pools_by_reference() {
         ["eu-central-1", "us-east-1"].map(|key| sim.select_targets(key, None)[0].spec.check.port),
         [1935, 1936]
     );
-    fail_cluster(&mut sim, "eu");
+    mark_down(&mut sim, "eu");
     assert_answers(&sim, &[("play.example.net", "A", CLIENT_DE, "203.0.113.1")]);
     assert_contains_all(
         &diagnostics,
@@ -135,7 +131,7 @@ fn route53_routing_policies_match_the_direct_import() {
         ],
     );
     assert_eq!(sim.select_targets("primary", None)[0].spec.check.port, 80);
-    fail_cluster(&mut sim, "primary");
+    mark_down(&mut sim, "primary");
     assert_answers(&sim, &[("in.example.com", "A", CLIENT_DE, "192.0.2.4")]);
     assert_contains_all(
         &diagnostics,
@@ -182,7 +178,7 @@ fn google_geo_weighted_and_backup_policies_are_imported() {
     let shares = answer_shares(&sim, "some.example.com", "A");
     assert!(shares["192.0.2.5"] > 80 && shares["192.0.2.6"] > 2, "{shares:?}");
     assert_eq!(sim.select_targets("primary", None)[0].spec.check.port, 8080);
-    fail_cluster(&mut sim, "primary");
+    mark_down(&mut sim, "primary");
     assert_answers(&sim, &[("in.example.com", "A", CLIENT_JP, "192.0.2.2")]);
     assert_contains_all(
         &diagnostics,
@@ -271,7 +267,7 @@ fn traffic_manager_profiles_steer_the_names_that_point_to_them() {
     );
     assert_eq!(query_records(&sim, "example.com", "MX"), ["example.com. 300 MX 5 mx.example.net."]);
     assert!(answer_shares(&sim, "some.trafficmanager.net", "A")["a.example.net"] > 80);
-    fail_cluster(&mut sim, "first");
+    mark_down(&mut sim, "first");
     assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.2")]);
     assert_contains_all(
         &diagnostics,
@@ -344,7 +340,7 @@ fn cloudflare_load_balancers_import_the_same_before_and_since_version_5() {
         );
         assert!(answer_shares(&sim, "some.example.com", "A")["192.0.2.4"] > 80);
         assert_contains_all(&query_records(&sim, "say.example.com", "TXT").concat(), &["300 TXT", "a; b"]);
-        fail_cluster(&mut sim, "eu");
+        mark_down(&mut sim, "eu");
         assert_answers(&sim, &[("play.example.com", "A", CLIENT_DE, us)]);
         assert_contains_all(
             &diagnostics,

@@ -2,19 +2,14 @@
 //! exports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 
 use crate::support::full_stats::{send_varied_queries, start_busy_server};
 use crate::support::generated_page::assert_page_is_current;
+use crate::support::read_repo_file;
 use crate::support::server_process::wait_until_with_details;
 
 /// Maps a metric name to its type and label names. The labels are `None` if the metric has no samples yet.
 type MetricSchemas = BTreeMap<String, (String, Option<BTreeSet<String>>)>;
-
-fn read_repo_file(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
-}
 
 /// Returns the text of each span between backticks.
 fn code_spans(text: &str) -> impl Iterator<Item = String> {

@@ -15,19 +15,15 @@ use tokio::net::TcpListener;
 
 use crate::support::checks::{CheckCase, wait_for_cases, write_cases};
 use crate::support::fixture::ServerFixture;
-use crate::support::probing::timeout_for_result;
+use crate::support::probing::{http_resource, timeout_for_result};
 use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{
     BufferedRequest, TestProber, generate_certificate, ok_response, probe_once, root_pem, start_web_server,
     status_response, tls_acceptor, tls_settings,
 };
 
-fn resource_at(path: &str) -> HttpResource {
-    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
-}
-
 fn live_hls(path: &str) -> HlsCheck {
-    HlsCheck { resource: resource_at(path), live: true, max_age: None, segments: false }
+    HlsCheck { resource: http_resource(path), live: true, max_age: None, segments: false }
 }
 
 /// Returns a media playlist of three one-second segments, starting at `sequence`.
@@ -239,13 +235,13 @@ async fn playlist_over_tls_is_followed_with_its_host_and_headers() {
     let mut config = tls_settings(Some(&root_pem(&cert)));
     config.sni = Some("127.0.0.1".into());
     let (host, headers) = (Some("play.example.com".into()), vec![("X-Token".into(), "t".into())]);
-    let resource = HttpResource { host, headers, tls: Some(config), ..resource_at("/all.m3u8") };
+    let resource = HttpResource { host, headers, tls: Some(config), ..http_resource("/all.m3u8") };
     assert_eq!(probe_once(CheckKind::Hls(HlsCheck { resource, ..live_hls("/") }), addr).await, "succeeded");
     assert_eq!(fetched.load(Ordering::Relaxed), 2);
 }
 
 fn flv_check(tags: u32) -> CheckKind {
-    CheckKind::Flv(FlvCheck { resource: resource_at("/live/a.flv"), min_tags: tags })
+    CheckKind::Flv(FlvCheck { resource: http_resource("/live/a.flv"), min_tags: tags })
 }
 
 /// Starts a server that responds with 200 and `bytes` as a chunked body. It terminates the body if `ends` is

@@ -3,18 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use steerdns_core::health::check::{CheckKind, RtmpCheck};
+use steerdns_core::health::check::CheckKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
+use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, SHORT_TIMEOUT, probe_once, rtmp_play_check};
 
 const MEDIA_TIMEOUT: &str = "media: no response within 2000 ms; the stream has stopped, or its keyframes are further apart than `timeout`";
-
-/// Returns an RTMP check that plays `stream` from the app `live`.
-fn play_check(stream: &str) -> RtmpCheck {
-    RtmpCheck { app: "live".into(), host: None, play: Some(stream.into()), publish: None }
-}
 
 /// Encodes an AMF0 command as one chunk: name, transaction ID, null, then the bytes in `rest`.
 pub(super) fn encode_command(name: &str, transaction: f64, rest: &[u8]) -> Vec<u8> {
@@ -98,7 +93,7 @@ async fn a_stream_is_live_when_audio_or_video_arrives() {
         let play_reply = [start(), metadata.clone(), codec_config.clone(), media].concat();
         assert_eq!(
             probe_once(
-                CheckKind::Rtmp(play_check("a")),
+                CheckKind::Rtmp(rtmp_play_check("a")),
                 start_mock_server(play_reply, true).await,
                 LONG_TIMEOUT
             )
@@ -124,7 +119,11 @@ async fn a_stream_without_media_fails() {
     for (index, (play_reply, stay_open, expected)) in cases.into_iter().enumerate() {
         let address = start_mock_server(play_reply, stay_open).await;
         let timeout = if expected.contains("no response") { SHORT_TIMEOUT * 5 } else { LONG_TIMEOUT };
-        assert_eq!(probe_once(CheckKind::Rtmp(play_check("a")), address, timeout).await, expected, "{index}");
+        assert_eq!(
+            probe_once(CheckKind::Rtmp(rtmp_play_check("a")), address, timeout).await,
+            expected,
+            "{index}"
+        );
     }
 }
 
@@ -139,7 +138,7 @@ async fn slow_handshake_does_not_shorten_the_wait_for_media() {
     });
 
     let started = Instant::now();
-    let result = probe_once(CheckKind::Rtmp(play_check("a")), address, EXPIRING_TIMEOUT).await;
+    let result = probe_once(CheckKind::Rtmp(rtmp_play_check("a")), address, EXPIRING_TIMEOUT).await;
     assert_eq!(result, MEDIA_TIMEOUT);
     assert!(started.elapsed() >= SHORT_TIMEOUT + EXPIRING_TIMEOUT);
 }

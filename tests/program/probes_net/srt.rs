@@ -4,15 +4,11 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use steerdns_core::health::check::{CheckKind, SrtCheck, SrtRejectPolicy};
+use steerdns_core::health::check::SrtRejectPolicy;
 use tokio::net::UdpSocket;
 
 use super::mock_udp::{closed_udp_addr, spawn_udp_server};
-use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once};
-
-fn srt_check(streamid: Option<&str>, rejected: SrtRejectPolicy) -> CheckKind {
-    CheckKind::Srt(SrtCheck { streamid: streamid.map(Into::into), on_reject: rejected, publish: None })
-}
+use crate::support::probing::{LONG_TIMEOUT, SHORT_TIMEOUT, probe_once, srt_check};
 
 /// Builds a reply to the handshake `request`, addressed to its socket ID, with the given version, extension
 /// field and handshake type.

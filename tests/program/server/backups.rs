@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -19,12 +19,8 @@ use crate::support::fixture::{
     GERMANY, SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, fetch_verdicts, resolve_play,
     wait_for_verdict,
 };
-use crate::support::server_process::{run_steerdns, wait_until};
+use crate::support::server_process::{combined_output, run_steerdns, wait_until};
 use crate::support::signed_zone;
-
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
 
 /// Runs a command, asserts that it succeeds, and returns its stdout and stderr.
 fn run_ok(args: &[&str], config: &Path) -> String {

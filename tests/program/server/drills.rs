@@ -12,19 +12,12 @@ use steerdns_io::admin::requests::DrillRequest;
 use crate::support::fixture::{
     SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
 };
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
+use crate::support::server_process::{ServerProcess, run_steerdns, stderr_text, stdout_text, wait_until};
 use crate::support::skip_without_ipv6;
 
-fn stdout(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
-fn stderr(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
-}
-
 fn parse_json(output: &Output) -> Value {
-    serde_json::from_str(&stdout(output)).unwrap_or_else(|_| panic!("{}{}", stdout(output), stderr(output)))
+    serde_json::from_str(&stdout_text(output))
+        .unwrap_or_else(|_| panic!("{}{}", stdout_text(output), stderr_text(output)))
 }
 
 fn is_approx_equal(a: &Value, b: &Value) -> bool {
@@ -78,15 +71,17 @@ fn simulated_cluster_failure_moves_clients_but_node_failure_does_not() {
 fn simulation_reports_the_worst_single_failures_in_every_format() {
     let fixture = ServerFixture::new();
     let output = run_steerdns(&["drill"], &fixture.config_path());
-    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    let text = stdout(&output);
+    assert_eq!(output.status.code(), Some(0), "{}", stderr_text(&output));
+    let text = stdout_text(&output);
     for expected in ["Worst single node failure", "Worst single cluster failure", "play.live.example.com. A"]
     {
         assert!(text.contains(expected), "{expected} is not in {text}");
     }
     assert!(!text.contains("region"), "no region is configured: {text}");
-    let markdown =
-        stdout(&run_steerdns(&["drill", "--kill", "sin", "--format", "markdown"], &fixture.config_path()));
+    let markdown = stdout_text(&run_steerdns(
+        &["drill", "--kill", "sin", "--format", "markdown"],
+        &fixture.config_path(),
+    ));
     assert!(markdown.contains("| sin | fra |"), "{markdown}");
 }
 
@@ -95,7 +90,7 @@ fn failed_gates_exit_with_1_and_invalid_arguments_with_2() {
     let fixture = ServerFixture::new();
     let run_drill = |args: &[&str]| {
         let output = run_steerdns(&[&["drill"], args].concat(), &fixture.config_path());
-        (output.status.code(), stderr(&output))
+        (output.status.code(), stderr_text(&output))
     };
     assert_eq!(
         run_drill(&["--kill", "sin", "--fail-if-unanswered", "--fail-if-moved", "100%"]),
@@ -155,7 +150,7 @@ fn limit_on_moved_clients_applies_to_every_simulated_failure() {
         let limit = format!("{}%", limit * 100.0);
         for selection in [&["--worst", "cluster"][..], &[]] {
             let output = run_drill(&[selection, &["--fail-if-moved", limit.as_str()]].concat());
-            assert_eq!(output.status.code(), Some(status), "{limit} {selection:?}: {}", stderr(&output));
+            assert_eq!(output.status.code(), Some(status), "{limit} {selection:?}: {}", stderr_text(&output));
             assert_eq!(parse_json(&output)["worst"]["cluster"]["killed"][0], "sin");
         }
     }
@@ -351,7 +346,7 @@ fn ctrl_c_stops_a_drill_immediately() {
     assert!(sent.success());
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert!(stdout(&output).contains("FAILED: the drill was interrupted"), "{}", stdout(&output));
+    assert!(stdout_text(&output).contains("FAILED: the drill was interrupted"), "{}", stdout_text(&output));
     server.wait_for_log(0, "drill on sin/sin-1 ended: stopped by an operator");
     wait_until("sin-1 is served again", || resolve_play(&server, SINGAPORE) == ["192.0.2.11", "192.0.2.12"]);
 }
@@ -362,7 +357,7 @@ fn a_harmful_or_pointless_drill_is_rejected() {
     let assert_rejected = |server: &ServerProcess, args: &[&str], expected: &str| {
         let output = server.run_cli(&[&["drill", "--real", "--yes"], args].concat());
         assert_eq!(output.status.code(), Some(1), "{args:?}");
-        assert!(stderr(&output).contains(expected), "{args:?}: {}", stderr(&output));
+        assert!(stderr_text(&output).contains(expected), "{args:?}: {}", stderr_text(&output));
     };
     let server = fixture.start_warm_server();
     let everything = ["--kill", "sin", "--kill", "fra"];
@@ -370,7 +365,7 @@ fn a_harmful_or_pointless_drill_is_rejected() {
     assert_rejected(&server, &["--kill", "sni"], "no node matches `sni`");
     assert_rejected(&server, &["--kill", "sin", "--for", "11m"], "invalid drill duration `11m`");
     let output = server.run_cli(&["drill", "--real", "--kill", "sin/sin-1"]);
-    assert!(stderr(&output).contains("use --yes"), "{}", stderr(&output));
+    assert!(stderr_text(&output).contains("use --yes"), "{}", stderr_text(&output));
     let mut first = spawn_real_drill(&server, "30s");
     assert_rejected(&server, &["--kill", "sin/sin-2"], "is already running");
     let _ = Command::new("kill").arg("-TERM").arg(first.id().to_string()).status();
@@ -381,7 +376,7 @@ fn a_harmful_or_pointless_drill_is_rejected() {
     assert_rejected(&server, &["--kill", "sin/sin-1"], "none of the selected nodes is in rotation");
     assert_eq!(server.stop().code(), Some(0));
     let output = run_steerdns(&["drill", "--real", "--yes", "--kill", "sin"], &fixture.config_path());
-    assert!(stderr(&output).contains("cannot connect to"), "{}", stderr(&output));
+    assert!(stderr_text(&output).contains("cannot connect to"), "{}", stderr_text(&output));
 }
 
 #[test]

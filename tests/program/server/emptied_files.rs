@@ -7,19 +7,11 @@ use std::process::Output;
 use super::git_sync;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{
-    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play,
+    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, alerts_json, fetch_status, resolve_play,
 };
-use crate::support::server_process::{ServerProcess, wait_until, wait_until_with_details};
+use crate::support::server_process::{ServerProcess, combined_output, wait_until, wait_until_with_details};
 
 const SINGAPORE_ADDRESSES: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
-
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
-
-fn alerts_json(server: &ServerProcess) -> String {
-    fetch_status(server)["alerts"].to_string()
-}
 
 /// Waits until an alert of this kind is active and returns its summary.
 fn wait_for_alert(server: &ServerProcess, kind: &str) -> String {

@@ -7,7 +7,7 @@ use std::io;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use nix::unistd::Uid;
 
@@ -16,7 +16,9 @@ use super::query_loop::{with_query_load, write_config_variant};
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVER_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play};
 use crate::support::git::TestRepository;
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
+use crate::support::server_process::{
+    ServerProcess, combined_output, run_steerdns, wait_until, wait_until_with_details,
+};
 
 pub(crate) const ZONE_FILE: &str = "upstream/zones/live.example.com.zone";
 const SERVICES_FILE: &str = "upstream/zones/live.example.com.toml";
@@ -79,10 +81,6 @@ fn wait_for_alert(server: &ServerProcess, kind: &str, is_present: bool) -> Strin
         || format!("{:#?}", server.log_messages()),
     );
     find_summary().unwrap_or_default()
-}
-
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Runs `steerdns rollback` and returns whether it succeeded, and its output.

@@ -1,7 +1,6 @@
 //! Tests `steerdns report`, and drills that write a report and test the alert receivers.
 
 use std::fs;
-use std::process::Output;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -12,16 +11,12 @@ use crate::support::fixture::{
     SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
 };
 use crate::support::mock_webhook::{MockReply, MockWebhook};
-use crate::support::server_process::{run_steerdns, wait_until, wait_until_with_details};
-
-fn stderr(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
-}
+use crate::support::server_process::{run_steerdns, stderr_text, wait_until, wait_until_with_details};
 
 /// Runs `steerdns report`, asserts success and returns its stdout.
 fn run_report(fixture: &ServerFixture, args: &[&str]) -> String {
     let output = run_steerdns(&[&["report"], args].concat(), &fixture.config_path());
-    assert!(output.status.success(), "{}", stderr(&output));
+    assert!(output.status.success(), "{}", stderr_text(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -201,9 +196,9 @@ fn common_time_formats_are_accepted() {
     ] {
         let output = run_steerdns(&[&["report"], args].concat(), &fixture.config_path());
         assert!(
-            output.status.code() == Some(code) && stderr(&output).contains(expected),
+            output.status.code() == Some(code) && stderr_text(&output).contains(expected),
             "{args:?}: {}",
-            stderr(&output)
+            stderr_text(&output)
         );
     }
     assert!(run_report(&fixture, &[]).contains("no history for this period"));
@@ -226,9 +221,9 @@ fn the_documented_timer_drill_writes_a_report_and_fails_on_a_broken_receiver() {
     let output = server.run_cli(&args);
     assert!(
         output.status.code() == Some(1)
-            && stderr(&output).contains("phone: failed to deliver the test alert"),
+            && stderr_text(&output).contains("phone: failed to deliver the test alert"),
         "{}",
-        stderr(&output)
+        stderr_text(&output)
     );
     assert_eq!(chat.wait_for_requests(2)[0].body["alert"], "Test");
     let mut files: Vec<_> = fs::read_dir(&reports).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -253,9 +248,9 @@ fn receivers_are_tested_only_on_request_and_even_if_the_drill_cannot_start() {
     let without_receivers = drill(&["--test-alerts"]);
     assert!(
         without_receivers.status.code() == Some(1)
-            && stderr(&without_receivers).contains("no alert receivers"),
+            && stderr_text(&without_receivers).contains("no alert receivers"),
         "{}",
-        stderr(&without_receivers)
+        stderr_text(&without_receivers)
     );
     configure_receivers(&fixture, &[("chat", "webhook", &chat)]);
     let (plain, path) = (drill(&[]), fixture.path("drill.json"));
@@ -268,7 +263,7 @@ fn receivers_are_tested_only_on_request_and_even_if_the_drill_cannot_start() {
         (with_flags.status.code(), &with_flags.stdout),
         (Some(0), &plain.stdout),
         "{}",
-        stderr(&with_flags)
+        stderr_text(&with_flags)
     );
     assert_eq!(
         (&read_report()["passed"], &read_report()["drill"]["killed"]),

@@ -7,9 +7,9 @@ use std::path::Path;
 use super::map_cache::{build_database, fixture_with_database};
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{
-    GERMANY, SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, fetch_verdicts, resolve_play,
+    GERMANY, SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, alerts_json, fetch_verdicts, resolve_play,
 };
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
+use crate::support::server_process::{run_steerdns, wait_until};
 
 const SINGAPORE_ADDRESSES: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
 
@@ -26,10 +26,6 @@ fn run_until_persisted(fixture: &ServerFixture) {
     wait_until("the configuration and maps are saved", || read_last_good(fixture) != before && has_maps());
     server.send_signal("KILL");
     server.wait_for_exit();
-}
-
-fn alerts_json(server: &ServerProcess) -> String {
-    fetch_status(server)["alerts"].to_string()
 }
 
 #[test]

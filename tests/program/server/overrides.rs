@@ -1,7 +1,7 @@
 //! Tests overrides on a running server: `drain`, `down`, `up`, `clear` and `overrides`.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -13,13 +13,11 @@ use crate::support::fixture::{
     wait_for_verdict,
 };
 use crate::support::mock_webhook::MockWebhook;
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
+use crate::support::server_process::{
+    ServerProcess, run_steerdns, stderr_text, wait_until, wait_until_with_details,
+};
 
 const SINGAPORE_ADDRESSES: [&str; 2] = ["192.0.2.11", "192.0.2.12"];
-
-fn stderr(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
-}
 
 /// Returns the reply to `drain` or `down` without its last line, which must report the fixture's TTL.
 fn without_cache_time(reply: &str) -> &str {
@@ -208,8 +206,12 @@ fn overrides_are_accepted_while_the_configuration_is_invalid() {
     let server = fixture.start_warm_server();
     fixture.write_file("steerdns.toml", &format!("nsidd = \"a\"\n{SERVER_TOML}"));
     let output = server.run_cli(&[&["drain", "sin/sin-1"], &BY_ANA[..]].concat());
-    assert!(output.status.success() && resolve_play(&server, SINGAPORE).len() == 1, "{}", stderr(&output));
-    assert!(stderr(&output).contains("unknown key `nsidd`"), "{}", stderr(&output));
+    assert!(
+        output.status.success() && resolve_play(&server, SINGAPORE).len() == 1,
+        "{}",
+        stderr_text(&output)
+    );
+    assert!(stderr_text(&output).contains("unknown key `nsidd`"), "{}", stderr_text(&output));
     // The cluster name is optional, including in `clear`.
     let run_for_stdout = |args: &[&str]| String::from_utf8(server.run_cli(args).stdout).unwrap();
     assert_eq!(
@@ -361,9 +363,9 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     );
     let invalid = server.run_cli(&["drain", "sin", "--at", "tomorrow", "--why", "a test"]);
     assert!(
-        stderr(&invalid).contains("invalid time `tomorrow`: use a time such as `20"),
+        stderr_text(&invalid).contains("invalid time `tomorrow`: use a time such as `20"),
         "{}",
-        stderr(&invalid)
+        stderr_text(&invalid)
     );
 }
 
@@ -557,7 +559,7 @@ fn invalid_commands_are_reported_and_change_nothing() {
     let run_failing = |args: &[&str]| {
         let output = server.run_cli(args);
         assert!(output.stdout.is_empty(), "{args:?}");
-        (output.status.code(), stderr(&output))
+        (output.status.code(), stderr_text(&output))
     };
     let assert_error = |args: &[&str], error: &str| {
         let expected = (Some(1), format!("steerdns: {error}\n"));
@@ -597,5 +599,5 @@ fn invalid_commands_are_reported_and_change_nothing() {
     server.stop();
     let offline = run_steerdns(&["drain", "sin", "--why", "a test"], &fixture.config_path());
     assert_eq!(offline.status.code(), Some(1));
-    assert!(stderr(&offline).contains("cannot connect to"), "{}", stderr(&offline));
+    assert!(stderr_text(&offline).contains("cannot connect to"), "{}", stderr_text(&offline));
 }

@@ -1,7 +1,6 @@
 //! Tests reloading a changed configuration.
 
 use std::fs;
-use std::process::Output;
 
 use super::query_loop::{with_query_load, write_config_variant};
 use crate::support::dns_client::TestQuery;
@@ -9,12 +8,7 @@ use crate::support::fixture::{
     GERMANY, MockBackend, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_verdicts, resolve_play, wait_for_verdict,
 };
 use crate::support::quick_or_full;
-use crate::support::server_process::{ServerProcess, wait_until, wait_until_with_details};
-
-/// Returns a command's stdout followed by its stderr.
-fn combined_output(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
+use crate::support::server_process::{ServerProcess, combined_output, wait_until, wait_until_with_details};
 
 fn query_txt(server: &ServerProcess, name: &str) -> Vec<String> {
     server.query(&TestQuery::new(&format!("{name}.live.example.com."), "TXT")).answers()

@@ -13,24 +13,24 @@ use crate::support::fixture::{
     SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, play_query, resolve_play,
     wait_for_verdict,
 };
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_equal};
-
-fn stdout(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
+use crate::support::server_process::{
+    ServerProcess, run_steerdns, stdout_text, wait_until, wait_until_equal,
+};
 
 #[test]
 fn check_summarizes_the_configuration_and_fails_only_on_errors() {
     let fixture = ServerFixture::new();
     let good = run_steerdns(&["check"], &fixture.config_path());
     assert_eq!(good.status.code(), Some(0));
-    assert!(stdout(&good).contains("1 zone,"), "{}", stdout(&good));
-    assert!(stdout(&good).contains(&format!("configuration file: {}\n", fixture.config_path().display())));
+    assert!(stdout_text(&good).contains("1 zone,"), "{}", stdout_text(&good));
+    assert!(
+        stdout_text(&good).contains(&format!("configuration file: {}\n", fixture.config_path().display()))
+    );
 
     fixture.write_file("zones/live.example.com.zone", &(ZONE_TEXT.to_owned() + "old CNAME gone\n"));
     let warned = run_steerdns(&["check"], &fixture.config_path());
     assert_eq!(warned.status.code(), Some(0));
-    assert!(stdout(&warned).contains("1 warning"), "{}", stdout(&warned));
+    assert!(stdout_text(&warned).contains("1 warning"), "{}", stdout_text(&warned));
     for (strict, exit_code) in
         [(&["--strict"][..], 1), (&["--strict=new"], 1), (&["--strict", "new"], 2), (&["--strict=nw"], 2)]
     {
@@ -50,7 +50,7 @@ fn check_reports_the_same_errors_in_every_format() {
     let fixture = ServerFixture::new();
     fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("ttl", "tll"));
     let check_output =
-        |format: &str| stdout(&run_steerdns(&["check", "--format", format], &fixture.config_path()));
+        |format: &str| stdout_text(&run_steerdns(&["check", "--format", format], &fixture.config_path()));
     let (full, short, json) = (check_output("full"), check_output("short"), check_output("json"));
     assert!(short.lines().all(|line| line.contains(": error: ") || line.contains(": warning: ")), "{short}");
     assert!(short.contains("live.example.com.toml:4:1: error: "), "{short}");
@@ -66,7 +66,7 @@ fn check_reports_the_same_errors_in_every_format() {
 /// Parses the JSON output of `explain` and removes the verdict ages, which change every second.
 fn parse_explanation(output: &Output) -> Value {
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-    let mut json: Value = serde_json::from_str(&stdout(output)).unwrap();
+    let mut json: Value = serde_json::from_str(&stdout_text(output)).unwrap();
     for cluster in json["list"].as_array_mut().unwrap() {
         for node in cluster["nodes"].as_array_mut().unwrap() {
             node["age_s"] = Value::Null;
@@ -87,7 +87,7 @@ fn offline_explain_matches_the_running_server_and_its_responses() {
     assert_eq!(online["scope"], answer.scope_len.unwrap());
     assert_eq!(online["ttl_s"], answer.message.answers[0].ttl);
     assert_eq!(sorted_addresses(&online["answer"]), resolve_play(&server, SINGAPORE));
-    let text = stdout(&server.run_cli(&EXPLAIN[..4]));
+    let text = stdout_text(&server.run_cli(&EXPLAIN[..4]));
     for expected in ["own.csv", "SG", "sin-1", "192.0.2.11", "fra-1"] {
         assert!(text.contains(expected), "{expected} is not in {text}");
     }
@@ -136,7 +136,7 @@ fn explain_uses_the_loaded_data_even_if_the_files_changed() {
     let location_line = |server: &ServerProcess| {
         let output = server.run_cli(&EXPLAIN[..4]);
         assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-        let text = stdout(&output);
+        let text = stdout_text(&output);
         assert!(text.contains("answer   sin (first)"), "{text}");
         text.lines().find(|line| line.starts_with("place ")).unwrap().to_owned()
     };
@@ -228,7 +228,7 @@ fn a_cluster_failure_shows_consistently_in_explain_why_status_and_log() {
         assert_eq!(online[key], offline[key], "{key}");
     }
     assert!(query_why(&server).contains("203.0.113.11"), "{}", query_why(&server));
-    let status: Value = serde_json::from_str(&stdout(&server.run_cli(&["status"]))).unwrap();
+    let status: Value = serde_json::from_str(&stdout_text(&server.run_cli(&["status"]))).unwrap();
     let by_cluster = status["answers_by_cluster"].as_array().unwrap();
     let next = by_cluster.iter().find(|row| row["cluster"] == "fra" && row["reason"] == online["reason"]);
     assert!(next.is_some_and(|row| row["answers"].as_u64() >= Some(1)), "{by_cluster:?}");
@@ -277,7 +277,7 @@ fn the_status_command_matches_the_admin_listener() {
     };
     let by_http = || without_times(fetch_status(&server));
     wait_until_equal(by_http, || {
-        without_times(serde_json::from_str(&stdout(&server.run_cli(&["status"]))).unwrap())
+        without_times(serde_json::from_str(&stdout_text(&server.run_cli(&["status"]))).unwrap())
     });
     assert_eq!(server.admin_get("/healthz"), "ok\n");
     let output = run_steerdns(&["status"], &ServerFixture::new().config_path());
@@ -288,7 +288,7 @@ fn the_status_command_matches_the_admin_listener() {
 fn check_reports_the_build_date_of_a_database() {
     let fixture = ServerFixture::new();
     let today = format_rfc3339(unix_now())[..10].to_owned();
-    let summary = stdout(&run_steerdns(&["check"], &fixture.config_path()));
+    let summary = stdout_text(&run_steerdns(&["check"], &fixture.config_path()));
     assert!(summary.contains(&format!("countries.mmdb: Test, built on {today}, ")), "{summary}");
 }
 
@@ -339,7 +339,7 @@ fn status_check_exits_like_a_monitoring_plugin() {
     let wait_for_state = |code: i32, name: &str| {
         wait_until(&format!("`status --check` reports {name}"), || {
             let output = run_steerdns(&["status", "--check"], &config);
-            let line = stdout(&output);
+            let line = stdout_text(&output);
             output.status.code() == Some(code)
                 && line.starts_with(&format!("STEERDNS {name} - "))
                 && line.lines().count() == 1
@@ -354,11 +354,11 @@ fn status_check_exits_like_a_monitoring_plugin() {
     wait_for_state(2, "CRITICAL");
     let output = server.run_cli(&["status", "--check", "--format", "json"]);
     assert_eq!(output.status.code(), Some(2));
-    assert!(serde_json::from_str::<Value>(&stdout(&output)).unwrap()["wrong"].is_array());
+    assert!(serde_json::from_str::<Value>(&stdout_text(&output)).unwrap()["wrong"].is_array());
     assert_eq!(server.run_cli(&["status"]).status.code(), Some(0), "the flag is opt-in");
     let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
     command.args(["status", "--check", "--config"]).arg(&config).env("STEERDNS_FORMAT", "text");
-    assert!(stdout(&command.output().unwrap()).starts_with("STEERDNS CRITICAL - "));
+    assert!(stdout_text(&command.output().unwrap()).starts_with("STEERDNS CRITICAL - "));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, build_query, wait_until};
 use crate::support::current_test_name;
+use crate::support::message::{message_id, with_length_prefix};
 use crate::support::retry_interrupted;
 use crate::support::stall_detector::Deadline;
 use steerdns_core::authority::answer::counters::QueryEvent;
@@ -22,10 +23,6 @@ fn connect(server: SocketAddr) -> TcpStream {
     client
 }
 
-fn with_length_prefix(message: &[u8]) -> Vec<u8> {
-    [&u16::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
-}
-
 /// Reads the next length-prefixed response. Fails if the connection is closed.
 fn read_response(client: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut len = [0; 2];
@@ -33,10 +30,6 @@ fn read_response(client: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut message = vec![0; usize::from(u16::from_be_bytes(len))];
     client.read_exact(&mut message)?;
     Ok(message)
-}
-
-fn message_id(message: &[u8]) -> u16 {
-    u16::from_be_bytes([message[0], message[1]])
 }
 
 /// Sends a query with the given ID and returns the ID of the next response.

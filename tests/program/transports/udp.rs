@@ -7,6 +7,7 @@ use std::time::Duration;
 use hickory_proto::op::{Message, ResponseCode};
 
 use super::{SLOW_PATH_CAPACITY, StubServer, TIMEOUT, UdpEngine, build_query, wait_until};
+use crate::support::message::message_id;
 use crate::support::retry_interrupted;
 use crate::support::skip_without_ipv6;
 use crate::support::stall_detector::Deadline;
@@ -31,10 +32,6 @@ fn recv_response(client: &UdpSocket) -> Vec<u8> {
 fn round_trip(client: &UdpSocket, query: &[u8]) -> Vec<u8> {
     client.send(query).unwrap();
     recv_response(client)
-}
-
-fn message_id(message: &[u8]) -> u16 {
-    u16::from_be_bytes([message[0], message[1]])
 }
 
 #[test]

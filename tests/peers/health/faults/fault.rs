@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use steerdns_core::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
-use steerdns_core::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
+use steerdns_core::health::http_resource::{FlvCheck, HlsCheck};
 
 use super::backends::{ListenAddrs, MediaProcess};
 use super::relay::RelayTransport;
+use crate::support::probing::http_resource;
 use crate::support::web::alive_http_check;
 
 /// The check's `max_age`.
@@ -179,10 +180,6 @@ pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
             stun_401_response,
         ),
     ]
-}
-
-fn http_resource(path: &str) -> HttpResource {
-    HttpResource { path: path.into(), host: None, headers: Vec::new(), tls: None }
 }
 
 /// Returns an HTTP response with status 503.
