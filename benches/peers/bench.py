@@ -408,8 +408,9 @@ def begin(a, tools=("pbload", "pbecho"), city=True):
         return
     cache = a.work + "/subnets.json"
     if not os.path.exists(cache):
+        computed = subnets(a.mmdb, 100000)      # first, so that a failure leaves no empty cache
         with open(cache, "w") as f:
-            json.dump(subnets(a.mmdb, 100000), f)
+            json.dump(computed, f)
     with open(cache) as f:
         a.subnets = json.load(f)
 
