@@ -367,8 +367,9 @@ static SERVICE: TableSchema = TableSchema {
             Boolean,
             "false",
             "Whether to return a consistent set of addresses to each resolver that does not send EDNS Client \
-         Subnet. With `answers = 1`, all clients of a resolver get the same node, which a large resolver can \
-         overload. A resolver that queries from several networks, or over IPv4 and IPv6, still gets several nodes.",
+         Subnet. Load balancing then does not divide an answer among clusters. With `answers = 1`, all clients of \
+         a resolver get the same node, which a large resolver can overload. A resolver that queries from several \
+         networks, or over IPv4 and IPv6, still gets several nodes.",
         ),
         optional_key(
             "failback",
