@@ -14,6 +14,8 @@ pub(super) struct TemplateComments {
     pub(super) check: &'static str,
     pub(super) tcp: &'static str,
     pub(super) any_status: &'static str,
+    /// Continues `any_status` in an `http` check.
+    pub(super) https_redirect: &'static str,
     pub(super) any_certificate: &'static str,
     pub(super) segments: &'static str,
     pub(super) handshake_only: &'static str,
@@ -43,7 +45,9 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
     check: "Each node is probed continuously and removed from rotation when it fails (docs/health.md).",
     tcp: "tests only that the port is open and cannot detect a hung server; prefer `http`, `https` or `rtmp`",
     any_status: "only server errors fail; to require status 200-299, replace this line with \
-         a `path` setting. A redirect to HTTPS passes even if the backend is down, so use `--service play=https` for such nodes",
+         a `path` setting",
+    https_redirect: ". A redirect to HTTPS passes even if the backend is down, so use `--service play=https` for \
+         such nodes",
     any_certificate: "accepts any certificate; remove this line to require a valid certificate",
     segments: "the node must also deliver each new segment",
     handshake_only: "any RTMP handshake passes; to check an application, replace this line with \
@@ -73,7 +77,8 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     clusters: "集群、节点和健康检查，所有 zone 共用。",
     check: "持续探测各节点，故障节点自动摘除（docs/health.md）。",
     tcp: "只探测端口；`http`、`hls`、`rtmp` 还能发现进程假死",
-    any_status: "5xx 和假死算故障，403、404 不算；如需要求 200-299，把这一行换成 `path`。跳转到 HTTPS 的节点即使后端故障也会通过，请改用 `--service play=https`",
+    any_status: "5xx 和假死算故障，403、404 不算；如需要求 200-299，把这一行换成 `path`",
+    https_redirect: "。跳转到 HTTPS 的节点即使后端故障也会通过，请改用 `--service play=https`",
     any_certificate: "接受任何证书；删除这一行则校验证书",
     segments: "节点还必须能返回每个新切片",
     handshake_only: "完成 RTMP 握手即健康，假死即故障；如需检查应用，把这一行换成 `app`",

@@ -99,7 +99,9 @@ impl InitConfig {
         match (&service.path, kind) {
             (Some(path), _) => lines.push(format!("path = {}", format_toml_string(path))),
             (None, "http" | "https") => {
-                lines.push(append_comment("expect = { status = \"200-499\" }", comments.any_status))
+                let redirect = if kind == "http" { comments.https_redirect } else { "" };
+                let comment = format!("{}{redirect}", comments.any_status);
+                lines.push(append_comment("expect = { status = \"200-499\" }", &comment))
             }
             (None, "rtmp" | "rtmps") => {
                 lines.push(append_comment("connect = false", comments.handshake_only))
