@@ -1,5 +1,5 @@
 //! Runs the quick start guides and the routing guide verbatim, and compares the output of each command with
-//! the page.
+//! the page. Percentages depend on the built-in GeoIP table, so a new table can require new figures on the pages.
 
 use crate::support::report_missing;
 use std::fs;
@@ -116,15 +116,13 @@ impl Drop for BashSession {
     }
 }
 
-/// Collapses whitespace and masks percentages, which change with each new country table.
-fn normalize_line(line: &str) -> String {
-    let tokens = line.split_whitespace().map(|token| if token.contains('%') { "N%" } else { token });
-    tokens.collect::<Vec<_>>().join(" ")
+fn collapse_whitespace(line: &str) -> String {
+    line.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether `actual` matches `expected`, which may contain wildcards.
 fn line_matches(expected: &str, actual: &str) -> bool {
-    let [expected, actual] = [expected, actual].map(normalize_line);
+    let [expected, actual] = [expected, actual].map(collapse_whitespace);
     let parts: Vec<&str> = expected.split(WILDCARD).collect();
     let (first, last) = (parts[0], parts[parts.len() - 1]);
     if parts.len() == 1 {
