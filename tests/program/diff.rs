@@ -325,6 +325,38 @@ fn review_passes_routine_commits_and_rejects_lost_capacity() {
 }
 
 #[test]
+fn review_follows_the_cname_of_a_renamed_service() {
+    let clusters = "check.web.kind = 'http'\n\
+        cluster.jkt = { place = 'Jakarta', capacity = 100, node.a = ['192.0.2.1'] }\n\
+        cluster.fra = { place = 'Frankfurt', capacity = 100, node.a = ['192.0.2.2'] }\n\
+        policy.p = {}\npolicy.small.clusters = ['fra']\n";
+    let repo = platform_repo(clusters);
+    replace_in_file(repo.path(), ZONE_FILE, "@ NS", "play CNAME watch\n@ NS");
+
+    for (policy, is_overloaded) in [("p", false), ("small", true)] {
+        let services = format!(
+            "{}service.watch = {{ check = 'web', policy = '{policy}' }}\n",
+            PLAY_SERVICE.replace("play", "api")
+        );
+        fs::write(repo.path().join(SERVICES_FILE), services).unwrap();
+        let report = stdout_text(&run_diff(repo.path(), &[]));
+        assert_eq!(report.contains("with all nodes up, cluster fra is at 140%"), is_overloaded, "{report}");
+    }
+}
+
+#[test]
+fn review_passes_the_return_of_a_drained_node() {
+    let drain = ", override = { verdict = 'drain', why = 'repair' }";
+    let repo = platform_repo(&format!(
+        "check.web.kind = 'http'\npolicy.p = {{}}\ncluster.fra = {{ place = 'Frankfurt', capacity = 1000, node.a = ['192.0.2.3'] }}\n\
+         [cluster.jkt]\nplace = 'Jakarta'\ncapacity = 100\nnode.a = ['192.0.2.1']\nnode.b = {{ addresses = ['192.0.2.2']{drain} }}\n"
+    ));
+    replace_in_file(repo.path(), CLUSTERS_FILE, drain, "");
+    let output = run_diff(repo.path(), &["--fail-if-broken"]);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
 fn renamed_region_breaks_no_guarantee_but_a_larger_one_does() {
     let clusters = "check.web.kind = 'http'\n\
         cluster.jkt = { place = 'Jakarta', region = 'asia', capacity = 100, node.a = ['192.0.2.1'] }\n\

@@ -6,7 +6,7 @@ use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE};
 use super::simulation::{FailureSimulator, SimulatedFailure};
 use steerdns_core::authority::impact::report::{ClusterLoadImpact, ImpactReport};
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::topology::cluster::{Cluster, Inventory};
+use steerdns_core::topology::cluster::{Cluster, Inventory, OverrideKind};
 use steerdns_core::topology::succession::ClusterSuccession;
 
 /// An overload that the old version had too is reported if it grows by more than this factor. Otherwise a platform
@@ -117,7 +117,14 @@ fn find_cluster<'i>(inventory: &'i Inventory, key: &str) -> Option<&'i Cluster> 
 /// Such a cluster survives a node failure no worse than before, although the figures can suggest otherwise: the failure of
 /// one of two nodes overloads the other, whereas that of the only node left nothing to overload.
 fn has_gained_nodes(old: &Cluster, new: &Cluster) -> bool {
-    new.nodes.len() > old.nodes.len() && new.total_capacity() >= old.total_capacity()
+    count_nodes_in_rotation(new) > count_nodes_in_rotation(old)
+        && new.total_capacity() >= old.total_capacity()
+}
+
+fn count_nodes_in_rotation(cluster: &Cluster) -> usize {
+    let overrides =
+        cluster.nodes.iter().map(|node| node.static_override.as_ref().or(cluster.static_override.as_ref()));
+    overrides.filter(|forced| forced.is_none_or(|forced| forced.kind == OverrideKind::Up)).count()
 }
 
 /// Describes the `overloads` that are new or much worse. `before` is the same situation in the old version.

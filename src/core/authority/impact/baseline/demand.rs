@@ -11,6 +11,7 @@ use crate::authority::impact::cluster_sizes::{
 use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::plan::{Plan, RoutingMap};
 use crate::authority::snapshot::Snapshot;
+use crate::dns::wire::name::Name;
 use crate::steering::address_weights::{count_clients, located_ranges};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -106,8 +107,8 @@ impl ImpactBaseline<'_> {
 
     /// Returns, for each group, the demand that it takes over from the groups of `old`, by their index.
     ///
-    /// Clients keep their service, and their address family if the service still has it. Those of a removed service pass to a
-    /// service with the same map, or else to a new one.
+    /// Clients keep their service, and their address family if the service still has it. Those of a removed service pass to the
+    /// service that its name now leads to, such as through a CNAME, or else to a new one or one with the same map.
     fn inherit_demand(&self, old: &ImpactBaseline<'_>) -> Vec<BTreeMap<usize, f64>> {
         let old_names: HashSet<&String> = old.groups.iter().flat_map(|group| &group.names).collect();
         let mut by_name: HashMap<&String, Vec<usize>> = HashMap::new();
@@ -127,10 +128,13 @@ impl ImpactBaseline<'_> {
             let same_map: Vec<usize> = (0..self.groups.len())
                 .filter(|index| is_same_map(self.groups[*index].map(&self.before.plan), old_map))
                 .collect();
-            let substitutes = if same_map.is_empty() { &added } else { &same_map };
+            let substitutes = if added.is_empty() { &same_map } else { &added };
 
             for (name, demand) in old_group.names.iter().zip(&old_group.service_demands) {
-                let heirs = by_name.get(name).unwrap_or(substitutes);
+                let heirs = by_name
+                    .get(name)
+                    .or_else(|| by_name.get(&self.find_successor(name)?))
+                    .unwrap_or(substitutes);
                 let same_family =
                     heirs.iter().find(|index| self.groups[**index].route.family == old_group.route.family);
                 if let Some(heir) = same_family.or(heirs.first()) {
@@ -139,6 +143,13 @@ impl ImpactBaseline<'_> {
             }
         }
         inherited
+    }
+
+    fn find_successor(&self, name: &str) -> Option<String> {
+        let plan = &self.before.plan;
+        let name = Name::parse(name, None).ok()?;
+        let route = IpFamily::ALL.into_iter().find_map(|family| plan.find_route(&name, family).ok())?;
+        Some(plan.service(route.service).owner.to_string())
     }
 
     /// Returns the list rates for `new_group`, which belongs to `new_plan` and has inherited the demand in `sources`.
