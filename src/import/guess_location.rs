@@ -30,7 +30,7 @@ pub(super) enum LocationBasis {
     Unknown,
     /// The first continent whose rule prefers the site.
     Continent,
-    /// The first country or subdivision whose rule prefers the site.
+    /// The first country or subdivision whose rule prefers the site, or one of several names of the same machine.
     Area,
     /// The site's addresses in the built-in region table.
     Addresses,
@@ -80,17 +80,24 @@ pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) 
     let default_name =
         code.unwrap_or_else(|| service.owner.to_string().split('.').next().unwrap_or_default().into());
 
+    // The location of an anycast or misregistered address says nothing, so it can only refine what the source suggests.
+    let suggested =
+        named.city().map(|city| city.point()).or(preferred_area.as_ref().map(|(_, point)| *point));
+    let address_area =
+        address_area.filter(|(_, point)| suggested.is_none_or(|suggested| are_compatible(suggested, *point)));
+
     // If a machine has several names, they describe its clients, as in one Route 53 record for each country.
     let has_other_names = service
         .sites
         .iter()
         .any(|other| other.first_address() == site.first_address() && other.name != site.name);
     let named_city = if has_other_names && address_area.is_some() { None } else { named.city() };
+    let name_basis = if has_other_names { LocationBasis::Area } else { LocationBasis::Name };
 
     let (basis, location, comment) = if let Some(location) = site.location {
         (LocationBasis::Source, location, name_of_nearby_city(&named, location))
     } else if let Some(city) = named_city {
-        (LocationBasis::Name, city.point(), format!("{}, inferred from the name", city.name))
+        (name_basis, city.point(), format!("{}, inferred from the name", city.name))
     } else if let Some((code, point)) = address_area {
         (
             LocationBasis::Addresses,
@@ -112,6 +119,13 @@ pub(super) fn guess_site_location(service: &ImportedService, site_index: usize) 
         )
     };
     LocationGuess { location: Some(location), comment, default_name, basis }
+}
+
+/// Returns whether two estimates can be of the same site.
+pub(super) fn are_compatible(first: GeoPoint, second: GeoPoint) -> bool {
+    /// More than from the center of a large country to its coast, and less than across the Atlantic.
+    const MAX_DISTANCE_KM: f64 = 4000.0;
+    first.distance_km(second) <= MAX_DISTANCE_KM
 }
 
 /// Returns the location of the site's first address that the built-in region table knows.

@@ -10,7 +10,7 @@ use super::answer_differences::{choose_answer_count, choose_ipv6_setting, ensure
 use super::checks::{OutputCheck, OutputChecks};
 use super::external_targets::{provider_name, split_sites_by_target};
 use super::format_truncated_list;
-use super::guess_location::{LocationBasis, LocationGuess, guess_site_location};
+use super::guess_location::{LocationBasis, LocationGuess, are_compatible, guess_site_location};
 use super::merge::MAX_RULES;
 use super::model::{ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
 use super::simplify::simplify_service;
@@ -54,9 +54,19 @@ pub(super) struct OutputCluster {
     /// The first label of the cluster's service, used to distinguish clusters with the same name.
     service_label: String,
     location_basis: LocationBasis,
+    /// Whether an earlier site of the service has the same stated location.
+    is_standby: bool,
 }
 
 impl OutputCluster {
+    /// Returns whether this is a standby that has the location of its primary, far from where the address places `other`. That
+    /// location must not pass to the machine's other sites.
+    fn is_standby_far_from(&self, other: &OutputCluster) -> bool {
+        self.is_standby
+            && other.location_basis == LocationBasis::Addresses
+            && self.location.zip(other.location).is_some_and(|(ours, theirs)| !are_compatible(ours, theirs))
+    }
+
     /// Returns the source's name for this cluster, or an empty string if it has none.
     pub(super) fn site_name(&self) -> &str {
         &self.site.name
@@ -258,12 +268,18 @@ impl OutputConfig {
             site: site.clone(),
             service_label: sanitize_key(service_name.split('.').next().unwrap_or_default(), "apex"),
             location_basis: basis,
+            is_standby: site.location.is_some()
+                && service.sites[..site_index].iter().any(|earlier| earlier.location == site.location),
         };
 
         let same = self.clusters.iter().enumerate().position(|(index, cluster)| {
             let has_compatible_check =
                 check.is_none() || cluster.check.is_none() || cluster.check.as_ref() == check;
-            has_compatible_check && is_same_cluster(&cluster.site, site) && !excluded.contains(&index)
+            has_compatible_check
+                && is_same_cluster(&cluster.site, site)
+                && !excluded.contains(&index)
+                && !cluster.is_standby_far_from(&new)
+                && !new.is_standby_far_from(cluster)
         });
         let Some(same) = same else {
             self.clusters.push(new);

@@ -100,3 +100,28 @@ fn sites_with_another_location_or_health_check_stay_apart_with_a_warning() {
         assert_contains_all(&diagnostics, &["some addresses are in more than one of the clusters"]);
     }
 }
+
+fn with_address(mut record: Value, address: &str) -> Value {
+    record["ResourceRecords"] = json!([{ "Value": address }]);
+    record
+}
+
+#[test]
+fn address_on_another_continent_does_not_override_the_country_of_its_record() {
+    let imported = import_records(&[
+        ("play", "192.0.2.1", with_address(country("DE"), "128.32.0.9")),
+        ("play", "192.0.2.2", country("*")),
+    ]);
+    assert_contains_all(&generated_file(&Ok(imported), "clusters.toml"), &["assumed to be DE"]);
+}
+
+#[test]
+fn machine_does_not_take_the_location_of_a_distant_region_whose_standby_it_is() {
+    let imported = import_records(&[
+        ("eu", "192.0.2.1", failover("PRIMARY")),
+        ("eu", "192.0.2.2", with_address(failover("SECONDARY"), "128.32.0.9")),
+        ("play", "eu", region("eu-central-1")),
+        ("play", "192.0.2.3", region("ap-northeast-1")),
+    ]);
+    assert_contains_all(&generated_file(&Ok(imported), "clusters.toml"), &["assumed to be US-CA"]);
+}
