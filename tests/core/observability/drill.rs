@@ -46,7 +46,7 @@ fn small_plan(clusters: &str, services: &str) -> Arc<Plan> {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ngeofeeds = [\"own.csv\"]\n",
+        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ndatabases = [\"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
     );
     files.insert("own.csv", FEED);
     files.insert("small/clusters.toml", clusters);
