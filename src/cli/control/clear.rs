@@ -80,26 +80,23 @@ impl ClearOverrideArgs {
     fn clear_and_wait(&self) -> Result<(), String> {
         let started = Instant::now();
         let server = self.change.server();
-        let mut has_override = Vec::new();
+        let mut selections = Vec::new();
         for target in &self.targets {
             let nodes: Vec<TargetStatus> =
                 server.get_typed(&format!("/nodes?{}", encode_query([("target", &**target)])))?;
-            has_override.push(nodes.iter().any(|node| node.active_override.is_some()));
+            selections.push((target, nodes));
             server
                 .get(&pending_nodes_path(target, started))
                 .map_err(|error| format!("cannot wait for {target}, so nothing was cleared: {error}"))?;
         }
 
-        // A node that has just stopped is still listed as up, and would get clients until its failure is detected.
+        let mut printed = BTreeSet::new();
         self.poll_nodes(started, |pending| {
-            Ok(pending
-                .iter()
-                .filter(|node| node.is_withdrawn && !node.is_confirmed)
-                .map(describe_node)
-                .collect())
+            Ok(self.report_progress(&find_nodes_to_keep_drained(pending), &mut printed))
         })?;
 
-        for (target, has_override) in self.targets.iter().zip(has_override) {
+        for (target, nodes) in &selections {
+            let has_override = nodes.iter().any(|node| node.active_override.is_some());
             match self.request_clear(target) {
                 // An earlier attempt may have cleared the override, or the nodes were restarted without a drain.
                 Err(ControlError::Rejected(message)) if !has_override => {
@@ -109,8 +106,12 @@ impl ClearOverrideArgs {
             }
         }
 
-        let mut printed = BTreeSet::new();
-        let remaining = self.poll_nodes(started, |pending| self.report_progress(&pending, &mut printed))?;
+        let remaining = self.poll_nodes(started, |pending| match pending.iter().find(|node| node.is_withdrawn) {
+            Some(PendingNode { node, .. }) => Err(format!(
+                "{node} cannot return to rotation, because another override applies; see `steerdns nodes {node}`"
+            )),
+            None => Ok(self.report_progress(&pending, &mut printed)),
+        })?;
         if !remaining.is_empty() {
             let timeout = format_duration(self.timeout);
             return Err(format!(
@@ -119,7 +120,14 @@ impl ClearOverrideArgs {
             ));
         }
 
-        self.change.print_message(&format!("{}: in rotation", self.targets.join(", ")));
+        for (target, nodes) in selections {
+            let result = if nodes.is_empty() {
+                "not waiting, because no service checks these nodes"
+            } else {
+                "in rotation"
+            };
+            self.change.print_message(&format!("{target}: {result}"));
+        }
         Ok(())
     }
 
@@ -132,26 +140,26 @@ impl ClearOverrideArgs {
         poll_server(self.change.server(), started.checked_add(self.timeout), paths, find_remaining)
     }
 
-    /// Prints and returns a line for each node, but prints no line twice. Fails if waiting is futile.
-    fn report_progress(
-        &self,
-        pending: &[PendingNode],
-        printed: &mut BTreeSet<String>,
-    ) -> Result<Vec<String>, String> {
-        if let Some(PendingNode { node, .. }) = pending.iter().find(|node| node.is_withdrawn) {
-            return Err(format!(
-                "{node} cannot return to rotation, because another override applies; see `steerdns nodes {node}`"
-            ));
-        }
-
+    /// Prints and returns a line for each node, but prints no line twice.
+    fn report_progress(&self, pending: &[PendingNode], printed: &mut BTreeSet<String>) -> Vec<String> {
         let lines: Vec<String> = pending.iter().map(describe_node).collect();
         for line in &lines {
             if printed.insert(line.clone()) {
                 self.change.print_message(&format!("waiting, because {line}"));
             }
         }
-        Ok(lines)
+        lines
     }
+}
+
+/// Returns the nodes that delay the end of the overrides. One that has just stopped is still listed as up, and would get
+/// clients. One that is still starting would raise an alert, but must not keep healthy nodes out of rotation.
+fn find_nodes_to_keep_drained(mut pending: Vec<PendingNode>) -> Vec<PendingNode> {
+    pending.retain(|node| node.is_withdrawn);
+    if pending.iter().any(|node| !node.is_failing) {
+        pending.retain(|node| !node.is_confirmed);
+    }
+    pending
 }
 
 /// Only the probes since `started` count.

@@ -221,7 +221,7 @@ fn rolling_restart_moves_no_client_and_raises_no_alert_with_drains() {
                 let mut waited_secs = 0;
                 while let Some(pending) = deployment.find_pending(&node, &started) {
                     assert!(waited_secs < if has_drains { 2 } else { 10 }, "{context}: {pending:?}");
-                    if pending.is_withdrawn && pending.is_confirmed {
+                    if pending.is_withdrawn && pending.is_confirmed && !pending.is_failing {
                         deployment.apply_override("clear", &format!("sin/{node}"));
                     } else {
                         deployment.step_and_verify(has_drains, &context);
@@ -268,7 +268,10 @@ fn node_that_has_just_stopped_is_pending_although_it_is_listed_as_up() {
     for action in ["clear", "hold-up"] {
         deployment.apply_override(action, "sin/sin-1");
         let pending = deployment.find_pending("sin-1", &started).unwrap();
-        assert!(pending.is_confirmed && pending.cause.contains("refused"), "{action}: {pending:?}");
+        assert!(
+            pending.is_confirmed && pending.is_failing && pending.cause.contains("refused"),
+            "{action}: {pending:?}"
+        );
     }
 }
 

@@ -134,8 +134,19 @@ fn loop_restarts_every_node_and_stops_at_the_first_broken_one() {
     server.cli_stdout(&["drain", "sin-1", "--reason", "repair"]);
     assert!(server.cli_stdout(&["clear", "sin-1"]).contains("sin/sin-1 is down"));
 
-    site.fixture.write_file("sin-1", "200");
-    server.cli_stdout(&["clear", "sin-1", "--wait"]);
+    // A node that is still starting keeps its drain.
+    server.cli_stdout(&["drain", "sin-1", "--reason", "repair"]);
+    let failures = || server.metric_sum_with_label("steerdns_probes_total", "outcome=\"failure\"");
+    let before = failures();
+    let config = server.config.clone();
+    std::thread::scope(|scope| {
+        let clear = scope.spawn(|| run_steerdns(&["clear", "sin-1", "--wait"], &config));
+        wait_until("more probes have failed", || failures() >= before + 4.0);
+        let overrides = server.cli_stdout(&["overrides"]);
+        site.fixture.write_file("sin-1", "200");
+        assert!(clear.join().unwrap().status.success());
+        assert!(overrides.contains("repair"), "{overrides}");
+    });
     site.assert_answers(&["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
 }
 

@@ -32,6 +32,8 @@ pub struct PendingNode {
     pub is_withdrawn: bool,
     /// Whether recent probes confirm the node's health status, be it up or down.
     pub is_confirmed: bool,
+    /// Whether the node fails its health check.
+    pub is_failing: bool,
 }
 
 /// One nameserver's view of the selected nodes.
@@ -49,6 +51,8 @@ struct SurveyedNode {
     /// Why the node is out of rotation, apart from `withdrawal`.
     obstacle: Option<String>,
     targets: Vec<u64>,
+    /// Whether any target is down, other than because of a hold-down.
+    has_failing_target: bool,
 }
 
 /// What a nameserver tells a peer about its [`NodeSurvey`].
@@ -81,7 +85,13 @@ impl NodeSurvey {
                         .filter(|kind| *kind != OverrideKind::Up);
                     nodes.insert(
                         (id, index),
-                        SurveyedNode { name, withdrawal, obstacle: None, targets: Vec::new() },
+                        SurveyedNode {
+                            name,
+                            withdrawal,
+                            obstacle: None,
+                            targets: Vec::new(),
+                            has_failing_target: false,
+                        },
                     );
                 }
             }
@@ -90,6 +100,8 @@ impl NodeSurvey {
                 let Some(node) = nodes.get_mut(&(id, usize::from(state.target.node))) else { continue };
                 let hash = hash_target(&state.target);
                 node.targets.push(hash);
+                node.has_failing_target |=
+                    state.effective_verdict == Verdict::Down && state.vote.status != VoteStatus::HeldDown;
                 if is_status_confirmed(state, has_passed(&state.target.spec.key)) {
                     confirmed.insert(hash);
                 }
@@ -143,6 +155,7 @@ impl NodeSurvey {
                     cause,
                     is_withdrawn: node.withdrawal.is_some(),
                     is_confirmed,
+                    is_failing: node.has_failing_target && node.obstacle.is_some(),
                 });
             }
         }
