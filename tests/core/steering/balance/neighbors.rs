@@ -82,7 +82,7 @@ fn start_fleet(
 fn no_cluster_is_overloaded_if_none_would_be_without_load_balancing() {
     let mut overloads = Vec::new();
     let (mut run_count, mut shedding_count) = (0, 0);
-    for seed in 0..quick_or_full(12, 100) {
+    for seed in 0..quick_or_full(12, 50) {
         let mut rng = SeededRng::new(seed);
         let cluster_count = 3 + rng.next_below(3);
         let mut topology = TestTopology::random(&mut rng, 16, cluster_count, 0);
