@@ -175,11 +175,9 @@ fn operators_can_see_who_changed_what_and_why_an_update_was_refused() {
     let diff = server.cli_stdout(&["diff", &old_dir.path().display().to_string()]);
     assert!(diff.contains(warning) && diff.contains("removed from.sin sin"), "{diff}");
     server.cli_stdout(&["reload"]);
-    assert!(
-        server.log_messages().iter().any(|message| message.contains(warning)),
-        "{:#?}",
-        server.log_messages()
-    );
+    wait_until("the warning is logged", || {
+        server.log_messages().iter().any(|message| message.contains(warning))
+    });
     assert!(server.cli_stdout(&["records", "--by", "sin"]).contains("NOT SERVED"));
 }
 
