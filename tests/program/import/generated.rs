@@ -441,7 +441,10 @@ fn assert_mostly_exact(compare: fn(u64) -> Comparison) {
     let results: Vec<Comparison> = (0..count).map(|seed| compare(seed as u64)).collect();
     let exact = results.iter().filter(|result| result.has_same_answers).count();
     assert!(2 * exact >= count, "only {exact} of {count} sources were imported exactly");
-    assert!(results.iter().any(|result| result.is_called_exact), "no import was called exact");
+
+    // Few sources with shared machines have no warning, so a quick run may need further seeds to find one.
+    let mut all_results = results.into_iter().chain((count..200).map(|seed| compare(seed as u64)));
+    assert!(all_results.any(|result| result.is_called_exact), "no import was called exact");
 }
 
 fn compare_with_route53(seed: u64, layout: Layout) -> Comparison {
