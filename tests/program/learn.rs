@@ -157,3 +157,90 @@ fn margin_is_suggested_for_a_policy_that_uses_the_default() {
     let (_, _, stderr) = run_learn(&ServerFixture::new(), &["-"], rtt_log_lines(0).concat().as_bytes());
     assert!(stderr.contains("`rtt_margin = \"5ms\"`"), "{stderr}");
 }
+
+fn unix_now_secs() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+/// Returns the times, addresses, clusters and RTT fields of five minutes in which Singapore cannot reach `sin`.
+fn blocked_path_lines() -> Vec<[String; 4]> {
+    let start_secs = unix_now_secs() - 300;
+    let mut lines = Vec::new();
+    for step in 0..30 {
+        let network = 10 + step % 12;
+        for (prefix, cluster, rtt) in
+            [("11.0", "sin", "timeout"), ("11.0", "fra", "160000"), ("11.16", "sin", "230000")]
+        {
+            lines.push([
+                (start_secs + 10 * step).to_string(),
+                format!("{prefix}.{network}.7"),
+                cluster.into(),
+                rtt.into(),
+            ]);
+        }
+    }
+    lines
+}
+
+#[test]
+fn timeout_is_read_in_every_format_and_keeps_its_cluster() {
+    let fixture = fixture_with_rtt_table();
+    let lines = blocked_path_lines();
+    let format_log = |header: &str, template: &str| -> String {
+        let fill = |[time, address, cluster, rtt]: &[String; 4]| {
+            template
+                .replace("TIME", time)
+                .replace("ADDRESS", address)
+                .replace("CLUSTER", cluster)
+                .replace("RTT", rtt)
+                + "\n"
+        };
+        header.to_owned() + &lines.iter().map(fill).collect::<String>()
+    };
+
+    let standard = format_log("", "TIME,ADDRESS,CLUSTER,RTT");
+    let (code, table, stderr) = run_learn(&fixture, &["--recent", "10m", "-"], standard.as_bytes());
+    assert!(code == 0 && stderr.contains("\n  SG cannot reach sin (12 networks)\n"), "{stderr}");
+    assert!(!stderr.contains("skipped") && !stderr.contains("warning"), "{stderr}");
+
+    for log in [
+        standard.to_uppercase(),
+        format_log("", "TIME ADDRESS CLUSTER RTT"),
+        format_log("", "Jan  5 00:00:00 lb haproxy[9]: TIME,ADDRESS,CLUSTER,RTT"),
+        format_log("client_ip;rtt_us;cluster;time\n", "ADDRESS;RTT;CLUSTER;TIME"),
+        format_log("", r#"{"time":TIME,"remote_addr":"ADDRESS","cluster":"CLUSTER","tcpinfo_rtt":"RTT"}"#),
+        format_log("", r#"{"log":"TIME,ADDRESS,CLUSTER,RTT\n"}"#),
+        format_log("", "time=TIME remote_addr=ADDRESS cluster=CLUSTER rtt=RTT"),
+    ] {
+        assert_eq!(run_learn(&fixture, &["--recent", "10m", "-"], log.as_bytes()).1, table, "{log}");
+    }
+
+    // Frankfurt receives the reports.
+    let (own, received): (Vec<&str>, Vec<&str>) =
+        standard.split_inclusive('\n').partition(|line| line.contains(",sin,2"));
+    fixture.write_file("sin.log", &own.concat());
+    let (_, assigned, stderr) =
+        run_learn(&fixture, &["--recent", "10m", "sin=sin.log", "fra=-"], received.concat().as_bytes());
+    assert!(assigned == table && !stderr.contains("warning"), "{stderr}");
+
+    let (_, table, stderr) = run_learn(&fixture, &["-"], standard.as_bytes());
+    assert!(stderr.contains("skipped 30 lines with a timeout\n") && !table.contains("timeout"), "{stderr}");
+    let untimed = format_log("", "ADDRESS,CLUSTER,RTT") + "11.0.10.7,timeout\n";
+    let (_, _, stderr) = run_learn(&fixture, &["--recent", "10m", "fra=-"], untimed.as_bytes());
+    assert!(stderr.contains("skipped 30 lines with a timeout but no usable timestamp"), "{stderr}");
+    assert!(stderr.contains("skipped 1 line with a timeout but no cluster name"), "{stderr}");
+}
+
+#[test]
+fn old_logs_and_a_clock_that_is_ahead_are_reported() {
+    let fixture = fixture_with_rtt_table();
+    let old = rtt_log_lines(1).concat();
+    let warnings = |args: &[&str], log: &str| run_learn(&fixture, args, log.as_bytes()).2;
+
+    assert!(warnings(&["--recent", "10m", "-"], &old).contains("warning: the newest log line is 1 day old"));
+    assert!(!warnings(&["--recent", "24h", "-"], &old).contains("warning"));
+    assert!(!warnings(&["-"], &old).contains("warning"));
+
+    let ahead = format!("{old}{},11.0.10.7,sin,300000\n", unix_now_secs() + 1830);
+    assert!(warnings(&["--recent", "10m", "-"], &ahead).contains("warning: `-` has timestamps at least "));
+}

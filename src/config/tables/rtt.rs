@@ -12,8 +12,8 @@
 //! ```
 //!
 //! A learned table has more: the `networks` column counts the measured networks, the `only_in` column limits
-//! a point to one country, and a comment dates the newest measurement:
-//! `# measured until 2026-12-20T03:00:00Z`.
+//! a point to one country, the `recent_delay_ms` column has the temporary part of `ms` or `timeout`, and a comment
+//! dates the newest measurement: `# measured until 2026-12-20T03:00:00Z`.
 //!
 //! Columns may be in any order, and extra columns are ignored. The file often comes from a program or another
 //! organization, so an invalid line is skipped with a warning and the rest is used.
@@ -33,7 +33,7 @@ use crate::text::file_kind::explain_parse_failure;
 use crate::text::geo_codes::{parse_country_lenient, unknown_subdivision_message};
 use crate::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
 use crate::text::wording::{closest_match, format_value};
-use steerdns_core::steering::rules::{RttRow, RttSource, RttTableDate};
+use steerdns_core::steering::rules::{PathTrouble, RttRow, RttSource, RttTableDate};
 use steerdns_core::topology::cluster::ClusterId;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Country, GeoPoint, Prefix, Subdivision};
@@ -43,6 +43,12 @@ const REQUIRED_COLUMNS: [&str; 3] = ["from", "cluster", "ms"];
 const NETWORKS_COLUMN: &str = "networks";
 /// An optional column: the only country whose clients a point applies to.
 const ONLY_IN_COLUMN: &str = "only_in";
+/// An optional column: the [`PathTrouble`] that `ms` includes.
+const DELAY_COLUMN: &str = "recent_delay_ms";
+/// Stands for a connection that failed, in a table and in a log.
+pub(super) const TIMEOUT_KEYWORD: &str = "timeout";
+/// What a timeout adds to `ms`, so that a reader that ignores [`DELAY_COLUMN`] also avoids the cluster.
+const TIMEOUT_DELAY_MS: f64 = 10_000.0;
 /// How many lines are searched for the header, since titles may precede it.
 const HEADER_SEARCH_LINES: usize = 3;
 /// Maximum number of rows in a table.
@@ -174,10 +180,22 @@ pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str], measured_until: 
     });
     let mut text = measured_until
         .map_or_else(String::new, |measured_until| format!("{DATE_COMMENT_PREFIX}{measured_until}\n"));
-    text += &format!("{},{NETWORKS_COLUMN},{ONLY_IN_COLUMN}\n", REQUIRED_COLUMNS.join(","));
-    for RttRow { source: from, cluster: to, ms, networks, country_filter: only_in } in rows {
-        let only_in = only_in.map(|country| country.to_string()).unwrap_or_default();
-        let _ = writeln!(text, "{from},{},{ms},{networks},{only_in}", cluster_keys[usize::from(to.0)]);
+
+    let has_trouble = rows.iter().any(|row| row.trouble.is_some());
+    let delay_header = if has_trouble { format!(",{DELAY_COLUMN}") } else { String::new() };
+    text += &format!("{},{NETWORKS_COLUMN},{ONLY_IN_COLUMN}{delay_header}\n", REQUIRED_COLUMNS.join(","));
+
+    for RttRow { source, cluster, ms, trouble, networks, country_filter } in rows {
+        let ms = trouble.map_or(*ms, |trouble| round_to_micros(ms + delay_ms(trouble)));
+        let networks = networks.map(|count| count.to_string()).unwrap_or_default();
+        let only_in = country_filter.map(|country| country.to_string()).unwrap_or_default();
+        let _ = write!(text, "{source},{},{ms},{networks},{only_in}", cluster_keys[usize::from(cluster.0)]);
+        let _ = match trouble {
+            Some(PathTrouble::Slow { added_ms }) => writeln!(text, ",{added_ms}"),
+            Some(PathTrouble::Unreachable) => writeln!(text, ",{TIMEOUT_KEYWORD}"),
+            None if has_trouble => writeln!(text, ","),
+            None => writeln!(text),
+        };
     }
     text
 }
@@ -219,6 +237,8 @@ struct ColumnLayout {
     networks_index: Option<usize>,
     /// The index of the `only_in` column, if present.
     only_in_index: Option<usize>,
+    /// The index of the `recent_delay_ms` column, if present.
+    delay_index: Option<usize>,
 }
 
 impl ColumnLayout {
@@ -235,6 +255,7 @@ impl ColumnLayout {
                 required_indices: [from?, cluster?, ms?],
                 networks_index: column_index(NETWORKS_COLUMN),
                 only_in_index: column_index(ONLY_IN_COLUMN),
+                delay_index: column_index(DELAY_COLUMN),
             })
         })
     }
@@ -341,14 +362,50 @@ impl RttRowParser<'_> {
             return None;
         }
 
-        Some(RttRow {
-            source: origin,
-            cluster: to,
-            ms,
-            networks: networks.unwrap_or(0),
-            country_filter: only_in,
-        })
+        let row =
+            RttRow { source: origin, cluster: to, ms, trouble: None, networks, country_filter: only_in };
+        let delay_field = self.header.delay_index.and_then(|index| fields.get(index));
+        let Some(delay) = delay_field.filter(|field| !field.text.is_empty()) else { return Some(row) };
+        let troubled_row = separate_delay(row, &delay.text, self.header.separator);
+        if troubled_row.is_none() {
+            self.skip_line(line, Some(delay), || {
+                let message = format!(
+                    "invalid `{DELAY_COLUMN}` value `{}`: expected `{TIMEOUT_KEYWORD}`, or at most the row's `ms`",
+                    format_value(&delay.text)
+                );
+                (message, None)
+            });
+        }
+        troubled_row
     }
+}
+
+/// Moves the part of `row.ms` that `delay` states to `row.trouble`. Returns `None` if `delay` is invalid.
+fn separate_delay(row: RttRow, delay: &str, separator: u8) -> Option<RttRow> {
+    let trouble = if delay.eq_ignore_ascii_case(TIMEOUT_KEYWORD) {
+        PathTrouble::Unreachable
+    } else {
+        match parse_milliseconds(delay, separator).filter(|ms| *ms <= row.ms)? as u32 {
+            0 => return Some(row),
+            added_ms => PathTrouble::Slow { added_ms },
+        }
+    };
+
+    let usual_ms = row.ms - delay_ms(trouble);
+    let ms = if usual_ms >= 0.0 { round_to_micros(usual_ms) } else { row.ms };
+    Some(RttRow { ms, trouble: Some(trouble), ..row })
+}
+
+fn delay_ms(trouble: PathTrouble) -> f64 {
+    match trouble {
+        PathTrouble::Slow { added_ms } => added_ms.into(),
+        PathTrouble::Unreachable => TIMEOUT_DELAY_MS,
+    }
+}
+
+/// Removes the rounding error of a sum or difference.
+fn round_to_micros(ms: f64) -> f64 {
+    (ms * 1000.0).round() / 1000.0
 }
 
 /// Parses the `from` column: a prefix, an ASN, a subdivision, a country, `lat;lon`, or `ASN;lat;lon`.
@@ -472,11 +529,11 @@ mod tests {
             (table.date.map(|date| date.measured_until.as_secs()), table.rows[0].networks)
         };
         let text = "# measured until 2026-12-20T03:00:00Z\nfrom,cluster,ms,networks\nSG,sin,1,41\n";
-        assert_eq!(table(text), (Some(1_797_735_600), 41));
+        assert_eq!(table(text), (Some(1_797_735_600), Some(41)));
         let by_spreadsheet =
             "\"# measured until 2026-12-20T03:00:00Z\";;;\r\nfrom;cluster;ms;networks\r\nSG;sin;1;41\r\n";
-        assert_eq!(table(by_spreadsheet), (Some(1_797_735_600), 41));
-        assert_eq!(table("# measured until May\nfrom,cluster,ms,networks\nSG,sin,1,\n"), (None, 0));
+        assert_eq!(table(by_spreadsheet), (Some(1_797_735_600), Some(41)));
+        assert_eq!(table("# measured until May\nfrom,cluster,ms,networks\nSG,sin,1,\n"), (None, None));
     }
 
     #[test]
@@ -486,6 +543,26 @@ mod tests {
         let (rows, diagnostics) =
             parse_text("from,cluster,ms,only_in\nSG,sin,1,MY\n1;1,sin,1,Mars\n1;1,sin,1,my\n");
         assert_eq!((rows.len(), rows[0].country_filter, diagnostics.len()), (1, Country::parse("MY"), 2));
+    }
+
+    #[test]
+    fn recent_delay_is_part_of_the_rtt_and_round_trips() {
+        let text = "from,cluster,ms,networks,only_in,recent_delay_ms\nMY,sin,92.3,4,,80\nID,sin,10012.3,9,,timeout\nSG,sin,2,0,,\n";
+        let (rows, diagnostics) = parse_text(text);
+        let parsed: Vec<_> = rows.iter().map(|row| (row.ms, row.trouble)).collect();
+        let slow = PathTrouble::Slow { added_ms: 80 };
+        assert_eq!(parsed, [(12.3, Some(slow)), (12.3, Some(PathTrouble::Unreachable)), (2.0, None)]);
+        assert!(diagnostics.is_empty(), "{diagnostics:?}");
+        assert_eq!(format_rtt_table(&rows, &["sin"], None), text);
+
+        let edited =
+            "from,cluster,ms,recent_delay_ms\nMY,sin,12,Timeout\nID,sin,12,0\nSG,sin,12,13\nTH,sin,12,down\n";
+        let (rows, diagnostics) = parse_text(edited);
+        let parsed: Vec<_> = rows.iter().map(|row| (row.ms, row.trouble)).collect();
+        assert_eq!(
+            (parsed, diagnostics.len()),
+            (vec![(12.0, Some(PathTrouble::Unreachable)), (12.0, None)], 2)
+        );
     }
 
     #[test]

@@ -287,8 +287,13 @@ impl Reranker {
         let mut lists = Vec::new();
         for ((group, penalized), weights) in plan.groups.iter().zip(penalized).zip(&self.weights) {
             for ((list, penalized), weight) in group_lists(plan, group).iter().zip(penalized).zip(weights) {
-                let base_list =
-                    WeightedList::new(&list.clusters, &list.costs_ms, *weight, usize::from(group.kind))?;
+                let len = balanced_len(list);
+                let base_list = WeightedList::new(
+                    &list.clusters[..len],
+                    &list.costs_ms[..len],
+                    *weight,
+                    usize::from(group.kind),
+                )?;
                 lists.push(match &penalized.current {
                     Some(current) => base_list.with_current_costs(&current.costs_ms, &current.order)?,
                     None => base_list,
@@ -349,6 +354,11 @@ impl Reranker {
             skipped.any(|id| self.open_slots[usize::from(id.0)][usize::from(kind)] >> slot & 1 == 1)
         })
     }
+}
+
+/// Returns how many of the list's clusters the balancer may use. An unreachable one has no capacity for these clients.
+fn balanced_len(list: &RankedList) -> usize {
+    if list.reachable_len() > 0 { list.reachable_len() } else { list.clusters.len() }
 }
 
 fn open_slots(pool: &PoolSnapshot) -> u64 {
@@ -421,7 +431,7 @@ impl PenalizedList {
         let costs_ms = costs_ms.map(|(id, cost)| cost + penalty_ms(*id)).collect();
         let (order, sorted_ms) = rerank(list, penalty_ms);
         list.clusters.iter().enumerate().for_each(|(rank, id)| ranks[usize::from(id.0)] = rank);
-        let sorted = order.as_deref().unwrap_or(&list.clusters).iter();
+        let sorted = order.as_deref().unwrap_or(&list.clusters).iter().take(balanced_len(list));
         let by_cost = sorted.filter_map(|id| u8::try_from(ranks[usize::from(id.0)]).ok()).collect();
         PenalizedList {
             order,

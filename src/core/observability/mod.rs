@@ -9,6 +9,7 @@ pub mod expectation;
 pub mod explain;
 pub mod history;
 pub mod legacy;
+pub mod path_text;
 pub mod series;
 pub mod shares;
 pub mod status;

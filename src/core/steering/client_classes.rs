@@ -31,9 +31,18 @@ pub struct RankedList {
     /// Whether the order is only the default one, because no location, rule or measurement applies to the
     /// list's clients. Never set in a map that gives all clients the same order.
     pub is_unlocated: bool,
+    /// The number of clusters at the end of the list that its clients cannot reach.
+    pub unreachable_count: u16,
 }
 
 impl RankedList {
+    /// Returns the number of clusters before the unreachable ones. It also applies to the list's current order, because
+    /// no penalty moves a cluster behind them.
+    #[inline]
+    pub(crate) fn reachable_len(&self) -> usize {
+        self.clusters.len().saturating_sub(self.unreachable_count.into())
+    }
+
     /// Returns the mean RTT from the list's clients to `cluster`, if it is known.
     pub(crate) fn rtt_ms(&self, cluster: ClusterId) -> Option<f64> {
         let rank = self.clusters.iter().position(|id| *id == cluster)?;
@@ -387,6 +396,7 @@ impl ListCostSum {
             path_ms: self.totals.iter().map(mean_path_ms).collect(),
             allowed: self.class.allowed,
             is_unlocated: self.class.is_unlocated,
+            unreachable_count: self.class.unreachable.len() as u16,
         }
     }
 }

@@ -40,7 +40,9 @@ impl PolicyMap {
     /// Writes everything except the prefix maps.
     fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.lists.len() as u32);
-        for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated } in &self.lists {
+        for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count } in
+            &self.lists
+        {
             out.write_u16(clusters.len() as u16);
             clusters.iter().for_each(|id| out.write_u16(id.0));
             costs_ms.iter().chain(path_ms).for_each(|ms| out.write_u32(ms.to_bits()));
@@ -50,6 +52,7 @@ impl PolicyMap {
                 AllowedClusters::Rule(index) => index + 2,
             });
             out.write_u8((*is_unlocated).into());
+            out.write_u16(*unreachable_count);
         }
 
         self.exact.encode(out);
@@ -138,7 +141,9 @@ fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
         1 => AllowedClusters::Listed,
         code => AllowedClusters::Rule(code - 2),
     };
-    Some(RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated: reader.read_u8()? != 0 })
+    let is_unlocated = reader.read_u8()? != 0;
+    let unreachable_count = reader.read_u16()?;
+    Some(RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count })
 }
 
 /// Writes the prefix length, the address length in bytes (4 or 16), and the address.

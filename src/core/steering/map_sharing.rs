@@ -101,8 +101,8 @@ impl PolicyMapInput<'_> {
             (default_share, rule_shares.collect::<Vec<_>>()).hash(hasher);
         }
 
-        for RttRow { source, cluster, ms, country_filter, networks: _ } in rtt_rows {
-            (positions.get(cluster).copied(), ms.to_bits()).hash(hasher);
+        for RttRow { source, cluster, ms, trouble, country_filter, networks: _ } in rtt_rows {
+            (positions.get(cluster).copied(), ms.to_bits(), trouble).hash(hasher);
             if let Some(country) = country_filter {
                 (6, country).hash(hasher);
             }
@@ -220,6 +220,7 @@ pub(super) mod tests {
     use super::*;
     use crate::steering::codec::{decode_policy_maps, encode_policy_maps};
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
+    use crate::steering::rules::PathTrouble;
     use crate::steering::rank::tests::{location_at, test_inventory};
     use crate::steering::rules::{ClientMatch, SpreadPrefixLen};
     use crate::topology::geo::codec::collect_bytes;
@@ -333,7 +334,7 @@ pub(super) mod tests {
             keeps_fingerprint(&|policy| policy.quality = None)
                 && keeps_fingerprint(&|policy| policy.ecs = false)
         );
-        let changes: [&dyn Fn(&mut Policy); 12] = [
+        let changes: [&dyn Fn(&mut Policy); 13] = [
             &|policy| policy.distance = DistanceModel::Backbone,
             &|policy| policy.clusters.swap(0, 1),
             &|policy| policy.clusters.truncate(5),
@@ -344,6 +345,7 @@ pub(super) mod tests {
             &|policy| policy.rules[2].order = RuleOrder::Prefer(vec![ClusterId(7)]),
             &|policy| policy.rules[0].clients.asns = vec![64500],
             &|policy| policy.rtt_rows[0].ms = 13.0,
+            &|policy| policy.rtt_rows[0].trouble = Some(PathTrouble::Unreachable),
             &|policy| policy.rtt_rows[0].country_filter = Country::parse("MY"),
             &|policy| policy.rtt_rows[0].source = RttSource::Asn(64500),
         ];

@@ -4,8 +4,10 @@
 //! rules, service, svcb_srv   the configured policies, services and their HTTPS/SVCB/SRV records
 //! prefix_match      address -> the policy prefixes that contain it
 //! rtt_lookup        client -> the rows of the policy's RTT table that apply
+//! path_trouble      the rows of an RTT table -> the paths that are unreachable or slower than usual
 //! rule_index        client -> the first matching rule
 //! distance          client -> the great-circle or backbone distance to each cluster, and its estimated RTT
+//! table_costs       a client's RTTs in the table -> its costs, if they justify another order than distance
 //! ranker            client -> the cost of each cluster, and the class of clients that share its ranked list
 //! rank              one client -> the order of clusters, with reasons
 //! segments, client_classes, subnets, exact_prefixes   the stages of compilation
@@ -47,6 +49,7 @@ pub mod learn;
 pub mod map_sharing;
 pub mod node_assignment;
 pub(crate) mod path_cost;
+pub mod path_trouble;
 pub(crate) mod pool;
 pub(crate) mod prefix_match;
 pub mod rank;
@@ -62,5 +65,6 @@ pub mod slots;
 pub(crate) mod slow_start;
 pub(crate) mod subnets;
 pub mod svcb_srv;
+mod table_costs;
 pub(crate) mod ttl_cap;
 pub mod unused_rules;

@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! distance -> estimated RTT in ms                (file order if the client has no coordinates)
-//!   the RTT table instead, if another cluster beats the nearest by more than the margin
+//!   the RTT table instead, if a cluster beats a nearer one by more than the margin
 //!     the first matching rule: prefer, only
 //!       head: by cost     tail: by distance from the nearest hub, or from the best cluster that no rule lists
+//!         last: the clusters that the client cannot reach
 //! ```
 
 use std::net::IpAddr;
@@ -34,7 +35,7 @@ pub struct RankedCluster {
     pub distance_km: Option<f64>,
     /// The RTT estimated from the distance, in ms.
     pub estimate_ms: Option<f64>,
-    /// The measured or estimated RTT, in ms; `None` if neither is known.
+    /// The measured or estimated RTT, in ms; `None` if neither is known, or the cluster is unreachable.
     pub rtt_ms: Option<f64>,
     /// The hubs on the assumed path; empty if it is direct.
     pub via: Vec<&'static str>,
@@ -79,7 +80,7 @@ pub fn rank_clusters(
             via: ranker.hub_names(position, &client_costs),
             rtt_row: client_costs.rtt_rows[position].map(|row| row as usize),
             cost_ms,
-            reason: class.rank_reason(rank),
+            reason: class.rank_reason(rank, position),
         }
     });
     ClientRanking { rule, basis: client_costs.basis, order: ranked.collect() }
@@ -92,7 +93,7 @@ pub(super) mod tests {
     use super::*;
     use crate::steering::distance::DistanceModel;
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
-    use crate::steering::rules::{ClientMatch, PolicyRule, RttRow, RttSource, RuleOrder};
+    use crate::steering::rules::{ClientMatch, PathTrouble, PolicyRule, RttRow, RttSource, RuleOrder};
     use crate::topology::cluster::Cluster;
     use crate::topology::geo::location::{Continent, Country, GeoPoint, Prefix};
 
@@ -330,6 +331,62 @@ pub(super) mod tests {
         assert_eq!([0, 1, 2].map(|rank| beyond.order[rank].cost_ms), [30.0, 30.0, 50.1]);
         let unmeasured = ranking_for(&policy_with_rtts(&[("bkk", 1.0)]), &kuala_lumpur());
         assert_eq!(unmeasured.basis, CostBasis::Estimate, "the nearest cluster has no measured RTT");
+    }
+
+    #[test]
+    fn rtt_table_orders_a_failover_only_beyond_the_margin() {
+        let within =
+            ranking_for(&policy_with_rtts(&[("sin", 8.0), ("jkt", 60.0), ("bkk", 45.0)]), &kuala_lumpur());
+        assert_eq!(&cluster_keys(&within)[..11], "sin jkt bkk");
+
+        // Singapore is slower than Bangkok, but within the margin. No estimate overtakes Bangkok.
+        let beyond = ranking_for(
+            &policy_with_rtts(&[("sin", 415.0), ("jkt", 900.0), ("bkk", 400.0)]),
+            &kuala_lumpur(),
+        );
+        assert_eq!(&cluster_keys(&beyond)[..7], "sin bkk");
+        assert_eq!(beyond.order[0].rtt_ms, Some(415.0), "the RTT is not adjusted to the rank");
+        assert!(beyond.order.is_sorted_by(|a, b| a.cost_ms <= b.cost_ms));
+    }
+
+    #[test]
+    fn any_set_of_unreachable_clusters_ranks_last_and_none_is_lost() {
+        let all: Vec<ClusterId> = (0..6).map(ClusterId).collect();
+        let orders =
+            [None, Some(RuleOrder::Prefer(all[1..4].into())), Some(RuleOrder::Only(all[1..4].into()))];
+        let locations = [kuala_lumpur(), GeoLocation { point: None, ..kuala_lumpur() }];
+        for (order, location) in
+            orders.iter().flat_map(|order| locations.iter().map(move |location| (order, location)))
+        {
+            for mask in 0..64 {
+                let is_unreachable = |id: &ClusterId| mask >> id.0 & 1 == 1;
+                let mut policy = test_policy(6);
+                policy.rules.extend(order.clone().map(|order| prefix_rule(vec![], order)));
+                policy.rules.iter_mut().for_each(|rule| rule.distance_groups = vec![0..2]);
+                let usual = ranking_for(&policy, location);
+
+                let from = RttSource::Country(Country::parse("MY").unwrap());
+                for id in all.iter().copied().filter(is_unreachable) {
+                    policy.rtt_rows.push(RttRow {
+                        trouble: Some(PathTrouble::Unreachable),
+                        ..RttRow::new(from, id, 1.0)
+                    });
+                }
+                let ranked = ranking_for(&policy, location).order;
+
+                let first_reachable = usual.order.iter().find(|ranked| !is_unreachable(&ranked.cluster));
+                assert_eq!(ranked.len(), usual.order.len(), "{order:?} {mask:b}");
+                assert!(
+                    ranked.is_sorted_by_key(|ranked| is_unreachable(&ranked.cluster)),
+                    "{order:?} {mask:b}"
+                );
+                assert!(ranked.is_sorted_by(|a, b| a.cost_ms <= b.cost_ms), "{order:?} {mask:b}");
+                assert!(
+                    first_reachable.is_none_or(|first| first.cluster == ranked[0].cluster),
+                    "{order:?} {mask:b}"
+                );
+            }
+        }
     }
 
     #[test]

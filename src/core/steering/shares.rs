@@ -111,12 +111,12 @@ pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {
     f64::from(buckets.end - buckets.start) / f64::from(SHARE_BUCKETS)
 }
 
-/// Moves `clusters` to the front; both parts keep their order. A cluster that now precedes one with a lower
+/// Moves the reachable ones of `clusters` to the front; both parts keep their order. A cluster that now precedes one with a lower
 /// cost gets that cost, as clusters that a rule prefers do. Otherwise any latency penalty would sort the list
 /// again and undo the split.
 fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     let mut ranks: Vec<usize> = (0..list.clusters.len()).collect();
-    ranks.sort_by_key(|rank| !clusters.contains(&list.clusters[*rank]));
+    ranks[..list.reachable_len()].sort_by_key(|rank| !clusters.contains(&list.clusters[*rank]));
     let reorder = |values: &[f32]| -> Box<[f32]> { ranks.iter().map(|rank| values[*rank]).collect() };
     let mut costs_ms = reorder(&list.costs_ms);
     for rank in (1..costs_ms.len()).rev() {

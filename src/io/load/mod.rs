@@ -243,7 +243,10 @@ impl<'a> ConfigLoader<'a> {
         }
         let zones_time = linked_at.elapsed();
 
-        let needs_locations = expectations.iter().any(|raw| raw.expectation.needs_geolocation());
+        let needs_locations = expectations.iter().any(|raw| {
+            raw.expectation.needs_geolocation()
+                || parts.policies.iter().any(|policy| raw.expectation.may_see_trouble(policy))
+        });
         let mut geo_data = GeoData::new(&server.geoip);
         let cached_geofeeds = cache.map_or(vec![], |cache| cache.geofeeds());
         geo_data.read_geofeeds(&server.geoip, file_system, &cached_geofeeds, &mut diagnostics);

@@ -38,6 +38,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
                 "observability::eviction",
                 "observability::expectation",
                 "observability::history",
+                "observability::path_text",
                 "observability::series",
                 "observability::status",
                 "observability::why_txt",

@@ -1,6 +1,8 @@
 //! Tests the RTT table that `steerdns learn` builds from samples, by checking which cluster serves clients
 //! that sent no samples.
 
+mod path_trouble;
+
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use std::time::Duration;
 use steerdns_core::steering::distance::DistanceModel::{Backbone, GreatCircle};
 use steerdns_core::steering::learn::samples::SampleCollector;
 use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
+use steerdns_core::steering::path_trouble::find_troubled_paths;
 use steerdns_core::steering::rank::rank_clusters;
 use steerdns_core::steering::rules::{Policy, RttSource, SpreadPrefixLen};
 use steerdns_core::topology::cluster::{Cluster, ClusterId, Inventory};
@@ -254,7 +257,10 @@ fn latency_from_an_overloaded_cluster_is_not_learned_as_distance() {
     // The cluster is slow in half of the samples, including the most recent ones.
     let detour: DetourFn = |_, _, cluster, is_recent| if cluster == SIN && is_recent { 80.0 } else { 0.0 };
     let table = learn_with_detour(detour, 10);
-    assert_eq!((preferred_clusters(&table), table.stats.slowed_routes), (NEAREST.into(), 0));
+    assert_eq!(
+        (preferred_clusters(&table), find_troubled_paths(table.rows.iter()).len()),
+        (NEAREST.into(), 0)
+    );
 }
 
 #[test]
@@ -267,7 +273,7 @@ fn recent_detour_of_one_carrier_takes_effect_immediately() {
     };
     let table = learn_with_detour(detour, 0);
     assert_eq!(preferred_clusters(&table), [NEAREST[0], ["sin", "sin", "bkk", "sin"], NEAREST[2]]);
-    assert_eq!(table.stats.slowed_routes, 1);
+    assert_eq!(find_troubled_paths(table.rows.iter()).len(), 1);
 }
 
 #[test]

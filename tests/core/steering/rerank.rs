@@ -5,6 +5,7 @@ mod divided_answers;
 mod failover;
 mod live_event;
 mod load_reports;
+mod path_trouble;
 mod platform;
 mod recovery;
 mod surges;

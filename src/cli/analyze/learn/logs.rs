@@ -10,7 +10,7 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::UnitArgument;
 use super::progress::{LogProgress, ProgressReader};
-use super::samples::{LogSampleSink, SampleRules};
+use super::samples::{CLOCK_TOLERANCE, LogSampleSink, SampleRules};
 use super::skipped::{SkipReason, SkippedLines};
 use steerdns_config::tables::rtt_log::srt::{self, SrtListItem};
 use steerdns_config::tables::rtt_log::{LogLineError, LogLineParser, LogParseOptions};
@@ -47,7 +47,7 @@ pub(super) struct AccessLogReader<'i> {
 /// The contents of all access logs.
 pub(super) struct LogContents {
     pub(super) samples: SampleCollector,
-    /// The Unix time of the newest sample. If no line has a timestamp, this is the hour in which the newest
+    /// The Unix time of the newest sample, but not in the future. If no line has a timestamp, this is the hour in which the newest
     /// log was modified.
     pub(super) measured_until: Duration,
     /// How many lines were read and skipped.
@@ -76,13 +76,12 @@ impl<'i> AccessLogReader<'i> {
         options: LogParseOptions,
         units: &[UnitArgument],
     ) -> Result<AccessLogReader<'i>, String> {
-        let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         let default_unit = units.iter().rfind(|argument| argument.cluster.is_none());
         let mut rules = SampleRules {
             inventory,
             cluster_ids: inventory.ids().map(|id| (&*inventory.cluster(id).key, id)).collect(),
             units: vec![default_unit.map(|argument| argument.unit); inventory.clusters.len()],
-            max_timestamp: seconds(unix_now() + MAX_CLOCK_SKEW),
+            max_timestamp: to_secs(unix_now() + MAX_CLOCK_SKEW),
         };
         for UnitArgument { cluster, unit } in units {
             let Some(name) = cluster else { continue };
@@ -93,7 +92,7 @@ impl<'i> AccessLogReader<'i> {
         Ok(AccessLogReader {
             rules,
             options,
-            samples: SampleCollector::new(seconds(recent)),
+            samples: SampleCollector::new(to_secs(recent)),
             skipped: SkippedLines::default(),
             warnings: Vec::new(),
             line_count: 0,
@@ -151,9 +150,11 @@ impl<'i> AccessLogReader<'i> {
         let skipped = self.skipped.format_summary(&paths, &keys);
         let until =
             self.samples.newest_timestamp().map_or(self.newest_mtime.as_secs() / 3600 * 3600, u64::from);
+        let now = unix_now();
+        self.samples.set_current_time(to_secs(now + CLOCK_TOLERANCE));
         Ok(LogContents {
             samples: self.samples,
-            measured_until: Duration::from_secs(until),
+            measured_until: Duration::from_secs(until).min(now),
             summary: format!("read {}\n{skipped}", format_count(self.line_count, "line")),
             warnings: self.warnings,
         })
@@ -299,6 +300,10 @@ impl LogScanner<'_> {
             SrtListItem::Truncated => self.sink.skip_line(SkipReason::InvalidResponse, || None),
         })
     }
+}
+
+fn to_secs(time: Duration) -> u32 {
+    u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }
 
 /// If a file that starts with `head` is JSON, but not one object per line, returns the text that follows its

@@ -28,6 +28,9 @@ pub(super) enum SkipReason {
     RttTooLow,
     RttTooHigh,
     FutureTimestamp,
+    TimeoutWithoutCluster,
+    TimeoutWithoutTime,
+    TimeoutWithoutWindow,
 }
 
 /// The lines that were skipped for one reason.
@@ -65,7 +68,17 @@ impl SkipReason {
             SkipReason::RttTooHigh => {
                 fixed("with an implausibly high RTT", Some("check the unit (`--unit`)"))
             }
-            SkipReason::FutureTimestamp => fixed("with a timestamp in the future", None),
+            SkipReason::FutureTimestamp => {
+                fixed("with a timestamp in the future", Some("correct the node's clock or time zone"))
+            }
+            SkipReason::TimeoutWithoutCluster => fixed(
+                "with a timeout but no cluster name",
+                Some("log the name of the cluster that the client could not reach"),
+            ),
+            SkipReason::TimeoutWithoutTime => fixed("with a timeout but no usable timestamp", None),
+            SkipReason::TimeoutWithoutWindow => {
+                fixed("with a timeout", Some("to avoid unreachable clusters, add `--recent 10m`"))
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::time::{LogTime, parse_log_time};
-use super::values::{LoggedRtt, RttUnit, UNIT_NAMES, last_word, parse_client_address, parse_rtt};
+use super::values::{LoggedRtt, RttField, RttUnit, UNIT_NAMES, last_word, parse_client_address, parse_rtt};
 use super::{LogLineError, RttLogSample};
 use crate::text::wording::format_value;
 
@@ -278,10 +278,12 @@ impl ColumnIndexes {
             .filter(|_| !value(self.address).contains(','))
             .ok_or(LogLineError::InvalidValue(LogField::Address))?;
         let rtt = parse_rtt(value(self.rtt)).ok_or(LogLineError::InvalidValue(LogField::Rtt))?;
-        let rtt = rtt.map(|rtt| match self.unit {
-            Some(unit) if !rtt.is_unit_fixed => LoggedRtt { unit, ..rtt },
+        let rtt = match (rtt, self.unit) {
+            (RttField::Measured(rtt), Some(unit)) if !rtt.is_unit_fixed => {
+                RttField::Measured(LoggedRtt { unit, ..rtt })
+            }
             _ => rtt,
-        });
+        };
         let time = match (self.date.map(value), self.time.map(value)) {
             (Some(date), Some(time)) if time.as_bytes().get(2) == Some(&b':') => {
                 parse_log_time(&format!("{date} {time}"), utc_offset_secs)

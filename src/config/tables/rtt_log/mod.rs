@@ -27,7 +27,7 @@ use std::net::IpAddr;
 use self::columns::{ColumnResolver, ColumnSelection, LogField, NameSource};
 use self::delimited::{HeaderlessParser, LogHeader};
 use self::time::LogTime;
-use self::values::LoggedRtt;
+use self::values::RttField;
 use crate::tables::csv;
 
 /// The possible field separators. A space is last, because it also occurs inside fields.
@@ -39,12 +39,11 @@ const WRAPPERS_MAX: usize = 2;
 #[derive(Clone, Debug, PartialEq)]
 pub struct RttLogSample<'t> {
     pub address: IpAddr,
-    /// The cluster that took the measurement, if the line names one.
+    /// The cluster that the client connected to, or failed to, if the line names one.
     pub cluster: Option<Cow<'t, str>>,
     /// Set if `cluster` is from a column that may hold something else, such as a CDN's point of presence.
     pub is_cluster_tentative: bool,
-    /// The round-trip time, if the connection has one.
-    pub rtt: Option<LoggedRtt>,
+    pub rtt: RttField,
     pub time: LogTime,
 }
 
@@ -242,7 +241,7 @@ mod tests {
         let options = LogParseOptions::default();
         let sample = LogLineParser::new(&options).parse_line(text).ok()??;
         assert_eq!(sample.address, IpAddr::from([203, 0, 113, 7]), "{text}");
-        Some((sample.cluster.map(Cow::into_owned), sample.rtt.map(|rtt| rtt.value), sample.time))
+        Some((sample.cluster.map(Cow::into_owned), sample.rtt.measured().map(|rtt| rtt.value), sample.time))
     }
 
     #[test]
@@ -304,7 +303,7 @@ mod tests {
             let options = LogParseOptions { columns, utc_offset_secs: None };
             let mut parser = LogLineParser::new(&options);
             for line in &lines {
-                if let Ok(Some(RttLogSample { rtt: Some(rtt), .. })) = parser.parse_line(line) {
+                if let Ok(Some(RttLogSample { rtt: RttField::Measured(rtt), .. })) = parser.parse_line(line) {
                     prop_assert!(rtt.value > 0.0 && rtt.value.is_finite());
                 }
             }

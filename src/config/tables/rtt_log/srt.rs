@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::RttLogSample;
 use super::time::LogTime;
-use super::values::{LoggedRtt, RttUnit};
+use super::values::{LoggedRtt, RttField, RttUnit};
 
 /// How much of a part is retained. A connection takes less than 4 KiB.
 const PART_BYTES_MAX: usize = 64 << 10;
@@ -81,7 +81,7 @@ fn parse_part(part: &[u8], is_list_open: bool, on_item: &mut impl FnMut(SrtListI
                 address: address.ip(),
                 cluster: None,
                 is_cluster_tentative: false,
-                rtt: (ms > 0.0).then_some(rtt),
+                rtt: if ms > 0.0 { RttField::Measured(rtt) } else { RttField::Absent },
                 time: LogTime::Absent,
             }));
             &part[entries.byte_offset()..]
@@ -124,7 +124,7 @@ mod tests {
         let mut rtts = Vec::new();
         let mut invalid = 0;
         parse_srt_connections(text.as_bytes(), |item| match item {
-            SrtListItem::Sample(sample) => rtts.push(sample.rtt.map(|rtt| rtt.value)),
+            SrtListItem::Sample(sample) => rtts.push(sample.rtt.measured().map(|rtt| rtt.value)),
             SrtListItem::Invalid(_) | SrtListItem::Truncated => invalid += 1,
         })
         .unwrap();

@@ -15,6 +15,7 @@ pub mod router;
 pub(crate) mod runtime_nodes;
 mod service_lookup;
 pub(crate) mod services;
+mod usual_paths;
 mod wildcards;
 pub mod zones;
 

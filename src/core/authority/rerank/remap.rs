@@ -143,7 +143,7 @@ fn match_lists(old: &[RankedList], new: &[RankedList], clusters: &[Option<Cluste
 }
 
 /// The result applies until the balancer's first step after the reload, so clients keep their cluster if it
-/// still exists.
+/// still exists and is reachable.
 pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Plan) -> RankAdjustments {
     let remap = PlanRemap::new(old, new);
     let remap_penalties = |penalties: &Vec<Vec<f32>>| match penalties.is_empty() {
@@ -228,7 +228,8 @@ impl PlanRemap {
             if old_list.clusters.first() == Some(&cluster) {
                 return rank(*new_list.clusters.first()?);
             }
-            rank(*new_list.clusters.iter().find(|id| self.clusters[usize::from(id.0)] == Some(cluster))?)
+            let reachable = &new_list.clusters[..new_list.reachable_len()];
+            rank(*reachable.iter().find(|id| self.clusters[usize::from(id.0)] == Some(cluster))?)
         };
         let home = new_list.clusters.first().and_then(|home| rank(*home)).unwrap_or(0);
         let mut row: StartRanks = [home; SLOTS as usize];

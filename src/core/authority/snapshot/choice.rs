@@ -56,10 +56,13 @@ impl Snapshot {
         if route.role != RouteRole::Backup || self.recovering.get(usize::from(route.group)) == Some(&true) {
             return Ok(primary);
         }
-        let ((list, first), fallback) =
-            (self.current_ranking(route, mapping), route.all_down.fallback_cluster());
-        let backup =
-            choose::choose_backup(list, first, fallback, mapping.slot, |id| lookup_pool(pools, route, id));
+
+        let (list, first) = self.current_ranking(route, mapping);
+        let reachable = &list[..mapping.list.reachable_len()];
+        let fallback = route.all_down.fallback_cluster();
+        let backup = choose::choose_backup(reachable, first, fallback, mapping.slot, |id| {
+            lookup_pool(pools, route, id)
+        });
         Ok(backup.unwrap_or(primary))
     }
 

@@ -43,6 +43,7 @@ pub(crate) struct Division<'s> {
     route: &'s ServiceRoute,
     pools: &'s [Arc<ClusterPools>],
     list: &'s [ClusterId],
+    reachable_len: usize,
     start_ranks: &'s StartRanks,
     divided_slots: &'s [u8; SLOTS as usize],
     resolver_slot: u8,
@@ -89,6 +90,7 @@ impl<'s> ServiceView<'s> {
             route,
             pools: snapshot.pools_for_client(route, mapping),
             list: reranked.clusters.as_deref().unwrap_or(&mapping.list.clusters),
+            reachable_len: mapping.list.reachable_len(),
             start_ranks: reranked.start_ranks.as_deref()?,
             divided_slots,
             resolver_slot: mapping.slot,
@@ -108,9 +110,10 @@ impl<'s> Division<'s> {
         let slot = self.resolver_slot;
         let start_rank = self.start_ranks[usize::from(slot % SLOTS)];
         let fallback = self.route.all_down.fallback_cluster();
-        let next = choose::choose_backup(self.list, start_rank, fallback, slot, |id| self.availability(id))?;
+        let reachable = &self.list[..self.reachable_len];
+        let next = choose::choose_backup(reachable, start_rank, fallback, slot, |id| self.availability(id))?;
 
-        let unused = self.list.iter().zip(0..=u8::MAX).filter(|(_, rank)| !self.start_ranks.contains(rank));
+        let unused = reachable.iter().zip(0..=u8::MAX).filter(|(_, rank)| !self.start_ranks.contains(rank));
         let cluster = unused.map(|(id, _)| *id).find(|id| self.availability(*id).accepts_slot(slot));
         Some(cluster.map_or(next, |cluster| ClusterChoice { cluster, ..next }))
     }

@@ -28,7 +28,7 @@ impl Snapshot {
         let max_clusters = usize::from(spread_answers).min(SPREAD_CLUSTERS_MAX);
         // When all nodes are down, one cluster is as good as several.
         if max_clusters > 1 && choice.reason != ChoiceReason::ServeAll {
-            for &cluster in self.current_ranking(route, mapping).0 {
+            for &cluster in &self.current_ranking(route, mapping).0[..mapping.list.reachable_len()] {
                 let is_new = chosen[..count].iter().all(|choice| choice.cluster != cluster);
                 if is_new && self.accepts_client(pools, route, mapping, cluster) {
                     chosen[count] = ClusterChoice { cluster, reason: ChoiceReason::Next };

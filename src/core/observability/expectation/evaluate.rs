@@ -44,13 +44,17 @@ pub enum ExpectationResult {
 }
 
 /// Returns the results in order. `locations` is required only if an expectation [depends on
-/// geolocation](Expectation::needs_geolocation).
+/// geolocation](Expectation::needs_geolocation) or [may see trouble](Expectation::may_see_trouble).
+///
+/// Like a node's failure, temporary trouble on a path can neither fail an expectation nor satisfy one.
 pub fn evaluate_expectations(
     plan: &Arc<Plan>,
     expectations: &[&Expectation],
     locations: Option<&LocationTable>,
     now: Instant,
 ) -> Vec<ExpectationResult> {
+    let usual_plan = locations.and_then(|locations| remove_path_trouble(plan, expectations, locations));
+    let plan = usual_plan.as_ref().unwrap_or(plan);
     let mut publisher = Publisher::new_simulated(Arc::clone(plan), |_| false, now);
     publisher.publish(now);
     let no_locations = LocationTable::new_empty();
@@ -76,6 +80,24 @@ pub fn evaluate_expectations(
         }
     }
     results
+}
+
+/// Returns `None` if no trouble can affect the `expectations`, which saves compiling maps.
+fn remove_path_trouble(
+    plan: &Plan,
+    expectations: &[&Expectation],
+    locations: &LocationTable,
+) -> Option<Arc<Plan>> {
+    let mut routes: Vec<&ServiceRoute> = Vec::new();
+    for expectation in expectations {
+        let Ok(route) = plan.find_route(&expectation.name, expectation.family) else { continue };
+        let is_new = routes.iter().all(|other| other.map != route.map);
+        if is_new && expectation.may_see_trouble(plan.policy(plan.service(route.service).policy)) {
+            routes.push(route);
+        }
+    }
+
+    (!routes.is_empty()).then(|| Arc::new(plan.with_usual_paths(&routes, locations)))
 }
 
 /// The partitions of one client set, by the index of the map.

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use crate::authority::impact::client_weights::SlotSource;
 use crate::dns::wire::name::Name;
 use crate::health::overrides::NodeSelector;
-use crate::steering::rules::ClientMatch;
+use crate::steering::rules::{ClientMatch, Policy};
 use crate::topology::cluster::IpFamily;
-use crate::topology::geo::location::Prefix;
+use crate::topology::geo::location::{Country, Prefix};
 
 /// Declares which answer certain clients must get for a service while certain nodes are down.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +46,18 @@ impl Expectation {
     /// Returns whether the clients are selected by geography or ASN.
     pub fn needs_geolocation(&self) -> bool {
         matches!(&self.clients, ExpectationClients::Matching(matcher) if has_geo_criteria(matcher))
+    }
+
+    /// Returns whether a row of `policy`'s RTT table has trouble, and may apply to one of the clients.
+    pub fn may_see_trouble(&self, policy: &Policy) -> bool {
+        let countries: &[Country] = match &self.clients {
+            ExpectationClients::Network(_) => &[],
+            ExpectationClients::Matching(matcher) => &matcher.countries,
+        };
+        let mut troubled = policy.rtt_rows.iter().filter(|row| row.trouble.is_some());
+        troubled.any(|row| {
+            countries.is_empty() || row.country_filter.is_none_or(|country| countries.contains(&country))
+        })
     }
 }
 

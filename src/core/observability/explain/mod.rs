@@ -21,6 +21,7 @@ use self::ttl::explain_ttl;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::view::ServiceView;
+use crate::base::text::format_count;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
@@ -28,7 +29,7 @@ use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
 use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
 use crate::steering::ranker::CostBasis;
-use crate::steering::rules::{Policy, RttSource, RuleOrder};
+use crate::steering::rules::{Policy, RttRow, RttSource, RuleOrder};
 use crate::steering::service::Service;
 use crate::topology::cluster::{ClusterId, IpFamily};
 use crate::topology::geo::location::{GeoLocation, GeoPoint, Precision};
@@ -302,15 +303,14 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
     match (ranking.basis, first) {
         (CostBasis::Estimate, _) => format!("{} distance", policy.distance.keyword()),
         (CostBasis::FileOrder, _) => "configuration order (no coordinates available)".into(),
-        (CostBasis::Measured, Some(row)) if row.networks > 0 => {
+        (CostBasis::Measured, Some(row @ &RttRow { networks: Some(networks @ 1..), .. })) => {
             let format_point = |point: GeoPoint| format!("{};{}", point.lat(), point.lon());
             let from = match row.source {
                 RttSource::Point(point) => format!("point {}", format_point(point)),
                 RttSource::Carrier(asn, point) => format!("AS{asn} near {}", format_point(point)),
                 other => other.to_string(),
             };
-            let networks =
-                if row.networks == 1 { "1 network".into() } else { format!("{} networks", row.networks) };
+            let networks = format_count(networks as usize, "network");
             let age = policy
                 .rtt_date
                 .as_ref()

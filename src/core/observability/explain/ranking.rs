@@ -285,6 +285,7 @@ fn describe_rank(ranked: &RankedCluster, distance: DistanceModel) -> String {
         }
         RankReason::Proximity => "by distance to the best cluster",
         RankReason::FileOrder => "by configuration order",
+        RankReason::Unreachable => "unreachable for this client",
     };
 
     match ranked.distance_km {

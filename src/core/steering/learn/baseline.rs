@@ -18,7 +18,7 @@ pub(super) struct RttBaseline {
     pub(super) corrections: RttCorrections,
     /// The countries that have residuals.
     pub(super) countries: BTreeSet<Country>,
-    /// The correction for a route that no network in the country has measured: the last-mile delay.
+    /// The correction for a region without any measured route: the last-mile delay.
     pub(super) default_correction: RttCorrection,
 }
 

@@ -106,6 +106,15 @@ impl RttCorrections {
             .copied()
     }
 
+    /// Returns what the region's carrier adds to the regional correction.
+    pub(super) fn carrier_correction(
+        &self,
+        region: NetworkRegion,
+        cluster: ClusterId,
+    ) -> Option<RttCorrection> {
+        self.0.get(&(region.carrier_group(), cluster)).copied()
+    }
+
     pub(super) fn iter_group(&self, group: NetworkGroup) -> impl Iterator<Item = (ClusterId, RttCorrection)> {
         let all = self.0.range((group, ClusterId(0))..=(group, ClusterId(u16::MAX)));
         all.map(|((_, cluster), correction)| (*cluster, *correction))

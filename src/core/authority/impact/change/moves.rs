@@ -144,7 +144,12 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
     };
     let rows = |(inventory, policy): (&'_ Inventory, &'_ Policy)| {
         let row = |row: &RttRow| {
-            (row.source, row.country_filter, Arc::clone(&inventory.cluster(row.cluster).key), row.ms)
+            (
+                row.source,
+                row.country_filter,
+                Arc::clone(&inventory.cluster(row.cluster).key),
+                row.current_ms(),
+            )
         };
         policy.rtt_rows.iter().map(row).filter(|(_, _, key, _)| is_shared(key)).collect::<Vec<_>>()
     };

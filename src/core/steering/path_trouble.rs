@@ -1,0 +1,84 @@
+//! Summarizes the rows of an RTT table that have [`PathTrouble`], which are one for each location, by network path.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::rules::{PathTrouble, RttRow, RttSource};
+use crate::topology::cluster::ClusterId;
+use crate::topology::geo::location::Country;
+
+/// The extra delay at which a path counts as changed. Queues in home networks add less.
+pub(super) const PATH_CHANGE_MS: u32 = 20;
+
+/// The clients at one end of a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PathClients {
+    Country(Country),
+    PartOfCountry(Country),
+    /// An autonomous system within a country.
+    Carrier(u32, Country),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TroubledPath {
+    pub clients: PathClients,
+    pub cluster: ClusterId,
+    /// The worst trouble of the path's rows.
+    pub trouble: PathTrouble,
+    /// The number of networks whose samples show the trouble, as a measure of its size.
+    pub networks: u32,
+}
+
+/// Returns each troubled path once, the largest first. A carrier is listed only if its trouble is worse than its
+/// country's. Considers only rows for a point in a country, which are those that `steerdns learn` writes.
+pub fn find_troubled_paths<'r>(rows: impl Iterator<Item = &'r RttRow> + Clone) -> Vec<TroubledPath> {
+    let mut paths: BTreeMap<(PathClients, ClusterId), TroubledPath> = BTreeMap::new();
+    for row in rows.clone() {
+        let Some((trouble, clients)) = row.trouble.and_then(|trouble| Some((trouble, clients_of(row)?)))
+        else {
+            continue;
+        };
+        let first = TroubledPath { clients, cluster: row.cluster, trouble, networks: 0 };
+        let path = paths.entry((clients, row.cluster)).or_insert(first);
+        path.trouble = path.trouble.max(trouble);
+        path.networks = path.networks.max(row.networks.unwrap_or(0));
+    }
+    if paths.is_empty() {
+        return Vec::new();
+    }
+
+    for row in rows.filter(|row| row.trouble.is_none()) {
+        if let Some(clients @ PathClients::Country(country)) = clients_of(row)
+            && let Some(path) = paths.get_mut(&(clients, row.cluster))
+        {
+            path.clients = PathClients::PartOfCountry(country);
+        }
+    }
+
+    let mut listed: Vec<TroubledPath> =
+        paths.values().filter(|path| !is_explained_by_country(path, &paths)).copied().collect();
+    listed.sort_by_key(|path| Reverse((path.networks, path.trouble)));
+    listed
+}
+
+fn clients_of(row: &RttRow) -> Option<PathClients> {
+    match row.source {
+        RttSource::Point(_) => row.country_filter.map(PathClients::Country),
+        RttSource::Carrier(asn, _) => row.country_filter.map(|country| PathClients::Carrier(asn, country)),
+        RttSource::Prefix(_) | RttSource::Asn(_) | RttSource::Subdivision(_) | RttSource::Country(_) => None,
+    }
+}
+
+fn is_explained_by_country(
+    path: &TroubledPath,
+    paths: &BTreeMap<(PathClients, ClusterId), TroubledPath>,
+) -> bool {
+    let PathClients::Carrier(_, country) = path.clients else { return false };
+    match paths.get(&(PathClients::Country(country), path.cluster)).map(|shared| shared.trouble) {
+        None => false,
+        Some(PathTrouble::Unreachable) => true,
+        Some(PathTrouble::Slow { added_ms }) => {
+            path.trouble < PathTrouble::Slow { added_ms: added_ms.saturating_add(PATH_CHANGE_MS) }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Tests load balancing and expectations while an RTT table changes.
+
+use super::*;
+
+const HEADER: &str = "from,cluster,ms,recent_delay_ms\n";
+/// The first byte of Indonesia's addresses.
+const INDONESIA: u8 = 64;
+
+fn files_with_table(policy: &str, rows: &str) -> MemoryFiles {
+    let mut files = config_files(&format!("rtt = \"../rtt.csv\"\n{policy}"), "");
+    files.insert("rtt.csv", &format!("{HEADER}{rows}"));
+    files
+}
+
+/// Reranks for `seconds`, while Indonesia's audience is 130% of a cluster and each other country's is 20%.
+fn rerank_during_peak(sim: &mut SimServer, reranker: &mut Reranker, seconds: u32) {
+    for _ in 0..seconds {
+        let counts = count_networks(sim, INDONESIA, 256);
+        let used = ["sin", "jkt", "bkk", "fra"].map(|key| {
+            let own = if key == "jkt" { 0.0 } else { 0.2 };
+            own + 1.3 * f64::from(counts.get(key).copied().unwrap_or(0)) / 256.0
+        });
+        rerank_with_loads(sim, reranker, used, 1);
+    }
+}
+
+#[test]
+fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_cluster() {
+    let mut sim = start_all_up(&files_with_table("", "ID,jkt,10,\nID,sin,20,\n"));
+    let mut reranker = Reranker::default();
+    rerank_during_peak(&mut sim, &mut reranker, 400);
+    let shed = count_by_cluster(&sim, INDONESIA);
+    assert!(shed["sin"] > 400, "{shed:?}");
+
+    // Other RTTs, and another country's trouble.
+    sim.reload(&files_with_table(
+        "",
+        "ID,jkt,11,\nID,sin,19,\nID,bkk,400,\nID,fra,200,\nDE,jkt,10200,timeout\n",
+    ))
+    .unwrap();
+    assert_eq!(count_by_cluster(&sim, INDONESIA), shed, "immediately after the reload");
+    rerank_during_peak(&mut sim, &mut reranker, 3);
+    assert_eq!(count_by_cluster(&sim, INDONESIA), shed);
+
+    sim.reload(&files_with_table("", "ID,jkt,10,\nID,sin,10020,timeout\n")).unwrap();
+    for second in 0..200 {
+        assert!(!count_networks(&sim, INDONESIA, 256).contains_key("sin"), "after {second} s");
+        rerank_during_peak(&mut sim, &mut reranker, 1);
+    }
+    let shed = count_by_cluster(&sim, INDONESIA);
+    assert!(f64::from(shed["jkt"]) / 4096.0 * 1.3 < 1.0, "{shed:?}");
+}
+
+#[test]
+fn expectation_ignores_temporary_trouble_but_not_usual_rtts_or_rules() {
+    let to_singapore = "rule = [{ from = { country = [\"ID\"] }, prefer = [\"sin\", \"jkt\"] }]\n";
+    for client in ["{ country = [\"ID\"] }", "\"64.1.1.0/24\""] {
+        for (policy, rows, answer, is_met) in [
+            ("", "ID,jkt,90,80\nID,sin,20,\n", "sin", true),
+            ("", "ID,jkt,10010,timeout\n", "sin", true),
+            ("", "ID,jkt,90,\nID,sin,20,\n", "sin", false),
+            ("", "ID,jkt,120,30\nID,sin,20,\n", "sin", false),
+            // The trouble must not hide a rule that moves the market once it ends.
+            (to_singapore, "ID,sin,10020,timeout\n", "jkt", false),
+        ] {
+            let mut files = files_with_table(policy, rows);
+            assert_eq!(count_by_cluster(&start_all_up(&files), INDONESIA), all_clients_at(answer), "{rows}");
+
+            let expectation = format!("[[expect]]\nname = \"s\"\nclient = {client}\ngets = [\"jkt\"]\n");
+            files.insert("zones/x.test.expect.toml", &expectation);
+            let results = files.load().unwrap().expectations;
+            assert_eq!(
+                (results.passed, results.failures.is_empty()),
+                (usize::from(is_met), is_met),
+                "{client} {rows}"
+            );
+        }
+    }
+}
