@@ -10,7 +10,6 @@ use serde_json::Value;
 use crate::cli::support::table::format_age;
 use steerdns_core::base::text::{format_count, format_time_span};
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
-use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpact;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::text::message::humanize_rfc3339;
@@ -189,6 +188,7 @@ pub(crate) fn cluster_notes(cluster: &ClusterStatus) -> Vec<String> {
         notes.push("no load reports".to_owned());
     }
     notes.extend(cluster.shedding_notice());
+    notes.extend(cluster.bypass_notices());
 
     let other_states = cluster.count_nodes().other_states;
     if !other_states.is_empty() {
@@ -198,20 +198,15 @@ pub(crate) fn cluster_notes(cluster: &ClusterStatus) -> Vec<String> {
 }
 
 pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
-    // "Clients are not affected" is about one problem, but would read as a statement about a withdrawn cluster's clients too.
-    let is_withdrawn =
-        |cluster: &ClusterStatus| matches!(cluster.state, DisplayState::Drained | DisplayState::TakenOut);
-    let has_withdrawn_cluster = status.clusters.iter().any(|cluster| cluster.used && is_withdrawn(cluster));
-
     let row = |problem: &ActiveProblem| {
         let more = match problem.more.len() {
             0 => String::new(),
             more => format!(" (+{more} similar)"),
         };
-        let description = match problem.viewers {
+        let description = match status.describe_impact(problem) {
             _ if problem.is_outage() => problem.summary.clone(),
-            ViewerImpact::Unaffected if has_withdrawn_cluster => format!("{}{more}", problem.summary),
-            impact => format!("{}{more}; clients {}", problem.summary, impact.description()),
+            Some(impact) => format!("{}{more}; clients {impact}", problem.summary),
+            None => format!("{}{more}", problem.summary),
         };
         vec![problem.severity.name().to_owned(), description]
     };

@@ -21,6 +21,7 @@ pub use self::cluster::{
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
 pub use self::inventory::InventoryStatus;
+use super::alert::condition::viewer_impact::ViewerImpact;
 use super::alert::condition::withdrawal::Withdrawal;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 use crate::observability::shares::QueryShareWindow;
@@ -347,6 +348,14 @@ impl ServerStatus {
             }
             line => line,
         }
+    }
+
+    /// Returns the impact of `problem`, to follow the word "clients". Returns `None` instead of "are not affected"
+    /// while any cluster's clients are elsewhere, because that would read as a statement about those too.
+    pub fn describe_impact(&self, problem: &ActiveProblem) -> Option<&'static str> {
+        let is_misleading = problem.viewers == ViewerImpact::Unaffected
+            && self.clusters.iter().any(|cluster| cluster.bypass.is_some());
+        if is_misleading { None } else { Some(problem.viewers.description()) }
     }
 
     /// Returns the current problems, most severe first. For an older server that sends no summary, returns

@@ -7,6 +7,7 @@ use super::counters::ReloadStats;
 use super::shared_state::BalanceStats;
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::impact::displaced::bypass::BypassedClusters;
 use steerdns_core::authority::plan::zones::ZoneCounterId;
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
@@ -115,7 +116,8 @@ impl ServerStats {
                     that are still booting are not counted. Absent for an unused cluster, and until the first \
                     probes finish.";
         let mut ratios = text.family("steerdns_cluster_in_rotation_ratio", MetricKind::Gauge, help);
-        for cluster in self.cluster_statuses(snapshot, &self.cluster_shares(), now) {
+        for cluster in self.cluster_statuses(snapshot, &self.cluster_shares(), &BypassedClusters::new(), now)
+        {
             if let Some(ratio) = cluster.rotation_ratio() {
                 ratios.add_sample(&[("cluster", &cluster.cluster)], ratio);
             }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::impact::displaced::bypass::BypassedClusters;
 use steerdns_core::authority::impact::last_resort::LastResortMembers;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
@@ -28,7 +29,7 @@ use steerdns_core::observability::status::{self, ServerStatus};
 use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::steering::service::ServiceId;
-use steerdns_core::topology::cluster::{Cluster, IpFamily, Node};
+use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node};
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::OVERRIDES_FILE;
 
@@ -91,7 +92,7 @@ impl ServerStats {
                 .map(|encrypted| encrypted.player_status(self.to_unix_time(now).as_secs())),
             zones: zone_statuses(snapshot),
             services: service_statuses(snapshot),
-            clusters: self.cluster_statuses(snapshot, &shares, now),
+            clusters: self.cluster_statuses(snapshot, &shares, served.bypassed_clusters(), now),
             capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.override_statuses(snapshot, now),
             restart_required: self.state.listeners.pending_restart(),
@@ -108,6 +109,7 @@ impl ServerStats {
         &self,
         snapshot: &Snapshot,
         shares: &ClusterShares,
+        bypassed: &BypassedClusters,
         now: Instant,
     ) -> Vec<status::ClusterStatus> {
         let balance = lock_ignore_poison(&self.state.balance).clone();
@@ -136,6 +138,7 @@ impl ServerStats {
                     .map(|since| now.saturating_duration_since(since).as_secs()),
                 partly_held_back: is_partly_held_back(snapshot, index),
                 client_limit: pools.client_limit(),
+                bypass: bypassed.get(&ClusterId(index as u16)).cloned(),
                 paths: balance
                     .and_then(|balance| balance.paths.get(index))
                     .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),

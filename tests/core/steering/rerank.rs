@@ -1,6 +1,7 @@
 //! End-to-end tests of reranking, from configuration to answers: penalties for degraded network paths, and
 //! load balancing.
 
+mod bypass;
 mod divided_answers;
 mod failover;
 mod live_event;

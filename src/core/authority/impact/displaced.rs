@@ -3,6 +3,8 @@
 //! Like [`estimate`](super::estimate), this uses only ranked lists, because a running server does not keep
 //! the location table in memory.
 
+pub mod bypass;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::StatusKeyword;
+use crate::authority::impact::displaced::DisplacementReason;
+use crate::authority::impact::displaced::bypass::ClusterBypass;
 use crate::health::certificate::describe_expiry;
 use crate::health::quality::PathQuality;
 use crate::health::record::HealthSummary;
@@ -38,6 +40,9 @@ pub struct ClusterStatus {
     pub partly_held_back: bool,
     /// The share of its clients that the cluster accepts, 0 to 1, if it has a client limit.
     pub client_limit: Option<f64>,
+    /// Present only if some of the cluster's clients get other clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bypass: Option<ClusterBypass>,
     /// The measurements of the network paths to the cluster, by record type.
     #[serde(rename = "ways")]
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
@@ -255,6 +260,36 @@ impl ClusterStatus {
             notice += &format!(" at an expected load of {:.0}%", 100.0 * expected);
         }
         Some(notice)
+    }
+
+    /// Returns a phrase for each reason why clients are elsewhere, except for those that the states of the nodes or
+    /// [`ClusterStatus::shedding_notice`] already show.
+    pub fn bypass_notices(&self) -> Vec<String> {
+        let Some(bypass) = &self.bypass else { return Vec::new() };
+
+        let mut notices = Vec::new();
+        if let Some(share) = bypass.accepted_share {
+            let cause = if self.client_limit.is_some() { "client limit" } else { "slow start" };
+            notices.push(format!("accepts {:.0}% of its clients ({cause})", 100.0 * share));
+        }
+        for reason in &bypass.reasons {
+            let cause = match reason {
+                DisplacementReason::Short => "below min_nodes",
+                DisplacementReason::Failing => "most probes fail",
+                DisplacementReason::HeldBack => "awaiting manual failback",
+                DisplacementReason::Waiting => "waiting for other clusters to recover",
+                DisplacementReason::Quality => "degraded network path",
+                DisplacementReason::Load if self.shedding_notice().is_none() => "load balancing",
+                DisplacementReason::Load
+                | DisplacementReason::SlowStart
+                | DisplacementReason::Down
+                | DisplacementReason::Drill
+                | DisplacementReason::Unprobed
+                | DisplacementReason::Override => continue,
+            };
+            notices.push(format!("clients rerouted ({cause})"));
+        }
+        notices
     }
 
     pub fn lacks_load_reports(&self) -> bool {

@@ -83,7 +83,7 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
     let (active, resolved) =
         page.items.split_at(page.items.partition_point(|problem| problem.stage != AlertStage::Ending));
     let render_items = |items: &[&ActiveProblem]| {
-        html! { ol.things { @for problem in items { li id=(element_id(problem)) { (render_problem(problem, params)) } } } }
+        html! { ol.things { @for problem in items { li id=(element_id(problem)) { (render_problem(problem, status, params)) } } } }
     };
 
     html! {
@@ -134,7 +134,7 @@ fn severity_badge(problem: &ActiveProblem) -> (&'static str, &'static str) {
     }
 }
 
-fn render_problem(problem: &ActiveProblem, params: &DashboardParams) -> Markup {
+fn render_problem(problem: &ActiveProblem, status: &ServerStatus, params: &DashboardParams) -> Markup {
     let is_resolved = problem.stage == AlertStage::Ending;
     let (icon, label) = severity_badge(problem);
     let cluster = problem.label(AlertLabel::Cluster);
@@ -144,7 +144,7 @@ fn render_problem(problem: &ActiveProblem, params: &DashboardParams) -> Markup {
             p { (render_message(&problem.summary)) }
             p.small {
                 "Since " time datetime=(problem.since) title=(date_part(&problem.since)) { (time_part(&problem.since)) " UTC" }
-                @if is_resolved { " · resolved, notification pending" } @else { " · clients " (problem.viewers.description()) }
+                @if is_resolved { " · resolved, notification pending" } @else if let Some(impact) = status.describe_impact(problem) { " · clients " (impact) }
                 @if problem.stage == AlertStage::Pending { " · alert pending" }
                 @if !["", params.get("cluster")].contains(&cluster) { " · " a href=(params.cluster_url(cluster)) { "view nodes in " (cluster) } }
             }

@@ -59,6 +59,11 @@ pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Markup> {
     Some(html! { "Load balancing: " (notice) })
 }
 
+pub(super) fn render_bypass(cluster: &ClusterStatus) -> Option<Markup> {
+    let notices = cluster.bypass_notices();
+    (!notices.is_empty()).then(|| html! { "Routing: " (notices.join("; ")) })
+}
+
 /// Renders the load of a cluster or node relative to its capacity as text, with a bar if the value is
 /// reported by the nodes.
 pub(super) fn render_load(utilization: ClusterUtilization) -> Markup {

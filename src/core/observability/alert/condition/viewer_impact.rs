@@ -10,6 +10,7 @@ use super::failover_targets::FailoverTargets;
 use super::overridden;
 use super::{AlertKey, AlertKind, AlertLabel};
 use crate::authority::dynamic::nodes::NodeEndpoint;
+use crate::authority::impact::displaced::bypass::{BypassedClusters, find_bypassed_clusters};
 use crate::authority::plan::{ClientMapping, ServiceGroup, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
@@ -157,6 +158,7 @@ pub struct ViewerImpactAnalyzer<'s> {
     /// The impact on the viewers of each service group; computed on first use.
     group_impacts: OnceCell<Vec<ViewerImpact>>,
     failover_targets: OnceCell<FailoverTargets>,
+    bypassed_clusters: OnceCell<BypassedClusters>,
     /// The nodes that an override forces up, as (cluster key, node key).
     forced_up: HashSet<(&'s str, &'s str)>,
     dynamic_names: Arc<NameGroups>,
@@ -182,6 +184,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             snapshot,
             group_impacts: OnceCell::new(),
             failover_targets: OnceCell::new(),
+            bypassed_clusters: OnceCell::new(),
             forced_up,
             dynamic_names,
             name_impacts,
@@ -283,18 +286,16 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             .unwrap_or_default()
     }
 
-    /// Returns whether a cluster's viewers are sent to other clusters although it has no outage: because all of its nodes
-    /// fail most requests, or because overrides withdraw the nodes that it needs.
-    fn is_traffic_diverted(&self, cluster_key: &str) -> bool {
-        let Some(id) = self.snapshot.plan.inventory.find_id(cluster_key) else { return false };
-        let pools = &self.snapshot.pools[id];
-        let has_withdrawn_node =
-            pools.overrides.iter().flatten().any(|effective| effective.kind != OverrideKind::Up);
+    pub fn bypassed_clusters(&self) -> &BypassedClusters {
+        self.bypassed_clusters.get_or_init(|| find_bypassed_clusters(self.snapshot))
+    }
 
-        pools.pools.iter().any(|pool| match pool.pool.status {
-            PoolStatus::Drained | PoolStatus::BelowMinNodes => has_withdrawn_node,
-            _ => pool.is_mostly_failing && pool.pool.open_slots == 0,
-        })
+    /// Returns `Rerouted` if some of the cluster's viewers get other clusters, for whatever reason.
+    fn bypass_impact(&self, cluster_key: &str) -> ViewerImpact {
+        match self.snapshot.plan.inventory.find_id(cluster_key) {
+            Some(id) if self.bypassed_clusters().contains_key(&id) => ViewerImpact::Rerouted,
+            _ => ViewerImpact::Unaffected,
+        }
     }
 
     pub fn condition_impact(&self, key: &AlertKey) -> ViewerImpact {
@@ -318,14 +319,17 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             {
                 ViewerImpact::MaybeDownNodes
             }
-            AlertKind::NodeDown if self.is_traffic_diverted(label(AlertLabel::Cluster)) => {
-                ViewerImpact::Rerouted
+            AlertKind::NodeDown => {
+                let cluster = label(AlertLabel::Cluster);
+                self.node_down_impact(cluster, label(AlertLabel::Node)).max(self.bypass_impact(cluster))
             }
             AlertKind::ClusterDown | AlertKind::ClusterShort => {
                 self.cluster_down_impact(label(AlertLabel::Cluster))
             }
             AlertKind::NodePartlyFailing | AlertKind::SegmentsDiffer => ViewerImpact::MaybeErrors,
-            AlertKind::ClusterHeldBack | AlertKind::ClusterLimited => ViewerImpact::Rerouted,
+            AlertKind::ClusterHeldBack | AlertKind::ClusterLimited => {
+                self.bypass_impact(label(AlertLabel::Cluster))
+            }
             AlertKind::ClusterFlapping => ViewerImpact::Flapping,
             AlertKind::CapacityShort | AlertKind::ClusterOverloaded => ViewerImpact::OverloadedNodes,
             AlertKind::VantageInDoubt if super::isolation::is_covered_by_other_family(self.snapshot) => {
@@ -367,7 +371,6 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             AlertKind::EvictionFailed => ViewerImpact::MaybeWithdrawnNodes,
             AlertKind::FleetDiffers => ViewerImpact::InconsistentAnswers,
             AlertKind::UpdatesRejected | AlertKind::WildcardMasked => ViewerImpact::MaybeUnanswered,
-            AlertKind::NodeDown => self.node_down_impact(label(AlertLabel::Cluster), label(AlertLabel::Node)),
             AlertKind::Ipv6Incomplete => ViewerImpact::MaybeRerouted,
             AlertKind::OverrideExpiring
             | AlertKind::OverrideExpired
