@@ -54,8 +54,8 @@ fn fail_check(sim: &mut SimServer, selector: &str, check: &str) {
     }
 }
 
-#[test]
-fn dead_cluster_is_out_of_rotation_and_one_without_its_exporter_is_not() {
+/// `services` is added to the zone's service `play`.
+fn start_server(services: &str) -> SimServer {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
@@ -70,7 +70,13 @@ fn dead_cluster_is_out_of_rotation_and_one_without_its_exporter_is_not() {
         "zones/live.example.com.toml",
         "[service.play]\npolicy = \"everywhere\"\ncheck = \"play-with-load\"\nttl = \"20s\"\n",
     );
-    let mut sim = SimServer::start(&files).unwrap();
+    files.append("zones/live.example.com.toml", services);
+    SimServer::start(&files).unwrap()
+}
+
+#[test]
+fn dead_cluster_is_out_of_rotation_and_one_without_its_exporter_is_not() {
+    let mut sim = start_server("");
     assert_eq!(read_ratios(&sim), Vec::<String>::new(), "a restart is not an outage");
 
     sim.bring_all_up();
@@ -82,4 +88,18 @@ fn dead_cluster_is_out_of_rotation_and_one_without_its_exporter_is_not() {
 
     sim.apply_override("drain", "fra/fra-2", None).unwrap();
     assert_eq!(read_ratios(&sim), ["fra 0.5", "sin 0"]);
+}
+
+#[test]
+fn node_counts_only_if_it_serves_all_of_its_services() {
+    let mut sim = start_server("[service.stats]\nclusters = [\"fra\"]\ncheck = \"traffic\"\n");
+    sim.bring_all_up();
+    fail_check(&mut sim, "sin", "traffic");
+    assert_eq!(read_ratios(&sim), ["fra 1", "sin 1"], "`stats` does not use sin");
+
+    fail_check(&mut sim, "fra/fra-1", "play");
+    assert_eq!(read_ratios(&sim), ["fra 0.5", "sin 1"]);
+
+    fail_check(&mut sim, "fra/fra-2", "play");
+    assert_eq!(read_ratios(&sim), ["fra 0", "sin 1"]);
 }

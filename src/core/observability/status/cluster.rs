@@ -19,8 +19,7 @@ use crate::topology::cluster::OverrideKind;
 /// A shedding cluster also shows its expected load if that exceeds the reported one by this much.
 const NOTABLE_LOAD_DIFFERENCE: f64 = 0.15;
 
-const SERVING_STATES: [DisplayState; 4] =
-    [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect, DisplayState::PartlyDown];
+const SERVING_STATES: [DisplayState; 3] = [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -203,7 +202,7 @@ pub struct NodeOverrideStatus {
 /// How many nodes are in rotation, and how many are in each unusual state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStateCounts {
-    /// The nodes that get clients other than as a last resort, at one or more of their addresses.
+    /// The nodes that get clients other than as a last resort, and are down for none of their services and addresses.
     pub in_rotation: usize,
     pub total: usize,
     /// All nodes except those that are up and in rotation, such as `1 down, 2 forced up`.

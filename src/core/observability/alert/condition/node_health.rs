@@ -99,6 +99,25 @@ impl<'s> PoolEvaluation<'s> {
             .collect()
     }
 
+    /// Omits the pools that no name returns, such as a cluster's pool under the check of a service that does not use
+    /// the cluster. Such a check can still have a verdict, as a component of another one.
+    pub(crate) fn evaluate_served(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
+        let plan = &*snapshot.plan;
+        let mut served: BTreeSet<EvaluationKey> = BTreeSet::new();
+        for route in plan.distinct_routes() {
+            let policy = plan.policy(plan.service(route.service).policy);
+            for id in policy.clusters.iter().copied().chain(route.all_down.fallback_cluster()) {
+                if let Some(check) = plan.pool_kind(route).effective_check(plan.inventory.cluster(id)) {
+                    served.insert((id, check, route.family));
+                }
+            }
+        }
+
+        let mut evaluations = PoolEvaluation::evaluate_all(snapshot);
+        evaluations.retain(|pool| pool.is_used || served.contains(&pool.key()));
+        evaluations
+    }
+
     pub(super) fn evaluate_cluster(
         snapshot: &'s Snapshot,
         id: ClusterId,
