@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::dns_client::{TestQuery, TestResponse, test_now};
 use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
-use crate::support::sim_server::{MemoryFiles, SimServer};
+use crate::support::sim_server::{MemoryFiles, SimServer, mark_down, mark_up};
 use serde_json::Value;
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
@@ -446,6 +446,36 @@ fn random_files(rng: &mut SeededRng) -> MemoryFiles {
         &format!("[service.play]\ncheck = \"edge\"\n{size}\n{other}\n"),
     );
     files
+}
+
+#[test]
+fn node_in_hold_down_is_explained_as_in_rotation_only_while_it_is() {
+    let mut sim = SimServer::start(&config_files()).unwrap();
+    sim.bring_all_up();
+    for _ in 0..2 {
+        mark_down(&mut sim, "fra/fra-1");
+        mark_up(&mut sim, "fra/fra-1");
+    }
+    sim.advance(Duration::from_secs(2));
+    let line = explain_first_node(&mut sim);
+    assert!(line.contains("hold-down") && !line.contains("in rotation"), "{line}");
+
+    sim.apply_override("hold-up", "fra/fra-1", None).unwrap();
+    let line = explain_first_node(&mut sim);
+    assert!(line.contains("override up") && !line.contains("other nodes"), "{line}");
+
+    sim.apply_override("clear", "fra/fra-1", None).unwrap();
+    mark_down(&mut sim, "fra/fra-2");
+    let line = explain_first_node(&mut sim);
+    assert!(
+        line.contains("up, last error: connect: refused") && line.contains("still in rotation"),
+        "{line}"
+    );
+}
+
+/// Returns the line of fra-1 in `steerdns explain`.
+fn explain_first_node(sim: &mut SimServer) -> String {
+    capture_views(sim).explain_text.lines().find(|line| line.contains("fra-1")).unwrap().to_owned()
 }
 
 #[test]

@@ -510,7 +510,7 @@ impl fmt::Display for AnswerExplanation {
                 )?;
             }
             if let Some(share) = entry.client_limit {
-                write!(line, ", limited to {:.0}% of its clients after an overload", 100.0 * share)?;
+                write!(line, ", accepts {:.0}% of its clients (client limit)", 100.0 * share)?;
             }
             if entry.held_back_s.is_some() {
                 write!(line, ", awaiting manual failback (run `steerdns clear {}`)", entry.cluster)?;
@@ -520,25 +520,16 @@ impl fmt::Display for AnswerExplanation {
                 writeln!(f, "            {path}")?;
             }
             for node in &entry.nodes {
-                let mut line = format!(
-                    "            {:<12} {:<24} {} for {}s",
-                    node.node,
-                    node.address,
-                    node.display_verdict(),
-                    node.age_s
-                );
+                let mut line =
+                    format!("            {:<12} {:<24} {}", node.node, node.address, node.format_status());
                 if !node.check.is_empty() {
                     write!(line, " (health check `{}`)", node.check)?;
                 }
                 if !node.cause.is_empty() {
-                    write!(line, ", {}", node.cause)?;
+                    write!(line, ", {}", node.format_cause())?;
                 }
                 if let Some(seconds) = node.held_down_s {
-                    let note = if node.verdict == "down" {
-                        ""
-                    } else {
-                        "; still in rotation because too few other nodes are up"
-                    };
+                    let note = if node.verdict == "down" { "" } else { "; still in rotation" };
                     write!(line, ", flapping, in hold-down for another {seconds}s{note}")?;
                 }
                 if node.drains {

@@ -155,8 +155,27 @@ pub struct ExplainedNode {
 
 impl ExplainedNode {
     /// Returns this address's health status for text output, which is `starting` while its node boots.
-    pub fn display_verdict(&self) -> &'static str {
+    fn display_verdict(&self) -> &'static str {
         if self.is_starting { "starting" } else { self.verdict }
+    }
+
+    /// Returns whether the address counts as up although it has failed, as in a waived hold-down. `age_s` and `cause`
+    /// then belong to that failure.
+    fn is_up_after_failure(&self) -> bool {
+        self.verdict == "up" && !self.cause.is_empty()
+    }
+
+    /// Returns a phrase such as `down for 12s`.
+    pub fn format_status(&self) -> String {
+        if self.is_up_after_failure() {
+            return self.display_verdict().to_owned();
+        }
+        format!("{} for {}s", self.display_verdict(), self.age_s)
+    }
+
+    /// Returns an empty string if there is no failure.
+    pub fn format_cause(&self) -> String {
+        if self.is_up_after_failure() { format!("last error: {}", self.cause) } else { self.cause.clone() }
     }
 
     /// Returns whether the nameservers disagree about this address's health.

@@ -117,7 +117,7 @@ fn format_cluster(entry: &ExplainedCluster) -> String {
     let ExplainedCluster { cluster, penalty_ms, nodes_in_rotation, node_count, .. } = entry;
     let penalty = if *penalty_ms > 0.0 { format!("+{penalty_ms:.0}ms") } else { String::new() };
     let note = match entry.client_limit {
-        Some(share) => format!(" (limited to {:.0}%)", 100.0 * share),
+        Some(share) => format!(" (limited, accepts {:.0}%)", 100.0 * share),
         None if entry.held_back_s.is_some() => " (awaiting failback)".into(),
         None => String::new(),
     };
@@ -138,7 +138,7 @@ fn format_node(node: &ExplainedNode) -> Option<String> {
         None if node.drains => ", draining at the node's request",
         None => "",
     };
-    let cause = if node.has_split_vote() { node.format_votes() } else { node.cause.clone() };
+    let cause = if node.has_split_vote() { node.format_votes() } else { node.format_cause() };
     if rotation.is_empty() && cause.is_empty() {
         return None;
     }
@@ -149,11 +149,8 @@ fn format_node(node: &ExplainedNode) -> Option<String> {
     } else {
         format!(" (health check {})", node.check)
     };
-    let verdict = node.display_verdict();
-    Some(format!(
-        "{} {} {verdict} for {}s{check}{rotation}{separator}{cause}",
-        node.node, node.address, node.age_s
-    ))
+    let status = node.format_status();
+    Some(format!("{} {} {status}{check}{rotation}{separator}{cause}", node.node, node.address))
 }
 
 /// Truncates `text` to at most `max_bytes` bytes, ending it with `…` if anything was removed.

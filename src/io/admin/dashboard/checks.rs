@@ -3,7 +3,6 @@
 use maud::{Markup, html};
 
 use super::format::{format_duration, render_message};
-use steerdns_core::health::verdict::PARTIAL_LAYER;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{TargetStatus, format_client_count};
 
@@ -40,13 +39,6 @@ fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatu
     groups
 }
 
-/// Returns whether a node address stays in DNS answers although its health check is flapping or partially
-/// failing.
-fn is_in_rotation_despite_failures(target: &TargetStatus) -> bool {
-    let fails_partly = target.health().cause.as_ref().is_some_and(|cause| cause.starts_with(PARTIAL_LAYER));
-    (target.health().held_down_for_s.is_some() || fails_partly) && target.counts_as != DisplayState::Down
-}
-
 /// `targets` has one status for each combination of the node's addresses and health checks.
 pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
     let problems = group_by_problem(targets);
@@ -67,7 +59,7 @@ pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
                     ": " (target.display_state().display_name()) " for " (format_duration(target.health().age_s))
                     @if let Some(cause) = &target.health().cause { ", " q { (render_message(cause)) } }
                     @if let Some(remaining_secs) = target.health().held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
-                    @if is_in_rotation_despite_failures(target) { "; kept in rotation because too few other nodes are up" }
+                    @if let Some(notice) = target.rotation_notice() { "; " (notice) }
                 }
             }
             @if problems.is_empty() { li.quiet { "Passing for " (format_duration(healthy_secs)) } }

@@ -161,8 +161,8 @@ fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExpla
                     @if let Some(reason) = entry.skipped { br; span.small { "Skipped: " (reason) } }
                     @for node in entry.nodes.iter().filter(|node| !node.cause.is_empty() || !node.pinned.is_empty()).take(MAX_LISTED_NODES) {
                         br; span.small {
-                            (node.node) " " code { (node.address) } " " (node.display_verdict()) " for " (node.age_s) " s"
-                            @if let Some(cause) = non_empty(&node.cause) { ", " q { (render_message(cause)) } }
+                            (node.node) " " code { (node.address) } " " (node.format_status())
+                            @if !node.cause.is_empty() { ", " q { (render_message(&node.format_cause())) } }
                             @if let Some(pinned) = non_empty(&node.pinned) { ", override " (render_message(pinned)) }
                         }
                     }

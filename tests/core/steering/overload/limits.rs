@@ -194,7 +194,7 @@ fn limit_survives_a_reload_and_shows_in_predictions_and_explanations() {
     let query =
         TestQuery { peer: [127, 0, 0, 1].into(), ..TestQuery::new("_why.play.live.example.com.", "TXT") };
     let lines = response_lines(&sim, &query.with_subnet("11.1.0.0/24"), 0).join("\n");
-    assert!(lines.contains("(limited to 48%)"), "{lines}");
+    assert!(lines.contains("(limited, accepts 48%)"), "{lines}");
 }
 
 #[test]
