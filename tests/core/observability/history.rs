@@ -149,6 +149,48 @@ impl RecordedServer {
     }
 }
 
+/// Fails the check `traffic` of sin-1, and `edge` 30 seconds later. The service combines them as `kind` says.
+fn fail_checks_in_turn(kind: &str) -> [IncidentReport; 2] {
+    let mut files = config_files("");
+    let checks = format!(
+        "[check.traffic]\nkind = \"tcp\"\nport = 9100\n\
+         [check.both]\nkind = \"{kind}\"\nof = [\"traffic\", \"edge\"]\n"
+    );
+    files.append("zones/clusters.toml", &checks);
+    files.append("zones/live.example.com.toml", "check = \"both\"\n");
+
+    let mut recorded = RecordedServer::new(&files);
+    ["traffic", "edge"].map(|check| {
+        recorded.sim.select_targets("sin/sin-1", Some(check)).iter().for_each(|target| {
+            recorded.sim.record_success(target);
+            recorded.sim.bring_down(target);
+        });
+        recorded.advance_secs(30);
+        recorded.build_report()
+    })
+}
+
+#[test]
+fn failover_is_timed_from_the_failure_that_removed_the_node() {
+    let [before, after] = fail_checks_in_turn("any");
+    assert_eq!((before.failures.len(), before.summary.nodes, before.summary.since), (1, 0, None));
+    assert!(build_report_document(&before, 0).to_markdown().contains("No nodes were down"));
+
+    let [traffic, edge] = &after.failures[..] else { panic!("{after:#?}") };
+    assert_eq!(
+        (traffic.optional, traffic.removal_s, traffic.late, traffic.stayed),
+        (true, None, false, false)
+    );
+    assert_eq!((edge.optional, edge.late), (false, false));
+    assert_eq!((after.summary.since, after.summary.failover_s), (Some(edge.since), edge.removal_s));
+    assert!(edge.removal_s.is_some_and(|seconds| seconds < 2.0), "{edge:#?}");
+
+    let [_, after] = fail_checks_in_turn("all");
+    let first = &after.failures[0];
+    assert_eq!((&*first.check, first.optional, after.summary.since), ("traffic", false, Some(first.since)));
+    assert!(first.removal_s.is_some(), "{first:#?}");
+}
+
 #[test]
 fn failure_is_timed_from_the_last_good_and_the_first_failed_probe() {
     let mut recorded = RecordedServer::new(&config_files(""));

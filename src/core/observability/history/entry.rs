@@ -200,6 +200,10 @@ pub struct TargetOutage {
     /// started.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_out: bool,
+    /// Whether all services kept the address because it passed their other checks. Such an outage has no `out_ms`: if
+    /// the address leaves rotation later, the check that fails then is the cause.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
     /// Whether the outage ended without a recovery, because the target is no longer configured.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub removed: bool,

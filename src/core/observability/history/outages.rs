@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::entry::TargetOutage;
 use super::period::{ClockReading, saturating_millis};
-use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot, TargetState};
 use crate::health::check::leaf_checks;
 use crate::health::target::{ProbeSpec, TargetKey, carry_over_state};
 use crate::health::verdict::DRILL_LAYER;
@@ -168,6 +168,7 @@ impl TargetOutageTracker {
         }
 
         let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
+        outage.optional |= !is_out_of_rotation && observation.is_check_optional();
         let note = match observation.still_served_reason() {
             Some(reason) if !is_out_of_rotation => Some(format!("remained in rotation{reason}")),
             Some(reason) if state.effective_verdict == Verdict::Down => {
@@ -175,7 +176,9 @@ impl TargetOutageTracker {
             }
             Some(_) => None,
             None => {
-                outage.out_ms = outage.out_ms.or((!is_out_of_rotation).then_some(time.unix_ms));
+                if !is_out_of_rotation && !outage.optional {
+                    outage.out_ms = Some(time.unix_ms);
+                }
                 None
             }
         };
@@ -250,32 +253,58 @@ impl TargetObservation<'_> {
         matches!(self.override_kind(), Some(OverrideKind::Drain | OverrideKind::Down))
     }
 
-    /// Returns why this down address is still in DNS responses that depend on its check, as the end of a
-    /// sentence, or `None` if it is not.
-    fn still_served_reason(&self) -> Option<&'static str> {
+    /// Returns the pools whose health depends on the target, each with the index of its kind.
+    fn dependent_pools(&self) -> Vec<(&PoolSnapshot, u16)> {
         let plan = &self.snapshot.plan;
         let target = &self.state.target;
         let cluster = plan.inventory.cluster(target.cluster);
-        let kinds = plan.pool_kinds.iter().zip(&self.pools.pools).zip(0..).filter(|((kind, _), _)| {
-            let depends_on_check = |check| leaf_checks(&plan.checks, check).contains(&target.check);
-            kind.family == target.family() && kind.effective_check(cluster).is_some_and(depends_on_check)
-        });
 
+        let mut pools = Vec::new();
+        for ((kind, live), index) in plan.pool_kinds.iter().zip(&self.pools.pools).zip(0..) {
+            let Some(check) = kind.effective_check(cluster) else { continue };
+            if kind.family == target.family() && leaf_checks(&plan.checks, check).contains(&target.check) {
+                pools.push((live, index));
+            }
+        }
+        pools
+    }
+
+    /// Ignores failing open.
+    fn is_served_from(&self, live: &PoolSnapshot) -> bool {
+        let target = &self.state.target;
+        if matches!(live.pool.status, PoolStatus::Down | PoolStatus::Withdrawn) {
+            return false;
+        }
+
+        match &live.health {
+            // Several nodes may have this address, one for each dynamic name.
+            Some(health) => {
+                let drained_but_up = health.overrides.drained & health.check_results.up;
+                (health.state_for_all_members().working | drained_but_up).contains(target.member.into())
+            }
+            None => target.spec.named_host.is_some() || live.sets.contains(target.spec.key.address),
+        }
+    }
+
+    /// Returns whether the target is down, but its address is healthy for all services that depend on it.
+    fn is_check_optional(&self) -> bool {
+        let pools = self.dependent_pools();
+        let member = usize::from(self.state.target.member);
+        self.state.effective_verdict == Verdict::Down
+            && self.override_kind() != Some(OverrideKind::Up)
+            && !pools.is_empty()
+            && pools.iter().all(|(live, _)| !live.down.contains(member))
+    }
+
+    /// Returns why this down address is still in DNS responses that depend on its check, as the end of a
+    /// sentence, or `None` if it is not.
+    fn still_served_reason(&self) -> Option<&'static str> {
         let mut is_chosen = false;
         let mut is_last_resort = false;
-        for ((_, live), kind) in kinds {
-            is_chosen |= !matches!(live.pool.status, PoolStatus::Down | PoolStatus::Withdrawn)
-                && match &live.health {
-                    // Several nodes may have this address, one for each dynamic name.
-                    Some(health) => {
-                        let drained_but_up = health.overrides.drained & health.check_results.up;
-                        (health.state_for_all_members().working | drained_but_up)
-                            .contains(target.member.into())
-                    }
-                    None => target.spec.named_host.is_some() || live.sets.contains(target.spec.key.address),
-                };
-            is_last_resort |=
-                self.fail_open_pools.contains(&(target.cluster, kind)) && !self.is_withdrawn_by_override();
+        for (live, kind) in self.dependent_pools() {
+            is_chosen |= self.is_served_from(live);
+            is_last_resort |= self.fail_open_pools.contains(&(self.state.target.cluster, kind))
+                && !self.is_withdrawn_by_override();
         }
 
         Some(match (is_chosen, is_last_resort) {

@@ -76,6 +76,9 @@ pub struct NodeFailure {
     pub late: bool,
     /// Whether an address that was in rotation was never removed.
     pub stayed: bool,
+    /// Whether the node was still healthy based on its other checks. Such a failure has no times, and is not part of
+    /// the summary.
+    pub optional: bool,
     /// When the node recovered, or else the last time it is known to have been down.
     pub until: WallTime,
     /// Whether the node had recovered at `until`.
@@ -242,6 +245,11 @@ impl IncidentReport {
             }),
         }
     }
+
+    /// Returns the failures other than those of [optional](NodeFailure::optional) checks.
+    pub(super) fn decisive_failures(&self) -> impl Iterator<Item = &NodeFailure> {
+        self.failures.iter().filter(|failure| !failure.optional)
+    }
 }
 
 /// Returns the weight of each server in a fleet's shares of queries, which is its mean query rate. If no
@@ -316,7 +324,7 @@ fn summarize_node_failure(
     period: ReportPeriod,
 ) -> NodeFailure {
     let outages = || episode.iter().map(|(.., outage)| outage.value);
-    let in_rotation = || outages().filter(|outage| !outage.was_out);
+    let in_rotation = || outages().filter(|outage| !outage.was_out && !outage.optional);
     let detection_ms = |outage: &TargetOutage| Some(outage.down_ms.saturating_sub(outage.failed_ms?));
     let removal_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.failed_ms?));
     let undetected_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.alive_ms?));
@@ -350,6 +358,7 @@ fn summarize_node_failure(
         promise_s: outages().filter_map(|outage| outage.promise_ms).min().map(seconds),
         late: in_rotation().any(is_late),
         stayed,
+        optional: outages().all(|outage| outage.optional),
         until,
         ended,
         notes: outages().flat_map(|outage| outage.notes.iter().cloned()).collect(),

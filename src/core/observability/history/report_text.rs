@@ -94,7 +94,11 @@ impl ReportSectionBuilder<'_> {
     /// Similar failures in a cluster share a row.
     fn failures_section(&self) -> ReportSection {
         let groups = group_similar(&self.report.failures, FAILURE_MERGE_WINDOW_MS, |failure| {
-            ((&failure.cluster, failure.stayed, failure.ended), failure.since, failure.until)
+            (
+                (&failure.cluster, failure.stayed, failure.optional, failure.ended),
+                failure.since,
+                failure.until,
+            )
         });
         let rows = groups.iter().map(|group| {
             let first = group[0];
@@ -107,6 +111,7 @@ impl ReportSectionBuilder<'_> {
             let is_late = failures().any(|failure| failure.late);
             let removal_time =
                 match (max_by_field(|failure| failure.removal_s), max_by_field(|failure| failure.unseen_s)) {
+                    _ if first.optional => "not applicable (optional check)".into(),
                     _ if first.stayed => "not removed".into(),
                     (Some(removal), Some(undetected)) => format!("{removal:.1} s ({undetected:.1} s)"),
                     (Some(removal), None) => format!("{removal:.1} s"),

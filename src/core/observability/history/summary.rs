@@ -34,6 +34,7 @@ impl IncidentSummary {
         shifts: &[TrafficShift],
         servers: &[ServerQueryWeight],
     ) -> IncidentSummary {
+        let failures: Vec<&NodeFailure> = failures.iter().filter(|failure| !failure.optional).collect();
         let spans = || {
             let failures = failures.iter().map(|failure| (failure.since, failure.until));
             failures.chain(shifts.iter().map(|shift| (shift.since, shift.until)))
@@ -45,7 +46,7 @@ impl IncidentSummary {
             clusters: failures.iter().map(|failure| failure.cluster.clone()).collect(),
             since: spans().map(|(since, _)| since).min(),
             until: spans().map(|(_, until)| until).max(),
-            ended: have_nodes_recovered(failures) && have_clients_returned(shifts),
+            ended: have_nodes_recovered(failures.iter().copied()) && have_clients_returned(shifts),
             detection_s: failures.iter().filter_map(|failure| failure.detection_s).max_by(f64::total_cmp),
             failover_s: failures.iter().filter_map(|failure| failure.removal_s).max_by(f64::total_cmp),
             traffic: TrafficImpact::measure(&phases, servers),

@@ -26,7 +26,7 @@ impl ReportSectionBuilder<'_> {
     /// Separates the drills from the failures that the summary describes, unless there were only drills.
     fn split_drills(&self) -> (Vec<&NodeFailure>, Vec<&NodeFailure>) {
         let (drills, real): (Vec<_>, Vec<_>) =
-            self.report.failures.iter().partition(|failure| is_drill_cause(&failure.cause));
+            self.report.decisive_failures().partition(|failure| is_drill_cause(&failure.cause));
         if real.is_empty() { (real, drills) } else { (drills, real) }
     }
 
@@ -124,7 +124,7 @@ impl ReportSectionBuilder<'_> {
             Some(seconds) => {
                 format!("Failed nodes were marked down within {seconds:.1} s of their first failed probe.")
             }
-            None if self.report.failures.is_empty() => "Not applicable.".into(),
+            None if self.report.decisive_failures().next().is_none() => "Not applicable.".into(),
             None => "Not measured.".into(),
         }
     }
@@ -150,7 +150,7 @@ impl ReportSectionBuilder<'_> {
                 .then(|| format!("{} remained in rotation while down.", format_count(stayed, "node"))),
         ];
         let sentences: Vec<String> = sentences.into_iter().flatten().collect();
-        match (sentences.is_empty(), self.report.failures.is_empty()) {
+        match (sentences.is_empty(), self.report.decisive_failures().next().is_none()) {
             (true, true) => "Not applicable.".into(),
             (true, false) => "Not measured.".into(),
             (false, _) => sentences.join(" "),
