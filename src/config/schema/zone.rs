@@ -344,7 +344,8 @@ static SERVICE: TableSchema = TableSchema {
          the best node from each of the nearest clusters, and the `answers` setting is ignored. The \
          nearest cluster is listed first, but only HTTPDNS clients can rely on the order, because \
          resolvers shuffle records. For example, with a value of 2, up to half of a resolver's clients \
-         connect to the second-nearest cluster.",
+         connect to the second-nearest cluster. Over IPv6, all clients of a carrier may do so if the clusters \
+         are in different address blocks.",
         ),
         optional_key(
             "all_down",

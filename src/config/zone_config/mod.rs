@@ -319,7 +319,8 @@ fn take_spread_answers(table: &mut TableReader<'_>) -> u8 {
         let percent = 100.0 * f64::from(count - 1) / f64::from(count);
         let message = format!(
             "resolvers shuffle records, so `spread_answers = {count}` sends up to {percent:.0}% of \
-             clients to a more distant cluster even when their nearest cluster is healthy"
+             clients to a more distant cluster even when their nearest cluster is healthy; over IPv6, \
+             that can be all clients of a carrier"
         );
         table.report(Diagnostic::note(span, message).with_hint(
             "use `spread_answers` only if clients query steerdns directly (HTTPDNS) or the added latency is \

@@ -17,6 +17,7 @@ pub mod file_stamps;
 pub mod geo_data;
 pub mod lint_builtin_geoip;
 pub mod lint_conntrack;
+mod lint_ipv6;
 mod lint_location;
 mod lint_no_effect;
 pub mod lint_permissions;
@@ -344,6 +345,7 @@ impl<'a> ConfigLoader<'a> {
         let plan = Arc::new(plan);
 
         lint_ineffective_settings(&plan, &spans, &mut diagnostics);
+        lint_ipv6::note_uneven_ipv6(&plan, &spans, &mut diagnostics);
         // A server only has the location table when its cached maps are outdated, so it would emit this note
         // on some reloads but not on others.
         if let (None, Some(locations)) = (cache, &locations) {

@@ -5,6 +5,7 @@ mod editions;
 mod effective_settings;
 mod ignored_files;
 mod init_inputs;
+mod lint_ipv6;
 mod lint_location;
 mod master_files;
 mod no_effect;

@@ -134,4 +134,5 @@ fn check_has_a_note_on_the_key_only_above_one() {
     assert_eq!(note.severity, Severity::Note);
     let line = render::render_diagnostics(&notes, render::DiagnosticFormat::Short);
     assert!(line.contains("live.example.com.toml:4:1: note: ") && line.contains("up to 67%"), "{line}");
+    assert!(line.contains("over IPv6"), "{line}");
 }
