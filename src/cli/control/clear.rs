@@ -10,7 +10,7 @@ use crate::cli::support::control_client::ControlError;
 use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::TargetStatus;
-use steerdns_core::observability::status::node_return::PendingNode;
+use steerdns_core::observability::status::node_survey::PendingNode;
 use steerdns_io::admin::requests::ClearOverrideRequest;
 
 /// Clear a drain, down or up override.

@@ -6,7 +6,7 @@ mod cluster;
 mod drain;
 mod drain_tracker;
 mod inventory;
-pub mod node_return;
+pub mod node_survey;
 mod readiness;
 
 use std::borrow::Cow;

@@ -22,7 +22,7 @@ use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
-use steerdns_core::observability::status::node_return::PendingNode;
+use steerdns_core::observability::status::node_survey::PendingNode;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
 /// The backend that the admin listener and the control socket share.

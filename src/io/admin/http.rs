@@ -97,7 +97,7 @@ mod tests {
     use steerdns_core::observability::history::entry::HistoryPage;
     use steerdns_core::observability::series::store::SeriesStore;
     use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
-    use steerdns_core::observability::status::node_return::PendingNode;
+    use steerdns_core::observability::status::node_survey::PendingNode;
     use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 
     /// An admin listener running on the test's runtime.

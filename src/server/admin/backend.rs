@@ -30,7 +30,7 @@ use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
-use steerdns_core::observability::status::node_return::PendingNode;
+use steerdns_core::observability::status::node_survey::PendingNode;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::topology::cluster::{Cluster, Inventory, Node};

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::Fleet;
 use crate::context::{ServerContext, lock_quality};
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::observability::status::node_return::{NodeSurvey, PeerSurvey};
+use steerdns_core::observability::status::node_survey::{NodeSurvey, PeerSurvey};
 
 pub(super) const REQUEST_PREFIX: &str = "survey";
 /// Shorter than the time for which `clear --wait` waits for this server.

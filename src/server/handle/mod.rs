@@ -2,7 +2,7 @@
 
 pub(crate) mod drain_progress;
 pub(crate) mod drills;
-mod node_return;
+mod node_survey;
 mod preview;
 
 use std::sync::Arc;
@@ -232,7 +232,7 @@ impl ServerHandle {
                 let line = tokio::task::spawn_blocking(move || handle.describe_cache_time(&runtime)).await;
                 Vec::from_iter(line.unwrap_or_default())
             }
-            OverrideChange::Clear(target, _) => self.describe_absent_nodes(target).await,
+            OverrideChange::Clear(target, _) => self.describe_obstacles(target).await,
         };
         for note in notes {
             message = format!("{message}\n{note}");

@@ -14,7 +14,7 @@ use steerdns_core::health::verdict::{FailureCause, ProbeResult, TimedProbeResult
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
-use steerdns_core::observability::status::node_return::{NodeSurvey, PendingNode};
+use steerdns_core::observability::status::node_survey::{NodeSurvey, PendingNode};
 
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_fleet::exchange_votes;

@@ -27,7 +27,7 @@ use steerdns_core::base::metrics::Exposition;
 use steerdns_core::observability::alert::text::message::parse_rfc3339;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::period::{ReportPeriod, saturating_millis};
-use steerdns_core::observability::status::node_return::PendingNode;
+use steerdns_core::observability::status::node_survey::PendingNode;
 
 /// How many audit log entries are returned by default.
 const DEFAULT_AUDIT_ENTRIES: u64 = 100;

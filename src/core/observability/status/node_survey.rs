@@ -3,6 +3,9 @@
 //! A node that has just stopped is still listed as up. A status therefore counts only once it is *confirmed*: a probe that
 //! started after the operator's command agrees with it. One member of a fleet is enough for that, because not all of them
 //! probe every node, but each must have the node in rotation.
+//!
+//! An *obstacle* is a reason why a node would be out of rotation even without its `drain` or `down` override. A node is
+//! *absent* if it has an obstacle or such an override. It is *pending* while it is absent on any member, or unconfirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,12 +13,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::health::overrides::NodeSelector;
+use crate::health::overrides::{EffectiveOverride, NodeSelector};
 use crate::health::quorum::{VoteStatus, hash_target};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::observability::alert::condition::node_health::{PoolEvaluation, PoolMember};
-use crate::topology::cluster::{ClusterId, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, Node, OverrideKind};
 
 /// The maximum number of probe targets in a survey, so that a [`PeerSurvey`] fits into one message.
 pub const SURVEYED_TARGETS_MAX: usize = 2048;
@@ -48,7 +51,6 @@ pub struct NodeSurvey {
 struct SurveyedNode {
     name: String,
     withdrawal: Option<OverrideKind>,
-    /// Why the node is out of rotation, apart from `withdrawal`.
     obstacle: Option<String>,
     targets: Vec<u64>,
     /// Whether any target is down, other than because of a hold-down.
@@ -59,7 +61,7 @@ struct SurveyedNode {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PeerSurvey {
     node_count: usize,
-    /// The name of the first node that is out of rotation, and the cause.
+    /// The name of the first absent node, and the cause.
     first_absent: Option<(String, String)>,
     confirmed: BTreeSet<u64>,
 }
@@ -78,21 +80,7 @@ impl NodeSurvey {
             let pools = &snapshot.pools[id];
             for (index, (node, effective)) in cluster.nodes.iter().zip(&pools.overrides).enumerate() {
                 if selector.matches_node(cluster, node) {
-                    let name = format!("{}/{}", cluster.key, node.key);
-                    let withdrawal = effective
-                        .as_ref()
-                        .map(|effective| effective.kind)
-                        .filter(|kind| *kind != OverrideKind::Up);
-                    nodes.insert(
-                        (id, index),
-                        SurveyedNode {
-                            name,
-                            withdrawal,
-                            obstacle: None,
-                            targets: Vec::new(),
-                            has_failing_target: false,
-                        },
-                    );
+                    nodes.insert((id, index), SurveyedNode::new(cluster, node, effective.as_ref()));
                 }
             }
 
@@ -124,7 +112,7 @@ impl NodeSurvey {
         self.nodes.values().map(|node| node.targets.len()).sum()
     }
 
-    /// Returns a sentence for each node that would be out of rotation even without an override.
+    /// Returns a sentence for each node that has an obstacle.
     pub fn describe_obstacles(&self) -> impl Iterator<Item = String> {
         self.nodes.values().filter_map(|node| Some(format!("{} {}", node.name, node.obstacle.as_ref()?)))
     }
@@ -181,7 +169,17 @@ impl NodeSurvey {
 }
 
 impl SurveyedNode {
-    /// Returns why the node is out of rotation, if it is.
+    fn new(cluster: &Cluster, node: &Node, effective: Option<&EffectiveOverride>) -> SurveyedNode {
+        SurveyedNode {
+            name: format!("{}/{}", cluster.key, node.key),
+            withdrawal: effective.map(|effective| effective.kind).filter(|kind| *kind != OverrideKind::Up),
+            obstacle: None,
+            targets: Vec::new(),
+            has_failing_target: false,
+        }
+    }
+
+    /// Returns why the node is absent, if it is.
     fn absence(&self) -> Option<String> {
         let withdrawal = self.withdrawal.map(|kind| format!("has a `{}` override", kind.keyword()));
         self.obstacle.clone().or(withdrawal)

@@ -7,7 +7,7 @@ use crate::fleet::node_surveys::survey_nodes;
 use crate::handle::ServerHandle;
 use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::observability::status::node_return::{PendingNode, SURVEYED_TARGETS_MAX};
+use steerdns_core::observability::status::node_survey::{PendingNode, SURVEYED_TARGETS_MAX};
 use steerdns_io::admin::error::AdminError;
 
 /// The maximum number of nodes that the reply to `clear` names.
@@ -34,7 +34,7 @@ impl ServerHandle {
     }
 
     /// Returns a line for each of the first few nodes that stay out of rotation without their override.
-    pub(super) async fn describe_absent_nodes(&self, selector: NodeSelector) -> Vec<String> {
+    pub(super) async fn describe_obstacles(&self, selector: NodeSelector) -> Vec<String> {
         let Some(survey) = survey_nodes(&self.context, selector, Duration::ZERO).await else {
             return Vec::new();
         };
