@@ -69,8 +69,20 @@ struct TargetMeasurements {
     path: PathStats,
     /// The load that the target last reported, and when.
     load: Option<(f64, Instant)>,
-    /// Whether the latest probe that had a result passed, and when it started.
-    last_probe: Option<(bool, Instant)>,
+    latest_probe: Option<LatestProbe>,
+}
+
+/// A target's latest probe that either passed or failed.
+#[derive(Clone, Copy, Debug)]
+struct LatestProbe {
+    result: LatestResult,
+    started: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LatestResult {
+    Passed,
+    Failed,
 }
 
 /// The load that a node reported. Each check that reads it is one *source*, and all pushed reports are another.
@@ -126,13 +138,15 @@ impl QualityMonitor {
         let now_secs = self.secs_since_epoch(timed.timestamp);
         let measurements = self.measurements_mut(spec);
 
-        match timed.result {
-            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
-                measurements.last_probe = Some((true, timed.started))
-            }
-            ProbeResult::Failed(_) => measurements.last_probe = Some((false, timed.started)),
+        let result = match timed.result {
+            ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => Some(LatestResult::Passed),
+            ProbeResult::Failed(_) => Some(LatestResult::Failed),
             ProbeResult::Late | ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {
+                None
             }
+        };
+        if let Some(result) = result {
+            measurements.latest_probe = Some(LatestProbe { result, started: timed.started });
         }
 
         if spec.check.kind.properties().measures_path {
@@ -140,10 +154,10 @@ impl QualityMonitor {
         }
     }
 
-    /// Returns whether the target passed its latest probe, or `None` unless that started at or after `since`.
-    pub fn has_passed_since(&self, key: &TargetKey, since: Instant) -> Option<bool> {
-        let (has_passed, started) = self.targets.get(key)?.last_probe?;
-        (started >= since).then_some(has_passed)
+    /// Returns `None` unless the target's latest probe started at or after `since`.
+    pub fn latest_result_since(&self, key: &TargetKey, since: Instant) -> Option<LatestResult> {
+        let probe = self.targets.get(key)?.latest_probe?;
+        (probe.started >= since).then_some(probe.result)
     }
 
     /// Records a reported load, and ignores any other kind of `detail`.
@@ -327,7 +341,7 @@ impl QualityMonitor {
 
 impl TargetMeasurements {
     fn new(spec: &Arc<ProbeSpec>) -> TargetMeasurements {
-        TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None, last_probe: None }
+        TargetMeasurements { spec: spec.clone(), path: PathStats::default(), load: None, latest_probe: None }
     }
 }
 

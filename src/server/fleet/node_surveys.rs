@@ -39,7 +39,7 @@ pub(crate) async fn survey_nodes(
     let survey = tokio::task::spawn_blocking(move || {
         let snapshot = arc_swap::Guard::into_inner(context.snapshot_cell.load());
         NodeSurvey::new(&snapshot, &selector, |key| {
-            lock_quality(&context.quality).has_passed_since(key, since)
+            lock_quality(&context.quality).latest_result_since(key, since)
         })
     });
     survey.await.ok()

@@ -128,7 +128,7 @@ impl Deployment {
         let selector = NodeSelector::parse(&format!("sin/{node}")).unwrap();
         let mut surveys = (0..self.servers.len()).map(|index| {
             NodeSurvey::new(&self.servers[index].snapshot, &selector, |key| {
-                self.monitors[index].has_passed_since(key, started[index])
+                self.monitors[index].latest_result_since(key, started[index])
             })
         });
         let local = surveys.next().unwrap();

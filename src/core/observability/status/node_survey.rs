@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::health::overrides::{EffectiveOverride, NodeSelector};
+use crate::health::quality::LatestResult;
 use crate::health::quorum::{VoteStatus, hash_target};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
@@ -67,11 +68,11 @@ pub struct PeerSurvey {
 }
 
 impl NodeSurvey {
-    /// `has_passed` returns the result of a target's latest probe, if that is recent enough.
+    /// `latest_result` returns the result of a target's latest probe, if that is recent enough.
     pub fn new(
         snapshot: &Snapshot,
         selector: &NodeSelector,
-        has_passed: impl Fn(&TargetKey) -> Option<bool>,
+        latest_result: impl Fn(&TargetKey) -> Option<LatestResult>,
     ) -> NodeSurvey {
         let mut nodes = BTreeMap::new();
         let mut confirmed = BTreeSet::new();
@@ -90,7 +91,7 @@ impl NodeSurvey {
                 node.targets.push(hash);
                 node.has_failing_target |=
                     state.effective_verdict == Verdict::Down && state.vote.status != VoteStatus::HeldDown;
-                if is_status_confirmed(state, has_passed(&state.target.spec.key)) {
+                if is_status_confirmed(state, latest_result(&state.target.spec.key)) {
                     confirmed.insert(hash);
                 }
             }
@@ -186,14 +187,18 @@ impl SurveyedNode {
     }
 }
 
-fn is_status_confirmed(state: &TargetState, has_passed: Option<bool>) -> bool {
+fn is_status_confirmed(state: &TargetState, latest_result: Option<LatestResult>) -> bool {
     match state.effective_verdict {
         // No probe can be expected for these.
         _ if state.health.follows_other_family => true,
         Verdict::Unknown => true,
-        Verdict::Up => has_passed == Some(true),
+        Verdict::Up => latest_result == Some(LatestResult::Passed),
         Verdict::Suspect { .. } => false,
-        Verdict::Down => has_passed == Some(state.vote.status == VoteStatus::HeldDown),
+        // A hold-down outlasts the failures that caused it.
+        Verdict::Down if state.vote.status == VoteStatus::HeldDown => {
+            latest_result == Some(LatestResult::Passed)
+        }
+        Verdict::Down => latest_result == Some(LatestResult::Failed),
     }
 }
 
