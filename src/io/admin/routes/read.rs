@@ -43,8 +43,7 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
     let (disk_permits, audit_permits, records_permits) =
         (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
     let coalescer = Arc::<ResponseCoalescer>::default();
-    let history_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PEER_READS));
-    let survey_permits = Arc::clone(&history_permits);
+    let peer_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PEER_READS));
     let live_state_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS));
 
     let share = || Arc::clone(&coalescer);
@@ -65,8 +64,11 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         )
         .route(
             "/nodes/pending",
-            get(move |access: ReadAccess, backend, query| {
-                get_pending_nodes(access, backend, query, survey_permits)
+            get({
+                let peer_permits = Arc::clone(&peer_permits);
+                move |access: ReadAccess, backend, query| {
+                    get_pending_nodes(access, backend, query, peer_permits)
+                }
             }),
         )
         .route(
@@ -99,9 +101,7 @@ pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
         )
         .route(
             "/history",
-            get(move |access: ReadAccess, backend, query| {
-                get_history(access, backend, query, history_permits)
-            }),
+            get(move |access: ReadAccess, backend, query| get_history(access, backend, query, peer_permits)),
         )
 }
 
