@@ -19,17 +19,20 @@ impl ServerHandle {
         selector: NodeSelector,
         max_probe_age: Duration,
     ) -> Result<Vec<PendingNode>, AdminError> {
-        let peers = match self.fleet.wait_for_join().await {
-            Some(fleet) => fleet.survey_peers(&selector, max_probe_age).await,
-            None => Vec::new(),
-        };
-
-        let survey = survey_nodes(&self.context, selector, max_probe_age).await.ok_or_else(shutting_down)?;
+        let survey =
+            survey_nodes(&self.context, selector.clone(), max_probe_age).await.ok_or_else(shutting_down)?;
         if survey.count_targets() > SURVEYED_TARGETS_MAX {
             return Err(AdminError::invalid(format!(
                 "cannot wait for more than {SURVEYED_TARGETS_MAX} health checks of addresses; select fewer nodes"
             )));
         }
+        let Some(fleet) = self.fleet.wait_for_join().await else {
+            return Ok(survey.find_pending_nodes(&[]));
+        };
+
+        // Survey again, because a peer may confirm a status that has changed here in the meantime.
+        let peers = fleet.survey_peers(&selector, max_probe_age).await;
+        let survey = survey_nodes(&self.context, selector, max_probe_age).await.ok_or_else(shutting_down)?;
         Ok(survey.find_pending_nodes(&peers))
     }
 

@@ -120,7 +120,9 @@ impl NodeSurvey {
 
     pub fn into_peer_survey(self) -> PeerSurvey {
         let first_absent = self.nodes.values().find_map(|node| Some((node.name.clone(), node.absence()?)));
-        PeerSurvey { node_count: self.nodes.len(), first_absent, confirmed: self.confirmed }
+        // The peer may select fewer targets than this nameserver, or run 0.3.0, which sends any request.
+        let confirmed = self.confirmed.into_iter().take(SURVEYED_TARGETS_MAX).collect();
+        PeerSurvey { node_count: self.nodes.len(), first_absent, confirmed }
     }
 
     /// `peers` has each connected member's name and its survey, or `None` if it did not respond.
@@ -226,5 +228,18 @@ fn describe_failure(state: Option<&TargetState>) -> String {
         }
         Some(cause) => format!("is down under the check `{check}` ({cause})"),
         None => format!("is down under the check `{check}`"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reply_to_a_peer_fits_into_a_frame_however_many_targets_are_selected() {
+        let confirmed = (0..10_000).map(|index| u64::MAX - index).collect();
+        let survey = NodeSurvey { nodes: BTreeMap::new(), confirmed };
+        let reply = serde_json::to_vec(&survey.into_peer_survey()).unwrap();
+        assert!(reply.len() < 64 * 1024, "{} bytes", reply.len());
     }
 }
