@@ -23,7 +23,8 @@ use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::text::{format_count, format_list, format_time_span, to_single_line};
 use steerdns_core::health::overrides::{
-    ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
+    ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideStore, RuntimeOverride,
+    ScheduledStart,
 };
 use steerdns_core::topology::cluster::{ClusterId, OverrideKind};
 use steerdns_io::admin::error::AdminError;
@@ -43,6 +44,8 @@ const MAX_LISTED_TARGETS: usize = 5;
 pub(crate) struct OverrideEffect {
     /// Describes the target, its node count, the override and when it ends.
     summary: String,
+    /// A line about the earlier override on the same target, or empty.
+    predecessor: String,
     /// The snapshots without and with the override. `None` if it takes no node out of rotation.
     snapshots: Option<Box<[Snapshot; 2]>>,
     /// One line for each service that loses its last node, and for each cluster left with too few nodes.
@@ -61,6 +64,7 @@ impl OverrideEffect {
     pub(crate) fn from_fleet_change(change: OverrideChange) -> OverrideEffect {
         OverrideEffect {
             summary: "applied".into(),
+            predecessor: String::new(),
             snapshots: None,
             warnings: String::new(),
             removes_last_node: false,
@@ -77,7 +81,9 @@ impl OverrideEffect {
     /// Returns the reply: what changed, where clients move, and any warnings. This compares the snapshots,
     /// and can be slow.
     pub(crate) fn into_message(self) -> String {
-        let OverrideEffect { summary, snapshots, mut warnings, removes_last_node, change, .. } = self;
+        let OverrideEffect {
+            summary, predecessor, snapshots, mut warnings, removes_last_node, change, ..
+        } = self;
         let mut movers = "clients";
         if !removes_last_node && let Some([before, after]) = snapshots.as_deref() {
             let unserved = describe_unserved_clients(before, after);
@@ -98,7 +104,7 @@ impl OverrideEffect {
         } else {
             ""
         };
-        format!("{summary}{caveat}{traffic_shift}{warnings}")
+        format!("{summary}{predecessor}{caveat}{traffic_shift}{warnings}")
     }
 }
 
@@ -243,10 +249,19 @@ pub(crate) fn prepare_change(
                     _ => describe_shortfalls(publisher, &entry, [before, after]),
                 })
                 .unwrap_or_default();
+            let predecessor = describe_predecessor(overrides, &entry);
             let change = OverrideChange::Set(entry);
             Ok((
                 change.clone(),
-                OverrideEffect { summary, snapshots, warnings, removes_last_node, write: None, change },
+                OverrideEffect {
+                    summary,
+                    predecessor,
+                    snapshots,
+                    warnings,
+                    removes_last_node,
+                    write: None,
+                    change,
+                },
             ))
         }
         OverrideChange::Clear(raw_target, scope) => {
@@ -281,18 +296,20 @@ pub(crate) fn prepare_change(
                         _ => "health checks apply again".into(),
                     };
                     let cleared = is_active.then(|| format!("{target}: override cleared; {outcome}"));
-                    let canceled = overrides.scheduled_overrides().filter(is_match).map(|entry| {
+                    let scheduled = overrides.scheduled_overrides().filter(|entry| entry.target == *target);
+                    let scheduled = scheduled.map(|entry| {
+                        let verb = if scope.includes(entry.identity()) { "canceled" } else { "kept" };
                         let start = entry
                             .scheduled_start
                             .map(|start| start_time::format_start_time(start.unix_ms))
                             .unwrap_or_default();
                         format!(
-                            "{target}: canceled the `{}` override scheduled for {start}",
+                            "{target}: {verb} the `{}` override scheduled for {start}",
                             entry.kind.keyword()
                         )
                     });
                     let failbacks = (!failbacks.is_empty()).then_some(failbacks);
-                    let summary = cleared.into_iter().chain(canceled).chain(failbacks);
+                    let summary = cleared.into_iter().chain(scheduled).chain(failbacks);
                     let summary = summary.collect::<Vec<_>>().join("\n");
                     let change = OverrideChange::Clear(target.clone(), scope);
                     Ok((
@@ -321,6 +338,20 @@ pub(crate) fn prepare_change(
             }
         }
     }
+}
+
+/// Returns a line about the override on the same target that `new` replaces or takes precedence over, if any.
+fn describe_predecessor(overrides: &OverrideStore, new: &RuntimeOverride) -> String {
+    let mut existing = overrides.active_overrides().chain(overrides.scheduled_overrides());
+    let replaced = existing.find(|old| old.identity() == new.identity());
+    let active = overrides.active_overrides().rfind(|old| old.target == new.target);
+
+    let (verb, old) = match (replaced, active) {
+        (Some(old), _) => ("replaces", old),
+        (None, Some(old)) if new.scheduled_start.is_none() => ("supersedes", old),
+        (None, _) => return String::new(),
+    };
+    format!("\nthis {verb} the `{}` override set by {}: {}", old.kind.keyword(), old.operator, old.reason)
 }
 
 /// Formats node selectors as a list for a message, naming the first few and counting the rest.

@@ -419,6 +419,12 @@ fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
         "sin (2 nodes): down until cleared\nclients move to fra\n"
     );
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"], "the newer override takes precedence");
+
+    server.cli_stdout(&[&["up", "sin-1"], &BY_ANA[..]].concat());
+    let reply = server.cli_stdout(&["down", "sin-1", "--why", "moving"]);
+    assert_eq!(reply.lines().nth(1), Some("this replaces the `up` override set by ana: disk replaced"));
+    server.cli_stdout(&["up", "sin/sin-1", "--why", "the check is wrong"]);
+    server.cli_stdout(&["down", "sin", "--why", "moving"]);
     server.cli_stdout(&["clear", "sin"]);
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     server.cli_stdout(&["clear", "sin/sin-1"]);
