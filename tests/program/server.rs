@@ -10,6 +10,7 @@ mod backups;
 mod commits;
 mod crash_recovery;
 mod delegation;
+mod delisted_nodes;
 mod deploy_loop;
 mod disk_errors;
 mod dnssec;

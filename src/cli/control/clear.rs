@@ -82,12 +82,11 @@ impl ClearOverrideArgs {
         let server = self.change.server();
         let mut selections = Vec::new();
         for target in &self.targets {
-            let nodes: Vec<TargetStatus> =
-                server.get_typed(&format!("/nodes?{}", encode_query([("target", &**target)])))?;
-            selections.push((target, nodes));
-            server
-                .get(&pending_nodes_path(target, started))
+            // No probe is this recent, so every probed node is pending.
+            let nodes: Vec<PendingNode> = server
+                .get_typed(&pending_nodes_path(target, Instant::now()))
                 .map_err(|error| format!("cannot wait for {target}, so nothing was cleared: {error}"))?;
+            selections.push((target, nodes.iter().any(|node| node.has_override)));
         }
 
         let mut printed = BTreeSet::new();
@@ -95,8 +94,7 @@ impl ClearOverrideArgs {
             Ok(self.report_progress(&find_nodes_to_keep_drained(pending), &mut printed))
         })?;
 
-        for (target, nodes) in &selections {
-            let has_override = nodes.iter().any(|node| node.active_override.is_some());
+        for (target, has_override) in selections {
             match self.request_clear(target) {
                 // An earlier attempt may have cleared the override, or the nodes were restarted without a drain.
                 Err(ControlError::Rejected(message)) if !has_override => {
@@ -120,7 +118,9 @@ impl ClearOverrideArgs {
             ));
         }
 
-        for (target, nodes) in selections {
+        for target in &self.targets {
+            let nodes: Vec<TargetStatus> =
+                server.get_typed(&format!("/nodes?{}", encode_query([("target", &**target)])))?;
             let result = if nodes.is_empty() {
                 "not waiting, because no service checks these nodes"
             } else {

@@ -1,11 +1,12 @@
 //! Polls the running server for the commands that have `--wait`.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 
 use crate::cli::block_on;
-use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply, request_text};
 use steerdns_config::text::duration::parse_duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,29 +28,39 @@ pub(super) fn poll_server<T: DeserializeOwned>(
     let socket = server.socket_path()?;
     let mut last_reply = Instant::now();
     loop {
-        let requests = async {
-            let mut entries = Vec::new();
-            for path in paths() {
-                let request = request_json::<Vec<T>>(&socket, "GET", &path, String::new());
-                let reply = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
-                entries.extend(reply.unwrap_or_else(|_| Err("the server is not responding".to_owned()))?);
-            }
-            Ok(entries)
-        };
-
-        let remaining = match block_on(requests)? {
+        let remaining = match block_on(fetch_entries(&socket, paths()))? {
             Ok(entries) => {
                 last_reply = Instant::now();
                 find_remaining(entries)?
             }
-            Err(message) if last_reply.elapsed() < RECONNECT_PERIOD => vec![message],
-            Err(message) => return Err(message),
+            // A node that has left its inventory is unknown to the server, until it returns.
+            Err(ControlError::Rejected(message)) if deadline.is_some() => {
+                last_reply = Instant::now();
+                vec![message]
+            }
+            Err(error) if last_reply.elapsed() < RECONNECT_PERIOD => vec![error.to_string()],
+            Err(error) => return Err(error.to_string()),
         };
         if remaining.is_empty() || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Ok(remaining);
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+async fn fetch_entries<T: DeserializeOwned>(
+    socket: &Path,
+    paths: Vec<String>,
+) -> Result<Vec<T>, ControlError> {
+    let mut entries = Vec::new();
+    for path in paths {
+        let request = request_text(socket, "GET", &path, String::new());
+        let Ok(reply) = tokio::time::timeout(REQUEST_TIMEOUT, request).await else {
+            return Err(ControlError::Unreachable("the server is not responding".into()));
+        };
+        entries.extend(parse_reply::<Vec<T>>(&reply?).map_err(ControlError::Unreachable)?);
+    }
+    Ok(entries)
 }
 
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {

@@ -192,10 +192,18 @@ pub(crate) async fn request_json<T: DeserializeOwned>(
     path: &str,
     body: String,
 ) -> Result<T, String> {
-    let reply = control::call_server(socket, method, path, body)
+    parse_reply(&request_text(socket, method, path, body).await?)
+}
+
+pub(crate) async fn request_text(
+    socket: &Path,
+    method: &str,
+    path: &str,
+    body: String,
+) -> Result<String, ControlError> {
+    control::call_server(socket, method, path, body)
         .await
-        .map_err(|error| ControlError::from_call(socket, error))?;
-    parse_reply(&reply)
+        .map_err(|error| ControlError::from_call(socket, error))
 }
 
 pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String> {

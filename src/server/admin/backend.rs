@@ -16,6 +16,7 @@ use crate::fleet::histories::read_local_page;
 use crate::handle::ServerHandle;
 use crate::handle::drills::{start_drill, stop_drill};
 use crate::journal::audit::RejectionLogLimiter;
+use crate::overrides::resolve_overridden_target;
 use crate::process;
 use crate::requests::PublisherRequest;
 use steerdns_config::clusters::selectors::resolve_selector;
@@ -193,7 +194,12 @@ impl AdminBackend for ServerBackend {
         target: &str,
         max_probe_age: Duration,
     ) -> Result<Vec<PendingNode>, AdminError> {
-        let selector = resolve_target(target, &self.context.snapshot_cell.load().plan.inventory)?;
+        let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
+        let selector = {
+            let snapshot = self.context.snapshot_cell.load();
+            resolve_overridden_target(&target, &snapshot.plan.inventory, snapshot.overrides.iter())
+                .map_err(|error| AdminError::not_found(error.to_string()))?
+        };
         self.handle.find_pending_nodes(selector, max_probe_age).await
     }
 

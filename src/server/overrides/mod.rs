@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::error::ReplySender;
 use crate::state_writer::{StateWriter, WriteHandle};
-use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_config::clusters::selectors::{SelectorError, resolve_selector};
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
 use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
@@ -26,7 +26,7 @@ use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideStore, RuntimeOverride,
     ScheduledStart,
 };
-use steerdns_core::topology::cluster::{ClusterId, OverrideKind};
+use steerdns_core::topology::cluster::{ClusterId, Inventory, OverrideKind};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::OverrideRequest;
 use steerdns_io::state::{self, OVERRIDES_FILE};
@@ -276,7 +276,8 @@ pub(crate) fn prepare_change(
                 }
             }
             // Try the target as given first, because its nodes may have been removed from the configuration.
-            let resolved = resolve_selector(&raw_target, inventory).ok();
+            let resolved =
+                resolve_overridden_target(&raw_target, inventory, overrides.active_overrides()).ok();
             let bound = |selector: &NodeSelector| overrides.find_bound_target(selector, inventory);
             let matched =
                 [Some(&raw_target), bound(&raw_target), resolved.as_ref(), resolved.as_ref().and_then(bound)]
@@ -338,6 +339,24 @@ pub(crate) fn prepare_change(
             }
         }
     }
+}
+
+/// Like [`resolve_selector`], but also finds nodes that are gone, as long as one of `overrides` names them.
+pub(crate) fn resolve_overridden_target<'o>(
+    selector: &NodeSelector,
+    inventory: &Inventory,
+    overrides: impl Iterator<Item = &'o Arc<RuntimeOverride>>,
+) -> Result<NodeSelector, SelectorError> {
+    let resolved = resolve_selector(selector, inventory);
+    if !matches!(resolved, Err(SelectorError::NoMatch { .. })) {
+        return resolved;
+    }
+
+    let mut named = overrides
+        .filter(|runtime| runtime.is_named_by(selector) && runtime.count_matching_nodes(inventory) == 0);
+    let Some(first) = named.next() else { return resolved };
+    let is_ambiguous = named.any(|other| other.target != first.target);
+    if is_ambiguous { resolved } else { Ok(first.target.clone()) }
 }
 
 /// Returns a line about the override on the same target that `new` replaces or takes precedence over, if any.

@@ -37,6 +37,21 @@ impl RuntimeOverride {
         }
     }
 
+    /// Returns whether `selector` is the override's target, the bare name of its node, or its machine's address.
+    pub fn is_named_by(&self, selector: &NodeSelector) -> bool {
+        match (selector, &self.target) {
+            (NodeSelector::Address(ip), _) => self.addresses.contains(ip),
+            _ if *selector == self.target => true,
+            // A bare name parses as a cluster.
+            (NodeSelector::Nodes { cluster: name, .. }, NodeSelector::Nodes { node, .. }) => {
+                selector.is_exact_name()
+                    && selector.selects_entire_clusters()
+                    && name.eq_ignore_ascii_case(node)
+            }
+            _ => false,
+        }
+    }
+
     fn is_bound_in(&self, cluster: &Cluster) -> bool {
         !self.addresses.is_empty()
             && self.current_targets().any(|target| target.single_node_in(cluster).is_some())

@@ -6,6 +6,9 @@
 //!
 //! An *obstacle* is a reason why a node would be out of rotation even without its `drain` or `down` override. A node is
 //! *absent* if it has an obstacle or such an override. It is *pending* while it is absent on any member, or unconfirmed.
+//!
+//! Consul and Kubernetes delist a node while it restarts, and it may then be removed. A selection without nodes is therefore
+//! pending too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use crate::health::quorum::{VoteStatus, hash_target};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::observability::alert::condition::node_health::{PoolEvaluation, PoolMember};
-use crate::topology::cluster::{Cluster, ClusterId, Node, OverrideKind};
+use crate::topology::cluster::{Cluster, ClusterId, Node, NodeOrigin, OverrideKind};
 
 /// The maximum number of probe targets in a survey, so that a [`PeerSurvey`] fits into one message.
 pub const SURVEYED_TARGETS_MAX: usize = 2048;
@@ -28,22 +31,27 @@ pub const SURVEYED_TARGETS_MAX: usize = 2048;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PendingNode {
-    /// As `cluster/node`.
+    /// As `cluster/node`, or the selector if that selects no node.
     pub node: String,
     /// A phrase that follows the node's name.
     pub cause: String,
     /// Whether a `drain` or `down` override applies on this nameserver.
     pub is_withdrawn: bool,
+    /// Whether a runtime override of any kind applies on this nameserver.
+    pub has_override: bool,
     /// Whether recent probes confirm the node's health status, be it up or down.
     pub is_confirmed: bool,
-    /// Whether the node fails its health check.
+    /// Whether the node fails its health check, or is missing.
     pub is_failing: bool,
 }
 
 /// One nameserver's view of the selected nodes.
 #[derive(Debug)]
 pub struct NodeSurvey {
+    /// Omits the nodes that have left their inventory and only await removal.
     nodes: BTreeMap<(ClusterId, usize), SurveyedNode>,
+    /// Stands in for the selection if `nodes` is empty.
+    missing: Option<PendingNode>,
     /// The [hashes](hash_target) of the targets whose status this nameserver confirms.
     confirmed: BTreeSet<u64>,
 }
@@ -52,6 +60,7 @@ pub struct NodeSurvey {
 struct SurveyedNode {
     name: String,
     withdrawal: Option<OverrideKind>,
+    has_override: bool,
     obstacle: Option<String>,
     targets: Vec<u64>,
     /// Whether any target is down, other than because of a hold-down.
@@ -80,7 +89,7 @@ impl NodeSurvey {
             let cluster = snapshot.plan.inventory.cluster(id);
             let pools = &snapshot.pools[id];
             for (index, (node, effective)) in cluster.nodes.iter().zip(&pools.overrides).enumerate() {
-                if selector.matches_node(cluster, node) {
+                if selector.matches_node(cluster, node) && node.origin != NodeOrigin::Draining {
                     nodes.insert((id, index), SurveyedNode::new(cluster, node, effective.as_ref()));
                 }
             }
@@ -106,7 +115,9 @@ impl NodeSurvey {
                 }
             }
         }
-        NodeSurvey { nodes, confirmed }
+
+        let missing = nodes.is_empty().then(|| PendingNode::for_empty_selection(snapshot, selector));
+        NodeSurvey { nodes, missing, confirmed }
     }
 
     pub fn count_targets(&self) -> usize {
@@ -131,7 +142,7 @@ impl NodeSurvey {
         let confirmed: BTreeSet<&u64> =
             peer_surveys.flat_map(|survey| &survey.confirmed).chain(&self.confirmed).collect();
 
-        let mut pending = Vec::new();
+        let mut pending = Vec::from_iter(self.missing.clone());
         for node in self.nodes.values() {
             let is_confirmed = node.targets.iter().all(|target| confirmed.contains(target));
             let cause = match &node.obstacle {
@@ -145,6 +156,7 @@ impl NodeSurvey {
                     node: node.name.clone(),
                     cause,
                     is_withdrawn: node.withdrawal.is_some(),
+                    has_override: node.has_override,
                     is_confirmed,
                     is_failing: node.has_failing_target && node.obstacle.is_some(),
                 });
@@ -171,11 +183,32 @@ impl NodeSurvey {
     }
 }
 
+impl PendingNode {
+    fn for_empty_selection(snapshot: &Snapshot, selector: &NodeSelector) -> PendingNode {
+        let runtime = snapshot.overrides.iter().rfind(|runtime| runtime.target == *selector);
+        let cause = if selector.selects_entire_clusters() {
+            "has no nodes"
+        } else {
+            "is not listed in an inventory or in the configuration"
+        };
+
+        PendingNode {
+            node: selector.to_string(),
+            cause: cause.into(),
+            is_withdrawn: runtime.is_some_and(|runtime| runtime.kind != OverrideKind::Up),
+            has_override: runtime.is_some(),
+            is_confirmed: true,
+            is_failing: true,
+        }
+    }
+}
+
 impl SurveyedNode {
     fn new(cluster: &Cluster, node: &Node, effective: Option<&EffectiveOverride>) -> SurveyedNode {
         SurveyedNode {
             name: format!("{}/{}", cluster.key, node.key),
             withdrawal: effective.map(|effective| effective.kind).filter(|kind| *kind != OverrideKind::Up),
+            has_override: effective.is_some_and(|effective| effective.runtime.is_some()),
             obstacle: None,
             targets: Vec::new(),
             has_failing_target: false,
@@ -238,7 +271,7 @@ mod tests {
     #[test]
     fn reply_to_a_peer_fits_into_a_frame_however_many_targets_are_selected() {
         let confirmed = (0..10_000).map(|index| u64::MAX - index).collect();
-        let survey = NodeSurvey { nodes: BTreeMap::new(), confirmed };
+        let survey = NodeSurvey { nodes: BTreeMap::new(), missing: None, confirmed };
         let reply = serde_json::to_vec(&survey.into_peer_survey()).unwrap();
         assert!(reply.len() < 64 * 1024, "{} bytes", reply.len());
     }
