@@ -1,14 +1,17 @@
-//! Runs the deployment loop of docs/maintenance.md against a fleet of two, with a shell function in place of `ssh`.
+//! Runs the deployment loop of docs/maintenance.md against a fleet of two, with shell functions in place of `ssh` and `sleep`.
 
 use std::fs;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
+use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_io::clock::unix_now;
 use tokio::runtime::Runtime;
 
 use crate::support::fixture::{SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play};
 use crate::support::ports::free_port;
-use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
+use crate::support::server_process::{ServerProcess, run_steerdns, stdout_text, wait_until};
 use crate::support::web::{start_web_server, status_response};
 
 const MANUAL: &str = include_str!("../../../docs/maintenance.md");
@@ -82,19 +85,24 @@ impl Site {
         Site { servers, fixture, _runtime: runtime }
     }
 
-    /// Each restart replaces the node's status at once. Also returns the nodes that were restarted.
-    fn deploy(&self, status: u16, timeout: &str) -> (Output, String) {
+    /// A node responds with `status` after its restart, and with `later_status` after the pause. Also returns the nodes that
+    /// were restarted.
+    fn deploy(&self, status: u16, later_status: u16) -> (Output, String) {
         let section = MANUAL.split("## Restarting every node").nth(1).unwrap();
-        let script = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
-        assert!(script.contains("--timeout 2m"), "{script}");
+        let mut script = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap().to_owned();
+        for (printed, status) in [("--timeout 2m", status), ("--timeout 10s", later_status)] {
+            assert!(script.contains(printed), "{script}");
+            script = script.replace(printed, if status == 200 { "--timeout 1m" } else { "--timeout 2s" });
+        }
         let functions = format!(
             "steerdns() {{ \"$BINARY\" \"$@\" --config ns1/steerdns.toml; }}\n\
-             ssh() {{ printf {status} >next && mv next \"$1\" && echo \"$1\" >>restarted; }}\n"
+             ssh() {{ printf {status} >next && mv next \"$1\" && echo \"$1\" >>restarted; }}\n\
+             sleep() {{ printf {later_status} >next && mv next \"$node\"; }}\n"
         );
 
         self.fixture.write_file("restarted", "");
         let mut shell = Command::new("sh");
-        shell.arg("-c").arg(functions + &script.replace("--timeout 2m", &format!("--timeout {timeout}")));
+        shell.arg("-c").arg(functions + &script);
         let output = shell
             .env("BINARY", env!("CARGO_BIN_EXE_steerdns"))
             .current_dir(self.fixture.path(""))
@@ -113,12 +121,12 @@ impl Site {
 #[test]
 fn loop_restarts_every_node_and_stops_at_the_first_broken_one() {
     let site = Site::start();
-    let (output, restarted) = site.deploy(200, "2m");
+    let (output, restarted) = site.deploy(200, 200);
     assert!(output.status.success(), "{output:?}");
     assert_eq!(restarted, "sin-1\nsin-2\nsin-3\n");
     site.assert_answers(&["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
 
-    let (output, restarted) = site.deploy(503, "2s");
+    let (output, restarted) = site.deploy(503, 503);
     assert_eq!((output.status.code(), &*restarted), (Some(1), "sin-1\n"), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("\nsin/sin-1 "), "{output:?}");
 
@@ -148,6 +156,26 @@ fn loop_restarts_every_node_and_stops_at_the_first_broken_one() {
         assert!(overrides.contains("repair"), "{overrides}");
     });
     site.assert_answers(&["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
+}
+
+#[test]
+fn loop_stops_at_a_colleagues_override_and_at_a_release_that_fails_late() {
+    let site = Site::start();
+    let server = &site.servers[0];
+    server.cli_stdout(&["down", "sin-1", "--reason", "corrupt video"]);
+    let (output, restarted) = site.deploy(200, 200);
+    assert_eq!((output.status.code(), &*restarted), (Some(1), ""), "{output:?}");
+    assert!(stdout_text(&output).contains("corrupt video"), "{output:?}");
+    assert!(server.cli_stdout(&["overrides"]).contains("corrupt video"));
+    server.cli_stdout(&["clear", "sin-1"]);
+
+    let tomorrow = format_rfc3339(Duration::from_secs(unix_now().as_secs() + 86_400));
+    server.cli_stdout(&["drain", "sin-1", "--at", &tomorrow, "--reason", "power work"]);
+    let (output, restarted) = site.deploy(200, 503);
+    assert_eq!((output.status.code(), &*restarted), (Some(1), "sin-1\n"), "{output:?}");
+    assert!(stdout_text(&output).contains("sin-1: in rotation"), "{output:?}");
+    assert!(stdout_text(&output).contains("kept the `drain` override"), "{output:?}");
+    assert!(server.cli_stdout(&["overrides"]).contains("power work"));
 }
 
 #[test]
