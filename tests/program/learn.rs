@@ -232,6 +232,37 @@ fn timeout_is_read_in_every_format_and_keeps_its_cluster() {
 }
 
 #[test]
+fn unreachable_cluster_appears_in_status_and_explain_until_the_table_changes() {
+    let fixture = fixture_with_rtt_table();
+    let server = fixture.start_warm_server();
+    let install_table = |log: &str| {
+        let (code, _, stderr) =
+            run_learn(&fixture, &["--recent", "10m", "--output", "rtt.csv", "-"], log.as_bytes());
+        assert_eq!(code, 0, "{stderr}");
+        server.cli_stdout(&["reload"]);
+    };
+    let explain = |client| server.cli_stdout(&["explain", "play.live.example.com", "--client", client]);
+    let blocked: String = blocked_path_lines().iter().map(|fields| fields.join(",") + "\n").collect();
+
+    install_table(&blocked);
+    assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
+    assert!(explain(SINGAPORE).contains("unreachable for this client"), "{}", explain(SINGAPORE));
+    assert!(!explain(GERMANY).contains("for this client"), "{}", explain(GERMANY));
+    let status = server.cli_stdout(&["status", "--format", "text"]);
+    assert!(status.contains("SG cannot reach sin"), "{status}");
+
+    install_table(&blocked.replace("timeout", "9000"));
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11"]);
+    assert!(
+        fetch_status(&server)["clusters"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|cluster| cluster["path_trouble"].is_null())
+    );
+}
+
+#[test]
 fn old_logs_and_a_clock_that_is_ahead_are_reported() {
     let fixture = fixture_with_rtt_table();
     let old = rtt_log_lines(1).concat();

@@ -1,8 +1,21 @@
 //! Describes troubled network paths, for the summary of `steerdns learn` and for `status`.
 
+use crate::authority::plan::Plan;
+use crate::base::text::join_truncated;
 use crate::steering::path_trouble::{PathClients, TroubledPath};
 use crate::steering::rules::PathTrouble;
-use crate::topology::cluster::Inventory;
+use crate::topology::cluster::{ClusterId, Inventory};
+
+/// The number of paths that a cluster's note names.
+const NAMED_PATHS_MAX: usize = 2;
+
+/// Names the largest troubled paths to `cluster`, if it has any, and counts the others.
+pub fn describe_paths_to_cluster(plan: &Plan, cluster: ClusterId) -> Option<String> {
+    let paths = plan.troubled_paths.iter().filter(|path| path.cluster == cluster);
+    let note =
+        join_truncated(paths.map(|path| describe_troubled_path(path, &plan.inventory)), NAMED_PATHS_MAX);
+    (!note.is_empty()).then_some(note)
+}
 
 /// Returns a clause such as `AS64500 in MY cannot reach sin`.
 pub fn describe_troubled_path(path: &TroubledPath, inventory: &Inventory) -> String {

@@ -31,9 +31,9 @@ pub struct TroubledPath {
 
 /// Returns each troubled path once, the largest first. A carrier is listed only if its trouble is worse than its
 /// country's. Considers only rows for a point in a country, which are those that `steerdns learn` writes.
-pub fn find_troubled_paths<'r>(rows: impl Iterator<Item = &'r RttRow> + Clone) -> Vec<TroubledPath> {
+pub fn find_troubled_paths(rows: &[RttRow]) -> Vec<TroubledPath> {
     let mut paths: BTreeMap<(PathClients, ClusterId), TroubledPath> = BTreeMap::new();
-    for row in rows.clone() {
+    for row in rows {
         let Some((trouble, clients)) = row.trouble.and_then(|trouble| Some((trouble, clients_of(row)?)))
         else {
             continue;
@@ -47,7 +47,7 @@ pub fn find_troubled_paths<'r>(rows: impl Iterator<Item = &'r RttRow> + Clone) -
         return Vec::new();
     }
 
-    for row in rows.filter(|row| row.trouble.is_none()) {
+    for row in rows.iter().filter(|row| row.trouble.is_none()) {
         if let Some(clients @ PathClients::Country(country)) = clients_of(row)
             && let Some(path) = paths.get_mut(&(clients, row.cluster))
         {

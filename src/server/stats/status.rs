@@ -24,6 +24,7 @@ use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::notification::Alert;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::observability::path_text::describe_paths_to_cluster;
 use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};
 use steerdns_core::steering::balance::input::UTILIZATION_MAX;
@@ -139,6 +140,7 @@ impl ServerStats {
                 partly_held_back: is_partly_held_back(snapshot, index),
                 client_limit: pools.client_limit(),
                 bypass: bypassed.get(&ClusterId(index as u16)).cloned(),
+                path_trouble: describe_paths_to_cluster(&snapshot.plan, ClusterId(index as u16)),
                 paths: balance
                     .and_then(|balance| balance.paths.get(index))
                     .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),

@@ -257,10 +257,7 @@ fn latency_from_an_overloaded_cluster_is_not_learned_as_distance() {
     // The cluster is slow in half of the samples, including the most recent ones.
     let detour: DetourFn = |_, _, cluster, is_recent| if cluster == SIN && is_recent { 80.0 } else { 0.0 };
     let table = learn_with_detour(detour, 10);
-    assert_eq!(
-        (preferred_clusters(&table), find_troubled_paths(table.rows.iter()).len()),
-        (NEAREST.into(), 0)
-    );
+    assert_eq!((preferred_clusters(&table), find_troubled_paths(&table.rows).len()), (NEAREST.into(), 0));
 }
 
 #[test]
@@ -273,7 +270,7 @@ fn recent_detour_of_one_carrier_takes_effect_immediately() {
     };
     let table = learn_with_detour(detour, 0);
     assert_eq!(preferred_clusters(&table), [NEAREST[0], ["sin", "sin", "bkk", "sin"], NEAREST[2]]);
-    assert_eq!(find_troubled_paths(table.rows.iter()).len(), 1);
+    assert_eq!(find_troubled_paths(&table.rows).len(), 1);
 }
 
 #[test]

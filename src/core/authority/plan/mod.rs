@@ -19,7 +19,8 @@ mod usual_paths;
 mod wildcards;
 pub mod zones;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -50,6 +51,7 @@ use crate::steering::balance::settings as balance;
 use crate::steering::client::LocatedNetworks;
 use crate::steering::compile::PolicyMap;
 use crate::steering::node_assignment::{AnswerSize, AssignmentCache, NodeAssignment};
+use crate::steering::path_trouble::{TroubledPath, find_troubled_paths};
 use crate::steering::rules::{Policy, PolicyId};
 use crate::steering::service::{AllDownAction, Service, ServiceId};
 use crate::topology::cluster::{
@@ -84,6 +86,8 @@ pub struct Plan {
     pub services: Vec<Service>,
     /// The policies, indexed by `PolicyId`.
     pub policies: Vec<Policy>,
+    /// The trouble in the RTT tables that services use, the largest first.
+    pub troubled_paths: Vec<TroubledPath>,
     pub inventory: Inventory,
     /// The checks, indexed by [`CheckId`].
     pub checks: Vec<Arc<HealthCheck>>,
@@ -576,6 +580,7 @@ impl UnmappedPlan {
             served_zones: served,
             routes,
             distinct_route_ids: Vec::new(),
+            troubled_paths: collect_troubled_paths(&services, &policies),
             services,
             policies,
             inventory,
@@ -590,6 +595,20 @@ impl UnmappedPlan {
         };
         Ok(UnmappedPlan(plan))
     }
+}
+
+fn collect_troubled_paths(services: &[Service], policies: &[Policy]) -> Vec<TroubledPath> {
+    let used: BTreeSet<PolicyId> = services.iter().map(|service| service.policy).collect();
+    let mut paths = Vec::new();
+    for id in used {
+        paths.extend(find_troubled_paths(&policies[usize::from(id.0)].rtt_rows));
+    }
+
+    // Several policies may use one table.
+    let mut seen = BTreeSet::new();
+    paths.sort_by_key(|path| Reverse(path.networks));
+    paths.retain(|path| seen.insert((path.clients, path.cluster)));
+    paths
 }
 
 /// Sets the name that probes of an external target resolve, and the host that they request as clients would:

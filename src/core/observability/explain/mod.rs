@@ -318,7 +318,8 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
                 .map(|(table, unix_time)| format!(", {} old", table.format_age(unix_time)));
             format!("measured RTTs ({from}, {networks}{})", age.unwrap_or_default())
         }
-        (CostBasis::Measured, _) => "measured RTTs".into(),
+        (CostBasis::Measured, Some(row)) if !row.is_estimate() => "measured RTTs".into(),
+        (CostBasis::Measured, _) => "the RTT table, with an estimate for the first cluster".into(),
     }
 }
 

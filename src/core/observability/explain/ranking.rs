@@ -17,9 +17,9 @@ use crate::health::quorum::{ClusterVotes, Quorum, digest_requests, fingerprint_t
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::distance::DistanceModel;
 use crate::steering::rank::{ClientRanking, RankedCluster};
-use crate::steering::ranker::RankReason;
+use crate::steering::ranker::{CostBasis, RankReason};
 use crate::steering::rerank::undamped_penalty_ms;
-use crate::steering::rules::QualityWeight;
+use crate::steering::rules::{PathTrouble, QualityWeight, RttRow};
 use crate::topology::cluster::{ClusterId, OverrideKind};
 use crate::topology::member_set::MemberSet;
 
@@ -40,6 +40,9 @@ pub struct ExplainedCluster {
     /// little data.
     #[serde(rename = "way")]
     pub path: Option<ExplainedPath>,
+    /// What the RTT table reports for the client's own path to the cluster. `why` includes it.
+    #[serde(skip)]
+    pub path_trouble: Option<PathTrouble>,
     /// Why the cluster has this rank; empty if the geolocation sources were not read.
     pub why: String,
     /// The status of the cluster's pool: `up`, `short` (of nodes), `unknown`, `drained`, `dead` or
@@ -213,14 +216,26 @@ pub(super) fn explain_ranked_list(
         let rank = placement.list.clusters.iter().position(|candidate| candidate == id);
         rank.map_or(0.0, |rank| placement.list.costs_ms[rank])
     };
-    let policy = snapshot.plan.service(route.service).policy;
-    let distance = snapshot.plan.policy(policy).distance;
+    let policy = snapshot.plan.policy(snapshot.plan.service(route.service).policy);
+    let unreachable = &placement.list.clusters[placement.list.reachable_len()..];
+    let uses_table = ranking.is_some_and(|ranking| ranking.basis == CostBasis::Measured);
 
     let mut explained = Vec::with_capacity(clusters.len());
     for (rank, id) in clusters.iter().enumerate() {
         let cluster = snapshot.plan.inventory.cluster(*id);
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
-        let why = ranked.map(|ranked| describe_rank(ranked, distance));
+        let row = ranked.and_then(|ranked| policy.rtt_rows.get(ranked.rtt_row?));
+        let path_trouble = if unreachable.contains(id) {
+            Some(PathTrouble::Unreachable)
+        } else {
+            row.and_then(|row| row.trouble)
+        };
+
+        let mut why = Vec::from_iter(ranked.map(|ranked| describe_rank(ranked, policy.distance)));
+        why.extend(path_trouble.map(describe_path_trouble));
+        if uses_table && row.is_none_or(RttRow::is_estimate) {
+            why.push("estimated RTT".into());
+        }
 
         let pool = service.cluster_state(pools, *id);
         let nodes = explain_nodes(service, *id, now);
@@ -271,7 +286,8 @@ pub(super) fn explain_ranked_list(
             rtt_ms: ranked.map_or(placement.list.rtt_ms(*id), |ranked| ranked.rtt_ms).map(|ms| ms as f32),
             penalty_ms: snapshot.rank_adjustments.penalty_for(vantage, route.group, *id),
             path: path_for(*id),
-            why: why.unwrap_or_default(),
+            path_trouble,
+            why: why.join(", "),
             held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
             client_limit: pool.pool.client_limit(),
             pool_status: match pool.pool.status {
@@ -294,6 +310,13 @@ pub(super) fn explain_ranked_list(
     explained
 }
 
+pub(super) fn describe_path_trouble(trouble: PathTrouble) -> String {
+    match trouble {
+        PathTrouble::Unreachable => "unreachable for this client".into(),
+        PathTrouble::Slow { added_ms } => format!("{added_ms} ms slower than usual for this client"),
+    }
+}
+
 fn describe_rank(ranked: &RankedCluster, distance: DistanceModel) -> String {
     let is_backbone = distance == DistanceModel::Backbone;
     let basis = match ranked.reason {
@@ -304,7 +327,7 @@ fn describe_rank(ranked: &RankedCluster, distance: DistanceModel) -> String {
         }
         RankReason::Proximity => "by distance to the best cluster",
         RankReason::FileOrder => "by configuration order",
-        RankReason::Unreachable => "unreachable for this client",
+        RankReason::Unreachable => "last resort",
     };
 
     match ranked.distance_km {

@@ -42,6 +42,9 @@ pub struct ClusterStatus {
     /// Present only if some of the cluster's clients get other clusters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bypass: Option<ClusterBypass>,
+    /// Names the clients for which an RTT table reports the cluster as unreachable or slower than usual.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path_trouble: Option<String>,
     /// The measurements of the network paths to the cluster, by record type.
     #[serde(rename = "ways")]
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
@@ -264,9 +267,9 @@ impl ClusterStatus {
     /// Returns a phrase for each reason why clients are elsewhere, except for those that the states of the nodes or
     /// [`ClusterStatus::shedding_notice`] already show.
     pub fn bypass_notices(&self) -> Vec<String> {
-        let Some(bypass) = &self.bypass else { return Vec::new() };
+        let mut notices = Vec::from_iter(self.path_trouble.clone());
+        let Some(bypass) = &self.bypass else { return notices };
 
-        let mut notices = Vec::new();
         if let Some(share) = bypass.accepted_share {
             let cause = if self.client_limit.is_some() { "client limit" } else { "slow start" };
             notices.push(format!("accepts {:.0}% of its clients ({cause})", 100.0 * share));

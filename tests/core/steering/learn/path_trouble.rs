@@ -81,7 +81,7 @@ fn route_and_describe(
 ) -> (Vec<[&'static str; 4]>, Vec<String>) {
     let inventory = build_inventory();
     let table = learn_rtt_table(samples, locations, &inventory, GreatCircle, 1000);
-    let paths = find_troubled_paths(table.rows.iter());
+    let paths = find_troubled_paths(&table.rows);
     (preferred_clusters(&table), paths.iter().map(|path| describe_troubled_path(path, &inventory)).collect())
 }
 

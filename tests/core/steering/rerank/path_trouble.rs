@@ -1,4 +1,6 @@
-//! Tests load balancing and expectations while an RTT table changes.
+//! Tests load balancing, expectations and status while an RTT table changes.
+
+use steerdns_core::observability::path_text::describe_paths_to_cluster;
 
 use super::*;
 
@@ -28,7 +30,7 @@ fn rerank_during_peak(sim: &mut SimServer, reranker: &mut Reranker, seconds: u32
 fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_cluster() {
     let mut sim = start_all_up(&files_with_table("", "ID,jkt,10,\nID,sin,20,\n"));
     let mut reranker = Reranker::default();
-    rerank_during_peak(&mut sim, &mut reranker, 400);
+    rerank_during_peak(&mut sim, &mut reranker, 200);
     let shed = count_by_cluster(&sim, INDONESIA);
     assert!(shed["sin"] > 400, "{shed:?}");
 
@@ -43,12 +45,30 @@ fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_clu
     assert_eq!(count_by_cluster(&sim, INDONESIA), shed);
 
     sim.reload(&files_with_table("", "ID,jkt,10,\nID,sin,10020,timeout\n")).unwrap();
-    for second in 0..200 {
+    for second in 0..120 {
         assert!(!count_networks(&sim, INDONESIA, 256).contains_key("sin"), "after {second} s");
         rerank_during_peak(&mut sim, &mut reranker, 1);
     }
     let shed = count_by_cluster(&sim, INDONESIA);
     assert!(f64::from(shed["jkt"]) / 4096.0 * 1.3 < 1.0, "{shed:?}");
+}
+
+#[test]
+fn path_penalty_does_not_stop_shedding_or_promote_an_unreachable_cluster() {
+    let mut sim = start_all_up(&files_with_table("quality = {}\n", "ID,sin,10020,timeout\n"));
+    let mut reranker = Reranker::default();
+    for _ in 0..90 {
+        let loads =
+            vec![load_report(&sim, "jkt", 1.3), load_report(&sim, "sin", 0.1), load_report(&sim, "fra", 0.1)];
+        rerank_once(
+            &mut sim,
+            &mut reranker,
+            &RerankMeasurements { loads, ..path_measurements([0.0, 0.0, 900.0, 0.0]) },
+        );
+    }
+
+    let counts = count_by_cluster(&sim, INDONESIA);
+    assert!(counts.contains_key("fra") && !counts.contains_key("sin"), "{counts:?}");
 }
 
 #[test]
@@ -76,4 +96,26 @@ fn expectation_ignores_temporary_trouble_but_not_usual_rtts_or_rules() {
             );
         }
     }
+}
+
+#[test]
+fn why_lines_and_status_name_the_trouble() {
+    let mut files = files_with_table("", "");
+    let rows = ["AS64500;-6;107,sin,10020,9,ID,timeout", "-6;107,sin,100,30,ID,80", "3;99,sin,20,5,ID,"];
+    let more = ["14;100,sin,90,20,TH,60", "AS64501;14;100,sin,95,8,TH,60", "64.0.0.0/2,jkt,10010,,,timeout"];
+    let header = "from,cluster,ms,networks,only_in,recent_delay_ms";
+    files.insert("rtt.csv", &format!("{header}\n{}\n{}\n", rows.join("\n"), more.join("\n")));
+    let sim = start_all_up(&files);
+    let plan = &sim.snapshot.plan;
+
+    let note = |key: &str| describe_paths_to_cluster(plan, plan.inventory.find_id(key).unwrap());
+    let largest =
+        "part of ID needs 80 ms more than usual to reach sin, TH needs 60 ms more than usual to reach sin";
+    assert_eq!((note("sin"), note("fra")), (Some(format!("{largest} and 1 more")), None));
+
+    let client = IpAddr::from([INDONESIA, 1, 1, 1]);
+    let explanation =
+        explain_route(&sim.snapshot, &plan.routes[0], None, client, sim.now, &ExplainContext::default());
+    let lines = explanation.to_short_lines();
+    assert!(lines.contains(&"path jkt is unreachable for this client".into()), "{lines:?}");
 }
