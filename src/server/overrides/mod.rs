@@ -4,6 +4,7 @@ pub(crate) mod failback;
 pub(crate) mod lost;
 pub(crate) mod preview;
 mod start_time;
+mod unfit_nodes;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -48,7 +49,8 @@ pub(crate) struct OverrideEffect {
     predecessor: String,
     /// The snapshots without and with the override. `None` if it takes no node out of rotation.
     snapshots: Option<Box<[Snapshot; 2]>>,
-    /// One line for each service that loses its last node, and for each cluster left with too few nodes.
+    /// One line for each service that loses its last node, and for each cluster left with too few nodes. For
+    /// `up`, the lines that name unfit nodes.
     warnings: String,
     /// Whether a service loses its last node.
     pub(crate) removes_last_node: bool,
@@ -248,7 +250,10 @@ pub(crate) fn prepare_change(
                     }
                     _ => describe_shortfalls(publisher, &entry, [before, after]),
                 })
-                .unwrap_or_default();
+                .unwrap_or_else(|| {
+                    let before = publisher.simulate_failure(|_| false, entry.since);
+                    (unfit_nodes::describe_unfit_nodes(&before, &entry), false)
+                });
             let predecessor = describe_predecessor(overrides, &entry);
             let change = OverrideChange::Set(entry);
             Ok((

@@ -403,6 +403,22 @@ fn an_override_that_expires_during_downtime_is_reported_only_at_the_next_start()
 }
 
 #[test]
+fn up_names_the_drained_nodes_that_it_returns_to_rotation() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&[&["drain", "sin-2"], &BY_ANA[..]].concat());
+    assert_eq!(
+        server.cli_stdout(&["up", "sin-1", "--why", "repaired"]),
+        "sin/sin-1 (1 node): up until cleared\n"
+    );
+    assert_eq!(
+        server.cli_stdout(&["up", "sin", "--why", "repaired"]),
+        "sin (2 nodes): up until cleared\nclients get nodes that were drained: sin/sin-2\n"
+    );
+    assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+}
+
+#[test]
 fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
     let mut fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
@@ -412,7 +428,10 @@ fn a_failed_node_can_be_forced_up_and_a_healthy_cluster_forced_down() {
         resolve_play(&server, SINGAPORE) == SINGAPORE_ADDRESSES[1..]
     });
     let reply = server.cli_stdout(&["up", "sin/sin-1", "--why", "the check is wrong"]);
-    assert_eq!(reply, "sin/sin-1 (1 node): up until cleared\n");
+    assert_eq!(
+        reply,
+        "sin/sin-1 (1 node): up until cleared\nclients get nodes that are marked down by a health check: sin/sin-1\n"
+    );
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
     assert_eq!(
         without_cache_time(&server.cli_stdout(&["down", "sin", "--why", "moving"])),
