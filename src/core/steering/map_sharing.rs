@@ -220,8 +220,8 @@ pub(super) mod tests {
     use super::*;
     use crate::steering::codec::{decode_policy_maps, encode_policy_maps};
     use crate::steering::prefix_match::tests::{prefix_rule, test_policy};
-    use crate::steering::rules::PathTrouble;
     use crate::steering::rank::tests::{location_at, test_inventory};
+    use crate::steering::rules::PathTrouble;
     use crate::steering::rules::{ClientMatch, SpreadPrefixLen};
     use crate::topology::geo::codec::collect_bytes;
     use crate::topology::geo::location::{Continent, Prefix};

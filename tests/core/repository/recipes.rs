@@ -45,7 +45,7 @@ fn apply(file: &str, recipe: &str) -> String {
     result
 }
 
-/// Creates the secrets that `recipe` names, and the zone file that belongs to `path`.
+/// Creates the secrets and RTT tables that `recipe` names, and the zone file that belongs to `path`.
 fn add_referenced_files(files: &mut MemoryFiles, path: &str, recipe: &str) {
     for name in recipe.split('"') {
         match name.rsplit_once('.') {
@@ -53,6 +53,7 @@ fn add_referenced_files(files: &mut MemoryFiles, path: &str, recipe: &str) {
                 files.insert(name, &"0123456789abcdef".repeat(4))
             }
             Some((_, "env")) => files.insert(name, "SECRET=0123456789abcdef"),
+            Some((path, "csv")) if path.ends_with("/rtt") => files.insert(name, "from,cluster,ms\n"),
             _ => {}
         }
     }

@@ -1,12 +1,12 @@
-// Opens a page with the web player snippet: `node learn.js CHROMIUM PORT`. All its hostnames resolve to that local port.
+// Opens a page with the measuring script: `node learn.js CHROMIUM HOST_RULES ROUNDS`. ROUNDS is a JSON array of rounds, each with the
+// options of views that run at the same time.
 "use strict";
-const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
 
-const [executablePath, port] = process.argv.slice(2);
+const [executablePath, hostRules, rounds] = process.argv.slice(2);
 
 (async () => {
-  const rules = `--host-resolver-rules=MAP *.example.com 127.0.0.1:${port}, MAP * ~NOTFOUND`;
+  const rules = `--host-resolver-rules=${hostRules}, MAP * ~NOTFOUND`;
   const browser = await chromium.launch({ executablePath, args: [rules, "--no-proxy-server"] });
   try {
     const context = await browser.newContext({ ignoreHTTPSErrors: true });
@@ -19,8 +19,11 @@ const [executablePath, port] = process.argv.slice(2);
       window.fetch = (...request) => (window.asked.push(originalFetch(...request)), window.asked.at(-1));
     });
     await page.goto("https://www.example.com/watch");
-    const statuses = await page.evaluate(() => Promise.all(window.asked.map(async (response) => (await response).status)));
-    assert.deepEqual(statuses, [204, 204]);
+    await page.evaluate(() => Promise.all(window.asked).then(() => {}));
+
+    for (const round of JSON.parse(rounds)) {
+      await page.evaluate((views) => Promise.all(views.map(window.steerdnsPaths.measure)), round);
+    }
   } finally {
     await browser.close();
   }
