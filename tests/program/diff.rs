@@ -341,6 +341,7 @@ fn review_follows_the_cname_of_a_renamed_service() {
         fs::write(repo.path().join(SERVICES_FILE), services).unwrap();
         let report = stdout_text(&run_diff(repo.path(), &[]));
         assert_eq!(report.contains("with all nodes up, cluster fra is at 140%"), is_overloaded, "{report}");
+        assert_eq!(report.contains("of the clients of play.live.example.com."), is_overloaded, "{report}");
     }
 }
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use self::demand::DemandBasis;
 pub use self::demand::DemandModel;
-use self::demand::{DemandBasis, is_same_map};
 use super::assignment::{
     AssignedSlots, ClientAssignment, RouteAssignments, SlotAssigner, compute_node_shares,
 };
@@ -19,6 +19,7 @@ use super::report::{
     ClusterLoadImpact, DegradedCluster, ImpactReport, ImpactScore, NodeShare, QueryImpact, ServiceImpact,
     ShareBreakdown, causes_overload,
 };
+use super::route_succession::is_same_map;
 use super::rtt_sample::{RttSample, sample_clients};
 use crate::authority::capacity::capacity_in_rotation;
 use crate::authority::plan::{ChoiceKey, RoutingMap, ServiceRoute};
@@ -37,6 +38,8 @@ const ROUNDING_TOLERANCE: f64 = 1e-9;
 pub struct ImpactBaseline<'s> {
     before: &'s Snapshot,
     groups: Vec<BaselineGroup<'s>>,
+    /// By the choice of a route, and whether it is sticky.
+    group_indexes: HashMap<(ChoiceKey, bool), usize>,
     /// The number of services, with each family counted separately.
     service_count: usize,
     /// For each cluster, the query rate of its clients relative to the average client. 1 without counters
@@ -57,8 +60,6 @@ pub struct ImpactBaseline<'s> {
 struct BaselineGroup<'s> {
     route: &'s ServiceRoute,
     names: Vec<String>,
-    /// The `demand` of each service in `names`.
-    service_demands: Vec<f64>,
     /// The total `demand` of these services. For a [comparable](ImpactBaseline::build_comparable) baseline, it is what they
     /// inherit from the old version.
     demand: f64,
@@ -132,7 +133,6 @@ impl<'s> ImpactBaseline<'s> {
             let index = *group_indexes.entry((plan.choice_key(route), route.sticky)).or_insert(groups.len());
             if index < groups.len() {
                 groups[index].names.push(service.owner.to_string());
-                groups[index].service_demands.push(service.demand);
                 groups[index].demand += service.demand;
                 continue;
             }
@@ -161,7 +161,6 @@ impl<'s> ImpactBaseline<'s> {
                 route,
                 rtts: Arc::clone(rtts),
                 names,
-                service_demands: vec![demand],
                 demand,
                 list_rates: vec![1.0; weights.lists.len()],
                 relative_demand: 0.0,
@@ -175,6 +174,7 @@ impl<'s> ImpactBaseline<'s> {
         ImpactBaseline {
             before,
             groups,
+            group_indexes,
             service_count,
             query_rates: vec![1.0; plan.inventory.clusters.len()],
             cluster_demand: Vec::new(),

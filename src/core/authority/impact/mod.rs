@@ -17,6 +17,7 @@
 //! displaced         which clients of a running server are not at their preferred cluster, and why
 //! address_shares    each cluster's share of address space on a running server, across all services
 //! text              formats an impact report as text and Markdown
+//! route_succession  which route of a new plan continues each old one
 //! change            the effect of a configuration change: compares two plans
 //! removals          what a configuration change removes; fast enough for every reload
 //! drained_nodes     which removed nodes were already out of rotation
@@ -48,6 +49,7 @@ mod map_overlay;
 mod percentiles;
 pub mod removals;
 pub mod report;
+mod route_succession;
 mod rtt_sample;
 pub(crate) mod shared_addresses;
 pub(crate) mod text;

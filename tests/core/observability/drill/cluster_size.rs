@@ -177,6 +177,54 @@ fn review_weights_clients_by_the_size_of_their_old_cluster() {
 }
 
 #[test]
+fn new_aaaa_records_move_the_clients_whose_cluster_has_no_ipv6() {
+    let services = SERVICES.replace("off", "far");
+    let down = "override = { verdict = 'down', why = 'repair' }\n";
+    for (hosts, fra_keys, moved) in
+        [(&[11, 12, 21][..], "", 0.0), (&[21][..], "", 0.25), (&[21][..], down, 0.0)]
+    {
+        let mut clusters = two_sites_toml([100, 100], "", fra_keys);
+        for host in hosts {
+            clusters = clusters.replace(&format!(".2.{host}'"), &format!(".2.{host}', '2001:db8::{host}'"));
+        }
+
+        let change = compare(two_sites([100, 100], "", fra_keys), small_plan(&clusters, &services));
+        assert_near(change.moved, moved);
+        assert_near(change.unanswered, 0.0);
+    }
+}
+
+#[test]
+fn renamed_services_keep_their_own_loads_in_any_order() {
+    let locations = geofeed_locations();
+    let clusters = two_sites_toml([100, 100], "", "");
+    let ingest = "check = 'edge'\nclusters = ['fra']\ndemand = 0.05";
+    let old = format!("[service.ingest]\n{ingest}\n[service.play]\ncheck = 'edge'\n");
+    let old = Snapshot::all_up(small_plan(&clusters, &old));
+    let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
+    let loads = baseline.cluster_loads(&old);
+
+    for (publish, watch) in [("a", "b"), ("b", "a")] {
+        for (keys, is_moved) in [("", false), ("clusters = ['sin']", true)] {
+            let mut services = [
+                format!("[service.{publish}]\n{ingest}\n"),
+                format!("[service.{watch}]\ncheck = 'edge'\n{keys}\n"),
+            ];
+            services.sort();
+            let new = Snapshot::all_up(small_plan(&clusters, &services.concat()));
+            let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+
+            assert_near(new_loads[SIN] + new_loads[FRA], loads[SIN] + loads[FRA]);
+            if is_moved {
+                assert!(new_loads[SIN] > 100.0 && new_loads[FRA] > 0.0, "{new_loads:?}");
+            } else {
+                assert_near(new_loads[SIN], loads[SIN]);
+            }
+        }
+    }
+}
+
+#[test]
 fn share_of_another_market_does_not_shrink_a_clusters_own() {
     let germany = "{ from.country = ['DE'], share = { fra = 90, sin = 10 } }";
     let old = two_sites([100, 100], &format!("rule = [{germany}]"), "");

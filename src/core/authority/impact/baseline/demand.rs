@@ -1,6 +1,6 @@
 //! Decides how much load the clients of a baseline cause.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{BaselineGroup, ImpactBaseline};
@@ -9,9 +9,9 @@ use crate::authority::impact::cluster_sizes::{
     compute_market_rates, estimate_sizes, fill_fraction, find_reference_clusters,
 };
 use crate::authority::impact::map_overlay::for_each_overlap;
-use crate::authority::plan::{Plan, RoutingMap};
+use crate::authority::impact::route_succession::{Continuation, is_same_map, pair_routes};
+use crate::authority::plan::{Plan, RouteRole, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
-use crate::dns::wire::name::Name;
 use crate::steering::address_weights::{count_clients, located_ranges};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -106,50 +106,25 @@ impl ImpactBaseline<'_> {
     }
 
     /// Returns, for each group, the demand that it takes over from the groups of `old`, by their index.
-    ///
-    /// Clients keep their service, and their address family if the service still has it. Those of a removed service pass to the
-    /// service that its name now leads to, such as through a CNAME, or else to a new one or one with the same map.
     fn inherit_demand(&self, old: &ImpactBaseline<'_>) -> Vec<BTreeMap<usize, f64>> {
-        let old_names: HashSet<&String> = old.groups.iter().flat_map(|group| &group.names).collect();
-        let mut by_name: HashMap<&String, Vec<usize>> = HashMap::new();
-        let mut added = Vec::new();
-        for (index, group) in self.groups.iter().enumerate() {
-            for name in &group.names {
-                by_name.entry(name).or_default().push(index);
-            }
-            if group.names.iter().any(|name| !old_names.contains(name)) {
-                added.push(index);
-            }
-        }
-
         let mut inherited = vec![BTreeMap::<usize, f64>::new(); self.groups.len()];
-        for (old_index, old_group) in old.groups.iter().enumerate() {
-            let old_map = old_group.map(&old.before.plan);
-            let same_map: Vec<usize> = (0..self.groups.len())
-                .filter(|index| is_same_map(self.groups[*index].map(&self.before.plan), old_map))
-                .collect();
-            let substitutes = if added.is_empty() { &same_map } else { &added };
-
-            for (name, demand) in old_group.names.iter().zip(&old_group.service_demands) {
-                let heirs = by_name
-                    .get(name)
-                    .or_else(|| by_name.get(&self.find_successor(name)?))
-                    .unwrap_or(substitutes);
-                let same_family =
-                    heirs.iter().find(|index| self.groups[**index].route.family == old_group.route.family);
-                if let Some(heir) = same_family.or(heirs.first()) {
-                    *inherited[*heir].entry(old_index).or_default() += *demand;
-                }
+        for pair in pair_routes(&old.before.plan, &self.before.plan) {
+            // It is unknown how many clients have IPv6, so their load stays with the A records.
+            if pair.old.is_steering()
+                && pair.continuation != Continuation::AddedIpv6
+                && let (Some(source), Some(heir)) = (old.find_group(pair.old), self.find_group(pair.new))
+            {
+                *inherited[heir].entry(source).or_default() +=
+                    old.before.plan.service(pair.old.service).demand;
             }
         }
         inherited
     }
 
-    fn find_successor(&self, name: &str) -> Option<String> {
-        let plan = &self.before.plan;
-        let name = Name::parse(name, None).ok()?;
-        let route = IpFamily::ALL.into_iter().find_map(|family| plan.find_route(&name, family).ok())?;
-        Some(plan.service(route.service).owner.to_string())
+    /// A backup name counts for its service.
+    fn find_group(&self, route: &ServiceRoute) -> Option<usize> {
+        let key = self.before.plan.choice_key(&ServiceRoute { role: RouteRole::Steering, ..*route });
+        self.group_indexes.get(&(key, route.sticky)).copied()
     }
 
     /// Returns the list rates for `new_group`, which belongs to `new_plan` and has inherited the demand in `sources`.
@@ -365,11 +340,6 @@ impl BaselineGroup<'_> {
         }
         share
     }
-}
-
-/// Returns whether the maps are known to give each client the same list index.
-pub(super) fn is_same_map(a: &RoutingMap, b: &RoutingMap) -> bool {
-    a.fingerprint.is_some() && a.fingerprint == b.fingerprint && a.policy_map.split == b.policy_map.split
 }
 
 /// Returns, for each list of the `new` map, the mean rate that its clients have in the `old` one.

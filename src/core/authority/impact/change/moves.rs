@@ -11,10 +11,12 @@ use crate::authority::impact::client_weights::ClientShare;
 use crate::authority::impact::cluster_sizes::compute_size_factors;
 use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
+use crate::authority::impact::route_succession::{
+    Continuation, RoutePair, is_same_map, pair_routes, steered_routes,
+};
 use crate::authority::plan::ChoiceKey;
 use crate::authority::plan::RouteRole;
-use crate::authority::plan::{Plan, RoutingMap, ServiceRoute};
-use crate::dns::wire::name::Name;
+use crate::authority::plan::{RoutingMap, ServiceRoute};
 use crate::steering::address_weights::{count_clients, located_ranges};
 use crate::steering::path_cost::PathCosts;
 use crate::steering::rules::{Policy, RttRow};
@@ -25,7 +27,7 @@ use crate::topology::succession::ClusterSuccession;
 /// Maximum number of countries, and of autonomous systems, listed for a move.
 const ORIGINS_MAX: usize = 5;
 
-/// Covers the services that exist on both sides. Services that give each client the same clusters share one
+/// Covers the old names that still lead to a service. Services that give each client the same clusters share one
 /// entry.
 pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ServiceMoves> {
     let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
@@ -34,9 +36,12 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
 
     let mut assigner = DiffAssigner::new([before, after]);
     let mut groups: BTreeMap<MoveGroupKey, GroupedServices<'_>> = BTreeMap::new();
-    let old_routes = steered_routes(&before.snapshot.plan);
-    for ((name, family), new) in steered_routes(&after.snapshot.plan) {
-        let Some(old) = old_routes.get(&(name.clone(), family)) else { continue };
+    for RoutePair { old, new, continuation } in pair_routes(&before.snapshot.plan, &after.snapshot.plan) {
+        if continuation == Continuation::Substitute {
+            continue;
+        }
+
+        let name = before.snapshot.plan.route_name(old);
         let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
         let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
         let services = groups
@@ -44,6 +49,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
                 maps: [old.map, new.map],
                 assignments,
                 spread,
+                continuation,
                 // A service that becomes a backup name does move its clients.
                 role: if old.is_steering() { old.role } else { new.role },
             })
@@ -53,18 +59,19 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
 
     let moves = groups.into_iter().flat_map(
         |(
-            MoveGroupKey { maps, assignments: [old_assignments, new_assignments], spread, role },
+            MoveGroupKey {
+                maps,
+                assignments: [old_assignments, new_assignments],
+                spread,
+                continuation,
+                role,
+            },
             (route, services),
         )| {
             let route = &ServiceRoute { role, ..*route };
             let [old, new] =
                 [(before, maps[0]), (after, maps[1])].map(|(side, map)| side.snapshot.plan.map(map));
-            let has_same_split = old.policy_map.split == new.policy_map.split;
-            if old_assignments == new_assignments
-                && old.fingerprint.is_some()
-                && old.fingerprint == new.fingerprint
-                && has_same_split
-            {
+            if old_assignments == new_assignments && is_same_map(old, new) {
                 return Vec::new(); // The maps are equal, and so are the choices.
             }
             let cluster_shares = assigner.cluster_shares(old, &old_assignments);
@@ -84,7 +91,11 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
                     sweep.compare_answers(family, lists, range, totals[family as usize] / fraction);
                 });
             }
-            let MapSweep { flows, old_list_shares, .. } = sweep;
+            let MapSweep { mut flows, old_list_shares, .. } = sweep;
+            if continuation == Continuation::AddedIpv6 {
+                // Clients without a healthy IPv6 node keep using IPv4.
+                flows.retain(|(_, to), _| matches!(to, ClientAssignment::Healthy(_)));
+            }
             if flows.is_empty() {
                 return Vec::new();
             }
@@ -188,16 +199,11 @@ struct MoveGroupKey {
     maps: [u16; 2],
     assignments: [Rc<[ListAnswer]>; 2],
     spread: SpreadChange,
+    continuation: Continuation,
 }
 
 /// A representative route of a group, and the record types of each service by name.
 type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>>);
-
-/// Returns the routes that choose a cluster, by service name or backup name, and family.
-pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
-    let routes = plan.routes.iter().filter(|route| route.role != RouteRole::Passive);
-    routes.map(|route| ((plan.route_name(route).clone(), route.family as u8), route)).collect()
-}
 
 /// Counts the clients (IPv4 addresses or IPv6 /48s) in inclusive ranges of keys, which are the leading 64
 /// bits of an address.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::moves::steered_routes;
 use super::{DiffSide, ObjectChange, ObjectChangeKind};
+use crate::authority::impact::route_succession::steered_routes;
 use crate::authority::plan::zones::ServedZone;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
