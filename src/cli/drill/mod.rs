@@ -30,7 +30,6 @@ use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::report::ImpactReport;
-use steerdns_core::authority::plan::Plan;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::history::document::{ReportRow, ReportSection};
 use steerdns_core::topology::cluster::Inventory;
@@ -175,15 +174,21 @@ impl DrillArgs {
 
         let simulator = simulation.failure_simulator(&stage);
         let mut impacts = Vec::new();
-        let mut reasons = BTreeSet::new();
-        for kind in self.failure_kinds() {
-            let reports = match kind {
-                Some(kind) => simulate_extremes(kind, &simulator, &demand, &plan),
-                None => vec![simulator.compute_impact(&kill)],
-            };
-            reasons.extend(reports.iter().flat_map(|impact| self.threshold_violations(impact)));
-            impacts.extend(reports.into_iter().next().map(|worst| (kind, worst)));
+        // These are not shown, but the limits apply to every failure.
+        let mut others = Vec::new();
+        if kill.is_empty() {
+            for kind in self.worst.map_or(FailureDomain::ALL.to_vec(), |kind| vec![kind]) {
+                let failures = simulator.simulate_each(kind.selectors(&plan.inventory));
+                let Some((worst, extremes)) = simulate_extremes(&failures, &simulator, &demand) else {
+                    continue;
+                };
+                impacts.push((Some(kind), worst));
+                others.extend(extremes);
+            }
+        } else {
+            impacts.push((None, simulator.compute_impact(&kill)));
         }
+
         if let Some(kind) = self.worst
             && impacts.is_empty()
         {
@@ -191,6 +196,9 @@ impl DrillArgs {
         }
         self.print_impacts(&impacts, notes.as_ref());
 
+        let reports = impacts.iter().map(|(_, impact)| impact).chain(&others);
+        let reasons: BTreeSet<String> =
+            reports.flat_map(|impact| self.threshold_violations(impact)).collect();
         for reason in &reasons {
             eprintln!("steerdns: {reason}");
         }
@@ -201,14 +209,6 @@ impl DrillArgs {
             section: Some(impacts_section(&impacts, notes.as_ref())),
             json: impacts_to_json(&impacts, notes.as_ref()),
         })
-    }
-
-    /// `None` stands for the failure that --kill specifies.
-    fn failure_kinds(&self) -> Vec<Option<FailureDomain>> {
-        if self.kill.is_empty() && self.worst.is_none() {
-            return FailureDomain::ALL.map(Some).to_vec();
-        }
-        vec![self.worst]
     }
 
     fn print_impacts(&self, impacts: &[(Option<FailureDomain>, ImpactReport)], notes: Option<&LiveNotes>) {
@@ -271,19 +271,18 @@ impl DrillArgs {
     }
 }
 
-/// Returns the worst single failure of this `kind`, if there is any. It is followed by the failures that move the most clients and
-/// that cause the highest overload, unless they are the same, because the limits apply to every failure.
+/// Returns the worst of `failures`, if there are any. Also returns those that move the most clients and that cause the highest
+/// overload, unless they are the same.
 fn simulate_extremes(
-    kind: FailureDomain,
+    failures: &[SimulatedFailure],
     simulator: &FailureSimulator<'_>,
     demand: &DemandModel,
-    plan: &Plan,
-) -> Vec<ImpactReport> {
-    let failures = simulator.simulate_each(kind.selectors(&plan.inventory));
-    let most_moved = failures.iter().max_by(|a, b| moved_share(a, demand).total_cmp(&moved_share(b, demand)));
-    let Some(most_moved) = most_moved.map(|failure| failure.target.clone()) else { return Vec::new() };
+) -> Option<(ImpactReport, Vec<ImpactReport>)> {
+    let most_moved =
+        failures.iter().max_by(|a, b| moved_share(a, demand).total_cmp(&moved_share(b, demand)))?;
+    let most_moved = most_moved.target.clone();
 
-    let mut candidates = simulator.most_severe(failures);
+    let mut candidates = simulator.most_severe(failures.to_vec());
     if !candidates.contains(&most_moved) {
         candidates.push(most_moved.clone());
     }
@@ -291,17 +290,17 @@ fn simulate_extremes(
         candidates.iter().map(|target| simulator.compute_impact(std::slice::from_ref(target))).collect();
 
     // Among equal failures, the first one that `FailureDomain::selectors` lists counts.
-    let worst = reports.iter().rev().max_by(|a, b| a.cmp_severity(b));
+    let worst = reports.iter().rev().max_by(|a, b| a.cmp_severity(b))?;
     let most_moved = candidates.iter().position(|target| *target == most_moved).map(|index| &reports[index]);
     let fullest = reports.iter().rev().max_by(|a, b| a.score().overload.total_cmp(&b.score().overload));
 
     let mut extremes: Vec<ImpactReport> = Vec::new();
-    for report in [worst, most_moved, fullest].into_iter().flatten() {
-        if extremes.iter().all(|extreme| extreme.killed != report.killed) {
+    for report in [most_moved, fullest].into_iter().flatten() {
+        if extremes.iter().chain([worst]).all(|extreme| extreme.killed != report.killed) {
             extremes.push(report.clone());
         }
     }
-    extremes
+    Some((worst.clone(), extremes))
 }
 
 /// Returns the figure that --fail-if-moved limits.
