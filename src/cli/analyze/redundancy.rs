@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE};
-use super::simulation::{FailureSimulator, SimulatedFailure};
+use super::simulation::{FailureSimulator, SimulatedFailure, cluster_of_node};
 use steerdns_core::authority::impact::report::{ClusterLoadImpact, ImpactReport};
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::{Cluster, Inventory, OverrideKind};
@@ -100,14 +100,6 @@ fn find_worst_nodes(failures: &[SimulatedFailure]) -> BTreeMap<&str, &SimulatedF
         }
     }
     worst_nodes
-}
-
-/// Returns `None` unless `target` is a single node.
-fn cluster_of_node(target: &NodeSelector) -> Option<&str> {
-    match target {
-        NodeSelector::Nodes { cluster, .. } if !target.selects_entire_clusters() => Some(&**cluster),
-        _ => None,
-    }
 }
 
 fn find_cluster<'i>(inventory: &'i Inventory, key: &str) -> Option<&'i Cluster> {

@@ -109,6 +109,14 @@ pub(crate) struct SimulatedFailure {
     pub(crate) sums: ImpactScore,
 }
 
+/// Returns `None` unless `target` is a single node.
+pub(crate) fn cluster_of_node(target: &NodeSelector) -> Option<&str> {
+    match target {
+        NodeSelector::Nodes { cluster, .. } if !target.selects_entire_clusters() => Some(&**cluster),
+        _ => None,
+    }
+}
+
 impl FailureSimulator<'_> {
     /// Simulates each failure on its own, in order. Skips targets whose nodes are all down already.
     pub(crate) fn simulate_each(&self, targets: Vec<NodeSelector>) -> Vec<SimulatedFailure> {

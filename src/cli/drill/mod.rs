@@ -3,7 +3,7 @@
 //! Failures are ranked by the number of clients left without an answer. Ties are broken by the amount of
 //! overload, then the added latency, then the number of rerouted clients, and finally the number of responses
 //! from which a node is removed. For the most severe failures, the simulation runs the server's load balancer
-//! until the assignments stop changing.
+//! until the assignments stop changing. With --fail-if-over-capacity, it does so for every failure that causes an overload.
 
 pub(crate) mod dns_client;
 pub(crate) mod real;
@@ -19,10 +19,12 @@ use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
 use super::{print_stdout, report_failure};
 use crate::cli::analyze::answer_weights::AnswerWeights;
-use crate::cli::analyze::impact_args::{FailureDomain, check_moved_limit, parse_percent};
+use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::analyze::live_notes::LiveNotes;
 use crate::cli::analyze::live_server::LiveServer;
-use crate::cli::analyze::simulation::{FailureSimulator, SimulatedFailure, SimulationBaseline};
+use crate::cli::analyze::simulation::{
+    FailureSimulator, SimulatedFailure, SimulationBaseline, cluster_of_node,
+};
 use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::{EXIT_USAGE, ImpactFormat};
@@ -182,6 +184,10 @@ impl DrillArgs {
                 let Some((worst, extremes)) = simulate_extremes(&failures, &simulator, &demand) else {
                     continue;
                 };
+                let has_overload = extremes.iter().chain([&worst]).any(is_overloaded);
+                if self.fail_if_over_capacity && !has_overload {
+                    others.extend(find_remaining_overload(failures, &simulator));
+                }
                 impacts.push((Some(kind), worst));
                 others.extend(extremes);
             }
@@ -303,6 +309,31 @@ fn simulate_extremes(
     Some((worst.clone(), extremes))
 }
 
+/// Returns a failure beyond the most severe ones whose overload remains after load balancing. A small overload can remain where
+/// larger ones are resolved, because its clients may have no other cluster.
+fn find_remaining_overload(
+    mut failures: Vec<SimulatedFailure>,
+    simulator: &FailureSimulator<'_>,
+) -> Option<ImpactReport> {
+    let checked = simulator.most_severe(failures.clone());
+    failures.retain(|failure| failure.sums.overload > 0.0);
+    // Rebalancing is slow, and the nodes of a cluster are mostly interchangeable.
+    failures.dedup_by(|a, b| {
+        let cluster = cluster_of_node(&a.target);
+        let is_same_cluster = cluster.is_some() && cluster == cluster_of_node(&b.target);
+        is_same_cluster && (a.sums.overload - b.sums.overload).abs() < ROUNDING_TOLERANCE
+    });
+
+    let unchecked = failures.iter().filter(|failure| !checked.contains(&failure.target));
+    unchecked
+        .map(|failure| simulator.compute_impact(std::slice::from_ref(&failure.target)))
+        .find(is_overloaded)
+}
+
+fn is_overloaded(impact: &ImpactReport) -> bool {
+    impact.overloaded_clusters().next().is_some()
+}
+
 /// Returns the figure that --fail-if-moved limits.
 fn moved_share(failure: &SimulatedFailure, demand: &DemandModel) -> f64 {
     match demand {
@@ -340,7 +371,7 @@ fn impacts_section(
             kind.map_or("--kill".into(), |kind| format!("worst single {} failure", kind.as_str())),
             impact.summary(),
         ],
-        is_severe: impact.unanswered > 0.0 || impact.overloaded_clusters().next().is_some(),
+        is_severe: impact.unanswered > 0.0 || is_overloaded(impact),
     };
     let title = "Simulated drill".into();
     let columns = vec!["Failure", "Impact"];

@@ -156,6 +156,35 @@ fn limit_on_moved_clients_applies_to_every_simulated_failure() {
     }
 }
 
+/// The failure of each of Singapore's 64 nodes starts worse than that of one in Frankfurt, but load balancing resolves it.
+#[test]
+fn limit_on_capacity_applies_beyond_the_most_severe_failures() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/live.example.com.toml", "service.play = { policy = 'p', check = 'edge' }\n");
+
+    for (rule, status) in [("only", 1), ("prefer", 0)] {
+        let mut clusters = format!(
+            "check.edge = {{ kind = 'http', load = {{ json = '/viewers', max = 100 }} }}\n\
+             policy.p.rule = [{{ from.country = ['SG'], prefer = ['sin'] }}, {{ {rule} = ['fra'] }}]\n"
+        );
+        for (key, place, count, network) in [
+            ("sin", "Singapore", 64, "192.0.2"),
+            ("fra", "Frankfurt", 70, "198.51.100"),
+            ("rek", "Reykjavik", 2, "203.0.113"),
+        ] {
+            clusters += &format!("[cluster.{key}]\nplace = '{place}'\ncapacity = 10000\n");
+            clusters.extend((1..=count).map(|host| format!("node.n{host} = ['{network}.{host}']\n")));
+        }
+        fixture.write_file("zones/clusters.toml", &clusters);
+
+        let args = ["drill", "--worst", "node", "--peak", "100%", "--fail-if-over-capacity"];
+        let output = run_steerdns(&args, &fixture.config_path());
+        let errors = stderr_text(&output);
+        assert_eq!(output.status.code(), Some(status), "{rule}: {errors}");
+        assert_eq!(errors.contains("cluster fra is at 101%"), status == 1, "{rule}: {errors}");
+    }
+}
+
 #[test]
 fn a_real_drill_measures_removal_time_and_leaves_no_lasting_state() {
     let fixture = ServerFixture::new();
