@@ -18,20 +18,57 @@ pub(super) fn find_worse_failures(
     (old_inventory, old_simulator): (&Inventory, &FailureSimulator<'_>),
     (new_inventory, new_simulator): (&Inventory, &FailureSimulator<'_>),
 ) -> Vec<String> {
-    let old_keys = OldKeys::new(old_inventory, new_inventory);
     let old_failures = simulate_all(old_inventory, old_simulator);
-    let old_by_target: HashMap<String, &SimulatedFailure> =
-        old_failures.iter().map(|failure| (failure.target.to_string(), failure)).collect();
-    let old_worst_nodes = find_worst_nodes(&old_failures);
+    let old = OldFailures::new(&old_failures, OldKeys::new(old_inventory, new_inventory));
     let new_failures = simulate_all(new_inventory, new_simulator);
+    let mut messages = describe_unanswered(&new_failures, &old);
 
-    // A node that the old version lacks is compared with the worst node of its cluster.
-    let find_old_worst_node =
-        |target: &NodeSelector| old_worst_nodes.get(old_keys.cluster(cluster_of_node(target)?));
+    let healthy = new_simulator.compute_impact(&[]);
+    if healthy.clusters.iter().any(ClusterLoadImpact::exceeds_capacity) {
+        let before = old_simulator.compute_impact(&[]);
+        let overloads = healthy.clusters.iter().filter(|load| load.exceeds_capacity());
+        messages.extend(describe_overloads("all nodes up", overloads, Some(&before), &old.keys));
+    }
 
+    // Node failures have a budget of their own, so that they do not displace the failures of clusters and regions.
+    let node_failures = select_node_failures(&new_failures, old_inventory, new_inventory, &old.keys);
+    let mut site_failures = new_failures;
+    site_failures.retain(|failure| cluster_of_node(&failure.target).is_none());
+    for failures in [site_failures, node_failures] {
+        messages.extend(describe_failure_overloads(failures, new_simulator, old_simulator, &old));
+    }
+    messages
+}
+
+/// The failures of the old version, looked up by a target of the new one.
+struct OldFailures<'f> {
+    keys: OldKeys,
+    by_target: HashMap<String, &'f SimulatedFailure>,
+    worst_nodes: BTreeMap<&'f str, &'f SimulatedFailure>,
+}
+
+impl<'f> OldFailures<'f> {
+    fn new(failures: &'f [SimulatedFailure], keys: OldKeys) -> OldFailures<'f> {
+        let by_target = failures.iter().map(|failure| (failure.target.to_string(), failure)).collect();
+        OldFailures { keys, by_target, worst_nodes: find_worst_nodes(failures) }
+    }
+
+    fn find_same(&self, target: &NodeSelector) -> Option<&'f SimulatedFailure> {
+        self.by_target.get(&self.keys.target(target)).copied()
+    }
+
+    /// Returns the worst node failure in the same cluster, or `None` unless `target` is a single node.
+    fn find_worst_node(&self, target: &NodeSelector) -> Option<&'f SimulatedFailure> {
+        self.worst_nodes.get(self.keys.cluster(cluster_of_node(target)?)).copied()
+    }
+}
+
+/// Describes the `failures` that leave more clients without a healthy node than they did before.
+fn describe_unanswered(failures: &[SimulatedFailure], old: &OldFailures<'_>) -> Vec<String> {
     let mut messages = Vec::new();
-    for SimulatedFailure { target, sums } in &new_failures {
-        let old_failure = old_by_target.get(&old_keys.target(target)).or_else(|| find_old_worst_node(target));
+    for SimulatedFailure { target, sums } in failures {
+        // A node that the old version lacks is compared with the worst node of its cluster.
+        let old_failure = old.find_same(target).or_else(|| old.find_worst_node(target));
         let previous = old_failure.map_or(0.0, |old| old.sums.unanswered);
         if sums.unanswered > previous + ROUNDING_TOLERANCE {
             messages.push(format!(
@@ -42,48 +79,54 @@ pub(super) fn find_worse_failures(
             ));
         }
     }
+    messages
+}
 
-    let healthy = new_simulator.compute_impact(&[]);
-    if healthy.clusters.iter().any(ClusterLoadImpact::exceeds_capacity) {
-        let before = old_simulator.compute_impact(&[]);
-        let overloads = healthy.clusters.iter().filter(|load| load.exceeds_capacity());
-        messages.extend(describe_overloads("all nodes up", overloads, Some(&before), &old_keys));
-    }
-
-    // Node failures have a budget of their own, so that they do not displace the failures of clusters and regions.
-    let mut node_failures = Vec::new();
-    for (key, failure) in find_worst_nodes(&new_failures) {
-        let old_cluster = find_cluster(old_inventory, old_keys.cluster(key));
-        let has_grown = old_cluster
-            .zip(find_cluster(new_inventory, key))
-            .is_none_or(|(old, new)| has_gained_nodes(old, new));
-        if !has_grown {
-            node_failures.push(failure.clone());
+/// Returns the worst node failure of each cluster that is neither new nor has [gained nodes](has_gained_nodes).
+fn select_node_failures(
+    failures: &[SimulatedFailure],
+    old_inventory: &Inventory,
+    new_inventory: &Inventory,
+    old_keys: &OldKeys,
+) -> Vec<SimulatedFailure> {
+    let mut selected = Vec::new();
+    for (key, failure) in find_worst_nodes(failures) {
+        if let Some(old) = find_cluster(old_inventory, old_keys.cluster(key))
+            && let Some(new) = find_cluster(new_inventory, key)
+            && !has_gained_nodes(old, new)
+        {
+            selected.push(failure.clone());
         }
     }
-    let mut site_failures = new_failures;
-    site_failures.retain(|failure| cluster_of_node(&failure.target).is_none());
+    selected
+}
 
-    for mut failures in [site_failures, node_failures] {
-        failures.retain(|failure| failure.sums.overload > 0.0);
-        for killed in new_simulator.most_severe(failures) {
-            let impact = new_simulator.compute_impact(std::slice::from_ref(&killed));
-            if impact.overloaded_clusters().next().is_none() {
-                continue;
-            }
+/// Describes the new or much worse overloads that the most severe `failures` leave after load balancing.
+fn describe_failure_overloads(
+    mut failures: Vec<SimulatedFailure>,
+    new_simulator: &FailureSimulator<'_>,
+    old_simulator: &FailureSimulator<'_>,
+    old: &OldFailures<'_>,
+) -> Vec<String> {
+    failures.retain(|failure| failure.sums.overload > 0.0);
 
-            let old_failure =
-                find_old_worst_node(&killed).or_else(|| old_by_target.get(&old_keys.target(&killed)));
-            let before =
-                old_failure.map(|old| old_simulator.compute_impact(std::slice::from_ref(&old.target)));
-            let situation = format!("{killed} down");
-            messages.extend(describe_overloads(
-                &situation,
-                impact.overloaded_clusters(),
-                before.as_ref(),
-                &old_keys,
-            ));
+    let mut messages = Vec::new();
+    for killed in new_simulator.most_severe(failures) {
+        let impact = new_simulator.compute_impact(std::slice::from_ref(&killed));
+        if impact.overloaded_clusters().next().is_none() {
+            continue;
         }
+
+        // A node is here as the worst of its cluster, which may have been another node before.
+        let old_failure = old.find_worst_node(&killed).or_else(|| old.find_same(&killed));
+        let before = old_failure.map(|old| old_simulator.compute_impact(std::slice::from_ref(&old.target)));
+        let situation = format!("{killed} down");
+        messages.extend(describe_overloads(
+            &situation,
+            impact.overloaded_clusters(),
+            before.as_ref(),
+            &old.keys,
+        ));
     }
     messages
 }
