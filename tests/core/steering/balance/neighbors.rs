@@ -10,6 +10,8 @@ struct Fleet {
     topology: TestTopology,
     nameservers: Vec<Nameserver>,
     now_secs: usize,
+    /// The cluster that reports no load.
+    cdn: Option<usize>,
 }
 
 struct Nameserver {
@@ -22,7 +24,7 @@ impl Steering for Fleet {
         let loads: Vec<f64> = (0..event.capacities.len())
             .map(|cluster| event.measured_load(cluster) * event.capacities[cluster])
             .collect();
-        let Fleet { topology, nameservers, now_secs } = &mut event.steering;
+        let Fleet { topology, nameservers, now_secs, cdn } = &mut event.steering;
         let count = nameservers.len();
         *now_secs += 1;
 
@@ -33,6 +35,9 @@ impl Steering for Fleet {
                 nameserver.loads.clone_from(&loads);
             }
             topology.report_loads(&nameserver.loads);
+            if let Some(cdn) = *cdn {
+                topology.clusters[cdn].report = None;
+            }
             topology.step_balancer(&mut nameserver.balancer, SECOND);
 
             for (list, shares) in event.answers.iter_mut().enumerate() {
@@ -51,6 +56,7 @@ fn start_fleet(
     usual_loads: &[f64],
     size: usize,
     connection_secs: f64,
+    cdn: Option<usize>,
 ) -> Event<Fleet> {
     let capacities: Vec<f64> = topology.clusters.iter().map(|cluster| cluster.capacity).collect();
     let mut audience = Vec::new();
@@ -66,7 +72,7 @@ fn start_fleet(
 
     let nameservers = (0..size)
         .map(|_| Nameserver { balancer: LoadBalancer::new(BalanceConfig::default()), loads: Vec::new() });
-    let fleet = Fleet { topology, nameservers: nameservers.collect(), now_secs: 0 };
+    let fleet = Fleet { topology, nameservers: nameservers.collect(), now_secs: 0, cdn };
     let mut event = Event::new(fleet, Conditions { connection_secs, ..BOTH_LAGS }, capacities, audience);
     event.viewers = viewers;
     for (shares, list) in event.answers.iter_mut().zip(&event.steering.topology.lists) {
@@ -104,7 +110,7 @@ fn no_cluster_is_overloaded_if_none_would_be_without_load_balancing() {
         for list in
             (0..topology.lists.len()).filter(|list| usize::from(topology.lists[*list].clusters[0].0) == home)
         {
-            let mut event = start_fleet(topology.clone(), &usual_loads, fleet_size, connection_secs);
+            let mut event = start_fleet(topology.clone(), &usual_loads, fleet_size, connection_secs, None);
             event.ramp_to(list, event.audience[list] + 0.95 * 16.0, 240);
             event.run(150);
 
@@ -147,11 +153,48 @@ fn service_with_a_low_demand_is_not_taken_for_the_audience() {
         });
     }
 
-    let mut event = start_fleet(topology, &[0.5, 0.3, 0.3], 1, 10.0);
+    let mut event = start_fleet(topology, &[0.5, 0.3, 0.3], 1, 10.0, None);
     event.ramp_to(0, 0.93 * 16.0, 240);
     event.run(120);
 
     let ingest = &event.answers[1];
     assert!(ingest[1] > 0.12 && ingest[2] == 0.0, "{ingest:?}");
     assert!(event.peak_load(0..3) < 0.95, "{}", event.peak_load(0..3));
+}
+
+/// The CDN, cluster 2, costs as much as the neighbor. List 0 is the cheapest to move, but its safe slots bring too little relief.
+#[test]
+fn cdn_gets_viewers_only_when_the_neighbor_is_full() {
+    let mut topology = TestTopology { points: Vec::new(), lists: Vec::new(), clusters: Vec::new() };
+    for (order, costs_ms, weight) in [
+        ([0, 1, 2], [20.0, 30.0, 30.0], 0.1),
+        ([0, 1, 2], [10.0, 45.0, 45.0], 0.9),
+        ([1, 0, 2], [5.0, 35.0, 35.0], 0.1),
+    ] {
+        topology.lists.push(TestList {
+            clusters: order.map(ClusterId).into(),
+            costs_ms: costs_ms.into(),
+            weight,
+            kind: 0,
+        });
+    }
+    for capacity in [100.0, 25.0, 125.0] {
+        topology.clusters.push(TestCluster {
+            capacity,
+            up_fraction: 1.0,
+            open_slots: vec![u64::MAX],
+            report: None,
+        });
+    }
+
+    let mut event = start_fleet(topology, &[0.8, 0.2, 0.0], 1, 10.0, Some(2));
+    event.ramp_to(1, 88.0, 240);
+    event.run(120);
+    assert!(event.load(0) < 0.95, "{}", event.load(0));
+    assert!(event.peak_load(2..3) < 0.001, "{}", event.peak_load(2..3));
+
+    event.ramp_to(1, 125.0, 600);
+    event.run(120);
+    assert!(event.load(2) > 0.1, "{}", event.load(2));
+    assert!(event.peak_load(0..2) < 1.05, "{}", event.peak_load(0..2));
 }
