@@ -180,12 +180,12 @@ impl HealthStats {
             }
         }
 
-        let help = "Time taken to remove a failed address from rotation, measured from the start of the first \
+        let help = "Time taken to mark a health check of an address as down, measured from the start of the first \
      failed probe.";
         exposition.write_histogram("steerdns_removal_seconds", help, &[], &self.first_failure_to_removal);
 
-        let help = "Time taken to remove a failed address from rotation, measured from the last successful \
-     probe. The actual time from failure to removal is never longer than this value.";
+        let help = "Time taken to mark a health check of an address as down, measured from the last successful \
+     probe. The actual time since the failure is never longer than this value.";
         exposition.write_histogram(
             "steerdns_death_to_removal_seconds",
             help,

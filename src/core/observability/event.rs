@@ -363,7 +363,7 @@ fn describe_shedding(SheddingEvent { cluster, is_shedding, load_percent }: &Shed
     let change =
         if *is_shedding { "started shedding clients to other clusters" } else { "stopped shedding clients" };
     match load_percent {
-        Some(percent) => format!("cluster {cluster} {change} at a load of {percent}%"),
+        Some(percent) => format!("cluster {cluster} {change} at a reported load of {percent}%"),
         None => format!("cluster {cluster} {change} (no load reports)"),
     }
 }
