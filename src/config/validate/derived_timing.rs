@@ -1,4 +1,10 @@
 //! Derives the timing keys that a health check omits from the TTLs of the services that use it (edition 2).
+//!
+//! - Keys that the check sets always apply. The omitted keys adapt to them, down to an `interval` of 200 ms.
+//! - In a fleet, a TTL of 6 to 8 seconds gets faster timing to allow for voting, at most that of a 5-second TTL.
+//! - If `detect_within` is shorter than the TTL, the timing is derived from `detect_within`.
+//! - The derived `timeout` is at least 2.2 seconds, because a shorter one removes distant and busy nodes.
+//! - Checks that fetch media, publish a stream or run a script are too costly to run more often, and keep their defaults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

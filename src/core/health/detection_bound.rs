@@ -1,6 +1,7 @@
 //! The detection bound: how long a node failure can go undetected. The goal is at most one TTL.
 //!
-//! Derived in docs/design.md, "Probe timing".
+//! Derived in docs/design.md, "Probe timing". Without re-probes, as in a mass failure, the bound is
+//! `interval` × `fall` + `timeout` + 100 ms, plus the gossip delay.
 //!
 //! Under ordinary conditions, a fleet is faster than this worst case. The first unanswered probe is late
 //! after at most 1.2 seconds, so with the timing for a 5-second TTL, the fifth starts 1.9 seconds after the

@@ -3,6 +3,8 @@
 //!
 //! Lines are appended without `fsync`, which could delay writes that an operator's command is waiting for.
 //! They survive any termination of the process, but a power failure loses the last few seconds.
+//!
+//! A day without incidents adds about 0.4 MB, and an outage of 10,000 targets about 5 MB.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,5 +1,14 @@
 //! The replicated entries of one writer's RRset, and the rules that resolve them into the RRset that is
 //! served.
+//!
+//! | concurrent changes | result |
+//! | --- | --- |
+//! | an RRset is replaced on two nameservers | the records from both updates |
+//! | a record is deleted on one nameserver and added again on another | the record remains |
+//! | a CNAME is replaced on two nameservers | exactly one CNAME remains |
+//! | the updates set different TTLs | that of the nameserver that changed the RRset more often, or else the lower one |
+//! | a CNAME conflicts with other records | the other records are served |
+//! | steered addresses conflict with ordinary addresses | the steered addresses are served |
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -12,6 +12,10 @@
 //!             (no `resolve_after` for the expiry of an override: the next occurrence is a new alert)
 //! ```
 //!
+//! An alert that fires after its group's notification gets a new group key, so that the receiver does not merge a new
+//! problem into an old incident. Alerts are grouped by region when more than half of the region's clusters (and at least
+//! two) have the same problem.
+//!
 //! While the conditions stay the same, a tick costs nothing until the next notification can be due.
 
 use std::collections::{BTreeMap, BTreeSet};
