@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::dns::wire::name::Name;
 use crate::dns::wire::query::{HEADER_LEN, TSIG};
+use crate::dns::wire::records::{RecordSection, read_records};
 use crate::dns::wire::tsig::{TsigKey, TsigSigner};
 use crate::dns::zone::record::{CLASS_IN, rtype};
 use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
@@ -123,43 +124,24 @@ impl SoaQueryResult {
 /// Returns the serial of the first SOA record in the answer section, and whether the response is
 /// authoritative.
 fn parse_soa_serial(message: &[u8]) -> Option<(u32, bool)> {
-    let header = message.first_chunk::<HEADER_LEN>()?;
-    let count = |offset: usize| u16::from_be_bytes([header[offset], header[offset + 1]]);
-    let mut offset = HEADER_LEN;
-    for _ in 0..count(4) {
-        Name::from_message(message, &mut offset)?;
-        offset += 4;
-    }
-    for _ in 0..count(6) {
-        Name::from_message(message, &mut offset)?;
-        let rr_header = message.get(offset..offset + 10)?;
-        let end = offset + 10 + usize::from(u16::from_be_bytes([rr_header[8], rr_header[9]]));
-        let rdata = message.get(offset + 10..end)?;
-        if rr_header[..2] == rtype::SOA.to_be_bytes() {
-            return Some((read_soa_serial(rdata)?, header[2] & 4 != 0));
+    for record in read_records(message)? {
+        let record = record?;
+        if record.section == RecordSection::Answer && record.rtype == rtype::SOA {
+            return Some((read_soa_serial(record.rdata)?, message[2] & 4 != 0));
         }
-        offset = end;
     }
     None
 }
 
 /// Returns the offset of a message's TSIG record, which must be the last record.
 fn find_tsig_offset(message: &[u8]) -> Option<usize> {
-    let count = |offset: usize| u16::from_be_bytes([message[offset], message[offset + 1]]);
-    let mut offset = HEADER_LEN;
-    for _ in 0..count(4) {
-        Name::from_message(message, &mut offset)?;
-        offset += 4;
-    }
     let mut last = None;
-    for _ in 0..u32::from(count(6)) + u32::from(count(8)) + u32::from(count(10)) {
-        let start = offset;
-        Name::from_message(message, &mut offset)?;
-        let rr_header = message.get(offset..offset + 10)?;
-        last = (rr_header[..2] == TSIG.to_be_bytes()).then_some(start);
-        offset += 10 + usize::from(u16::from_be_bytes([rr_header[8], rr_header[9]]));
+    for record in read_records(message)? {
+        last = Some(record?);
     }
-    if offset == message.len() { last } else { None }
+
+    let last = last?;
+    (last.rtype == TSIG && last.end == message.len()).then_some(last.start)
 }
 
 #[cfg(test)]

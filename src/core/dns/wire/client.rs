@@ -3,6 +3,7 @@
 use super::edns::{self, ClientSubnet, OPT};
 use super::name::Name;
 use super::query::HEADER_LEN;
+use super::records::{MessageRecord, RecordSection, read_records};
 
 /// The advertised UDP payload size in bytes, which is enough for a health check. With IP and UDP headers it
 /// fits the minimum IPv6 MTU of 1280 bytes, so responses are never fragmented (RFC 9715).
@@ -92,14 +93,12 @@ impl OutgoingQuery {
     /// Parses the response to the query that [`OutgoingQuery::encode_with_id`] last returned.
     pub fn parse_response<'m>(&self, message: &'m [u8]) -> Result<ParsedResponse<'m>, ResponseParseError> {
         let header = message.first_chunk::<HEADER_LEN>().ok_or(ResponseParseError::Unrelated)?;
-        let count = |offset: usize| u16::from_be_bytes([header[offset], header[offset + 1]]);
         let is_response = header[2] & 0x80 != 0 && header[2] & 0x78 == 0;
         if header[..2] != self.bytes[..2] || !is_response {
             return Err(ResponseParseError::Unrelated);
         }
-        let mut offset = HEADER_LEN;
-        let matches_question = match count(4) {
-            1 => read_name_type_class(message, &mut offset).is_some_and(|(name, rtype, class)| {
+        let matches_question = match u16::from_be_bytes([header[4], header[5]]) {
+            1 => read_question(message).is_some_and(|(name, rtype, class)| {
                 (rtype, class) == (self.rtype, CLASS_IN) && name == self.name
             }),
             // A server that cannot parse the question omits it from its error response (RFC 1035 §4.1.1).
@@ -110,9 +109,7 @@ impl OutgoingQuery {
         if !matches_question {
             return Err(ResponseParseError::Unrelated);
         }
-        let sections = [count(6), count(8), count(10)];
-        let (records, extended_rcode) =
-            self.parse_records(message, offset, sections).ok_or(ResponseParseError::Malformed)?;
+        let (records, extended_rcode) = self.parse_records(message).ok_or(ResponseParseError::Malformed)?;
         Ok(ParsedResponse {
             rcode: u16::from(header[3] & 0x0F) | extended_rcode << 4,
             authoritative: header[2] & 4 != 0,
@@ -121,41 +118,31 @@ impl OutgoingQuery {
         })
     }
 
-    /// Parses the records from `offset` on, given the count of each section. Returns the answer records that
-    /// have the query type, and the upper bits of the RCODE.
-    fn parse_records<'m>(
-        &self,
-        message: &'m [u8],
-        mut offset: usize,
-        sections: [u16; 3],
-    ) -> Option<(Vec<AnswerRecord<'m>>, u16)> {
+    /// Returns the answer records that have the query type, and the upper bits of the RCODE.
+    fn parse_records<'m>(&self, message: &'m [u8]) -> Option<(Vec<AnswerRecord<'m>>, u16)> {
         let mut answers = Vec::new();
         let mut extended_rcode = 0;
-        for (section, count) in sections.into_iter().enumerate() {
-            for _ in 0..count {
-                let (owner, rtype, _) = read_name_type_class(message, &mut offset)?;
-                let (ttl, rest) = message.get(offset..)?.split_first_chunk::<4>()?;
-                let (length, rest) = rest.split_first_chunk::<2>()?;
-                let rdata = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
-                offset += 6 + rdata.len();
-                match section {
-                    0 if rtype == self.rtype => {
-                        answers.push(AnswerRecord { ttl_secs: u32::from_be_bytes(*ttl), rdata });
-                    }
-                    2 if rtype == OPT && owner == Name::root() => extended_rcode = u16::from(ttl[0]),
-                    _ => {}
+        for record in read_records(message)? {
+            let MessageRecord { section, owner, rtype, ttl_secs, rdata, .. } = record?;
+            match section {
+                RecordSection::Answer if rtype == self.rtype => {
+                    answers.push(AnswerRecord { ttl_secs, rdata })
                 }
+                RecordSection::Additional if rtype == OPT && owner == Name::root() => {
+                    extended_rcode = u16::from(ttl_secs.to_be_bytes()[0]);
+                }
+                _ => {}
             }
         }
         Some((answers, extended_rcode))
     }
 }
 
-/// Reads the name, type and class that start a question or record, and advances `offset`.
-fn read_name_type_class(message: &[u8], offset: &mut usize) -> Option<(Name, u16, u16)> {
-    let name = Name::from_message(message, offset)?;
-    let [a, b, c, d] = *message.get(*offset..)?.first_chunk::<4>()?;
-    *offset += 4;
+/// Returns the name, type and class of the first question.
+fn read_question(message: &[u8]) -> Option<(Name, u16, u16)> {
+    let mut offset = HEADER_LEN;
+    let name = Name::from_message(message, &mut offset)?;
+    let [a, b, c, d] = *message.get(offset..)?.first_chunk::<4>()?;
     Some((name, u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d])))
 }
 

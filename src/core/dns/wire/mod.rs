@@ -10,6 +10,7 @@ pub mod qname;
 pub mod query;
 pub(crate) mod rdata;
 pub mod rdata_rules;
+pub(crate) mod records;
 pub(crate) mod response;
 pub mod tsig;
 pub mod update;
