@@ -15,6 +15,7 @@ use crate::dashboard_actions::{OPERATE_TOKEN, submit_form};
 use crate::server::handover::replace;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};
+use crate::support::fleet_setup::{init_fleet, join_fleet};
 use crate::support::inventory::{FRANKFURT_NODE, MockNodes, node_addresses, write_inventory_clusters};
 use crate::support::mock_webhook::MockWebhook;
 use crate::support::ports::free_port;
@@ -49,15 +50,10 @@ impl TestFleet {
             fixture.write_file(&format!("ns{number}/steerdns.toml"), &config);
         }
         let mut fleet = TestFleet { fixture, fleet_addrs, servers: Vec::new() };
-        let run = |args: &[&str], number| {
-            let output = run_steerdns(args, &fleet.config_path(number));
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            String::from_utf8(output.stdout).unwrap()
-        };
-        run(&["fleet", "init"], 1);
+        let ca = fleet.config_path(1);
+        init_fleet(&ca);
         for number in 2..=count {
-            let line = run(&["fleet", "add", &format!("ns{number}")], 1);
-            run(&["fleet", "join", line.trim()], number);
+            join_fleet(&ca, &format!("ns{number}"), &fleet.config_path(number));
         }
         fleet.servers = (1..=count).map(|number| start_member(&fleet.config_path(number))).collect();
         fleet.wait_until_converged();
@@ -462,9 +458,7 @@ fn nameserver_that_lost_its_certificate_alerts_until_it_rejoins() {
     let output = detached.cli_stdout(&["clear", "sin-1", "--here"]);
     assert!(!output.contains("not connected"), "{output}");
 
-    let added = run_steerdns(&["fleet", "add", "ns2"], &fleet.config_path(1));
-    let line = String::from_utf8(added.stdout).unwrap();
-    assert!(run_steerdns(&["fleet", "join", line.trim()], &fleet.config_path(2)).status.success());
+    join_fleet(&fleet.config_path(1), "ns2", &fleet.config_path(2));
     fleet.wait_until_converged();
     wait_until("the alert resolves", || !is_alone());
 }
@@ -725,9 +719,7 @@ fn removed_nameserver_is_excluded_until_it_is_added_again() {
     assert!(outside.contains("was removed") && outside.contains("fleet add ns3"), "{outside}");
     removed.stop();
     // With a new certificate, the same name can join again.
-    let added = run_steerdns(&["fleet", "add", "ns3"], &fleet.config_path(1));
-    let line = String::from_utf8(added.stdout).unwrap();
-    assert!(run_steerdns(&["fleet", "join", line.trim()], &fleet.config_path(3)).status.success());
+    join_fleet(&fleet.config_path(1), "ns3", &fleet.config_path(3));
     fleet.servers.push(start_member(&fleet.config_path(3)));
     fleet.wait_until_converged();
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);

@@ -7,6 +7,7 @@ pub mod countries;
 pub mod dns_client;
 pub mod encrypted;
 pub mod fixture;
+pub mod fleet_setup;
 pub mod frames;
 pub mod full_stats;
 pub mod generated_page;

@@ -1,8 +1,7 @@
 //! Runs the deployment loop of docs/maintenance.md against a fleet of two, with shell functions in place of `ssh` and `sleep`.
 
 use std::fs;
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use steerdns_core::observability::alert::text::message::format_rfc3339;
@@ -10,6 +9,7 @@ use steerdns_io::clock::unix_now;
 use tokio::runtime::Runtime;
 
 use crate::support::fixture::{SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, resolve_play};
+use crate::support::fleet_setup::{init_fleet, join_fleet};
 use crate::support::ports::free_port;
 use crate::support::server_process::{ServerProcess, run_steerdns, stdout_text, wait_until};
 use crate::support::web::{start_web_server, status_response};
@@ -59,20 +59,9 @@ impl Site {
         }
 
         let [first, second] = ["ns1", "ns2"].map(|name| fixture.path(&format!("{name}/steerdns.toml")));
-        assert!(run_steerdns(&["fleet", "init"], &first).status.success());
-        let mut servers = vec![ServerProcess::start(&first)];
-        let token = run_steerdns(&["fleet", "add", "ns2"], &first).stdout;
-        let mut join = Command::new(env!("CARGO_BIN_EXE_steerdns"));
-        let mut join = join
-            .args(["fleet", "join", "-", "--config"])
-            .arg(&second)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        join.stdin.take().unwrap().write_all(&token).unwrap();
-        assert!(join.wait().unwrap().success());
-        servers.push(ServerProcess::start(&second));
+        init_fleet(&first);
+        join_fleet(&first, "ns2", &second);
+        let servers = vec![ServerProcess::start(&first), ServerProcess::start(&second)];
 
         for server in &servers {
             wait_until("the fleet is connected, and all nodes are up", || {

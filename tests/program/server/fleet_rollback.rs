@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use super::commits::query_commit;
 use super::git_sync::{ZONE_FILE, commit_marker, git_fixture};
 use crate::support::fixture::{SERVER_TOML, SERVICES_TOML, ServerFixture, fetch_status};
+use crate::support::fleet_setup::{init_fleet, join_fleet};
 use crate::support::git::TestRepository;
 use crate::support::ports::free_port;
 use crate::support::server_process::{ServerProcess, run_steerdns, wait_until, wait_until_with_details};
@@ -38,9 +39,8 @@ impl GitFleet {
         }
 
         let mut fleet = GitFleet { servers: Vec::new(), repository, fixture };
-        fleet.run(0, &["fleet", "init"]).unwrap();
-        let token = fleet.run(0, &["fleet", "add", "ns1"]).unwrap();
-        fleet.run(1, &["fleet", "join", token.trim()]).unwrap();
+        init_fleet(&fleet.config_path(0));
+        join_fleet(&fleet.config_path(0), "ns1", &fleet.config_path(1));
         fleet.servers = (0..2).map(|member| ServerProcess::start(&fleet.config_path(member))).collect();
         fleet.assert_serves(&first, false);
         (fleet, first)
