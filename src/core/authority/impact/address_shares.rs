@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::client_weights::ClientShare;
+use super::client_weights::list_address_share;
 use super::displaced::{ClientGroup, find_displacements};
 use crate::authority::snapshot::Snapshot;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::ClusterId;
 
 /// Shares of all geolocated addresses, by cluster name. IPv4 and IPv6 count for half each, and services count
 /// by their demand.
@@ -29,12 +29,9 @@ impl AddressSpaceShares {
         for group in &groups {
             let service = group.view(snapshot);
             let map = &plan.map(group.route.map).policy_map;
-            for (index, list) in map.lists.iter().enumerate() {
-                let [v4, v6] = IpFamily::ALL
-                    .map(|family| map.list_weights[family as usize].get(index).copied().unwrap_or(0.0));
+            for (index, list) in (0..).zip(&map.lists) {
                 if let Some(first) = list.clusters.iter().find(|id| service.has_nodes(**id)) {
-                    weights[usize::from(first.0)] +=
-                        group.demand * ClientShare { v4, v6 }.combined_share([true, true]);
+                    weights[usize::from(first.0)] += group.demand * list_address_share(map, index);
                 }
             }
         }

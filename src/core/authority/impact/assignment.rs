@@ -44,6 +44,10 @@ impl<C> ClientAssignment<C> {
         }
     }
 
+    pub(super) fn healthy_cluster(self) -> Option<C> {
+        if let ClientAssignment::Healthy(cluster) = self { Some(cluster) } else { None }
+    }
+
     pub(super) fn outcome_label(&self) -> &'static str {
         match self {
             ClientAssignment::Healthy(_) => "answered",

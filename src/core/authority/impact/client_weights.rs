@@ -39,6 +39,12 @@ impl ClientShare {
     }
 }
 
+/// Returns the share of a map's address space that has this ranked list. IPv4 and IPv6 each count for half.
+pub(super) fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
+    let shares = policy_map.list_weights.iter().filter_map(|shares| shares.get(list_index as usize));
+    shares.sum::<f64>() / 2.0
+}
+
 /// How the clients of one map are distributed over its ranked lists and slots.
 ///
 /// The [address weights](crate::steering::address_weights) determine which addresses count as clients.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{ClientAssignment, SlotAssigner, assign_slot};
-use super::client_weights::ClientShare;
+use super::client_weights::list_address_share;
 use super::flow::added_cost_ms;
 use crate::authority::dynamic::nodes::NodeSet;
 use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
@@ -22,7 +22,6 @@ use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::client::AddressSource;
 use crate::steering::client_classes::RankedList;
-use crate::steering::compile::PolicyMap;
 use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
@@ -273,15 +272,6 @@ pub(super) fn find_displacements_in(
     }
 
     displacements.into_values().map(|(displacement, _)| displacement).collect()
-}
-
-/// IPv4 and IPv6 each count for half.
-fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
-    let family_share = |family: IpFamily| {
-        policy_map.list_weights[family as usize].get(list_index as usize).map_or(0.0, |share| *share)
-    };
-    ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
-        .combined_share([true, true])
 }
 
 /// Node state that a cluster's pools do not expose.

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use super::assignment::{ClientAssignment, SlotAssigner};
-use super::client_weights::ClientShare;
+use super::client_weights::list_address_share;
 use super::displaced::ClientGroup;
 use super::flow::added_cost_ms;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
+use crate::topology::cluster::{Cluster, ClusterId};
 
 /// Where the clients of failing nodes go.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -77,11 +77,7 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         let old = SlotAssigner::from_service(client_group.view(before));
         let new = SlotAssigner::from_service(client_group.view(after));
         for (list_index, list) in (0..).zip(&policy_map.lists) {
-            let family_share = |family: IpFamily| {
-                policy_map.list_weights[family as usize].get(list_index as usize).copied().unwrap_or(0.0)
-            };
-            let share = ClientShare { v4: family_share(IpFamily::V4), v6: family_share(IpFamily::V6) }
-                .combined_share([true, true]);
+            let share = list_address_share(policy_map, list_index);
             let slot_demand = share * client_group.demand / f64::from(SLOTS);
             let mut from = [ClientAssignment::ServFail; SLOTS as usize];
             old.for_each_slot((list, list_index), u64::MAX, |slot, assignment, _| {
@@ -89,10 +85,10 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
             });
             new.for_each_slot((list, list_index), u64::MAX, |slot, to, _| {
                 let from = from[usize::from(slot)];
-                match healthy_cluster(from).filter(|_| from == to) {
+                match from.healthy_cluster().filter(|_| from == to) {
                     Some(cluster) => staying[usize::from(cluster.0)].demand += slot_demand,
                     None => {
-                        let entry = totals.entry((healthy_cluster(from), healthy_cluster(to))).or_default();
+                        let entry = totals.entry((from.healthy_cluster(), to.healthy_cluster())).or_default();
                         entry.demand += slot_demand;
                         if let Some(ms) = added_cost_ms(list, from, to) {
                             entry.costed_demand += slot_demand;
@@ -147,11 +143,6 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         })
     });
     FailoverEstimate { degraded: degraded.collect(), takeovers, moves: collect_moves(&totals, before, after) }
-}
-
-/// Returns `None` for no address or only down nodes.
-fn healthy_cluster(assignment: ClientAssignment) -> Option<ClusterId> {
-    assignment.cluster().filter(|_| matches!(assignment, ClientAssignment::Healthy(_)))
 }
 
 /// Clients that keep their cluster count as moving between its nodes, in proportion to the node weight that

@@ -315,11 +315,7 @@ impl BaselineGroup<'_> {
 
     fn find_homes(&self, healthy: &Snapshot) -> Vec<Option<ClusterId>> {
         let lists = self.map(&healthy.plan).policy_map.lists.iter().zip(0..);
-        let homes = lists.map(|list| match assign_slot(healthy.service_view(self.route), list, 0).0 {
-            ClientAssignment::Healthy(id) => Some(id),
-            _ => None,
-        });
-        homes.collect()
+        lists.map(|list| assign_slot(healthy.service_view(self.route), list, 0).0.healthy_cluster()).collect()
     }
 
     /// Bit n of `slots` selects slot n.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::answer::{KeyedAssignment, ListAnswer};
 use super::{ConfigMove, DiffSide, OriginShare, ServiceMoves, SpreadChange};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
-use crate::authority::impact::client_weights::ClientShare;
+use crate::authority::impact::client_weights::{ClientShare, list_address_share};
 use crate::authority::impact::cluster_sizes::compute_size_factors;
 use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
@@ -138,11 +138,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
 
 /// `answers` must be those of the old plan, whose cluster IDs equal the shared indexes.
 fn find_homes(answers: &[ListAnswer]) -> Vec<Option<ClusterId>> {
-    let homes = answers.iter().map(|answer| match answer.first {
-        ClientAssignment::Healthy(index) => Some(ClusterId(index)),
-        _ => None,
-    });
-    homes.collect()
+    answers.iter().map(|answer| answer.first.healthy_cluster().map(ClusterId)).collect()
 }
 
 /// Returns a message if the two maps have different RTTs for the clusters that both use.
@@ -299,13 +295,11 @@ impl<'s> DiffAssigner<'s> {
     /// up to 1 unless some clients get no healthy cluster.
     fn cluster_shares(&self, map: &RoutingMap, assignments: &[ListAnswer]) -> BTreeMap<String, f64> {
         let mut shares = BTreeMap::new();
-        for (list, assignment) in assignments.iter().map(|answer| &answer.first).enumerate() {
+        for (list, answer) in (0..).zip(assignments) {
             if let (ClientAssignment::Healthy(_), Some(key)) =
-                (assignment, self.old_cluster_name(*assignment))
+                (answer.first, self.old_cluster_name(answer.first))
             {
-                let [v4, v6] = &map.policy_map.list_weights;
-                *shares.entry(key).or_default() +=
-                    ClientShare { v4: v4[list], v6: v6[list] }.combined_share([true, true]);
+                *shares.entry(key).or_default() += list_address_share(&map.policy_map, list);
             }
         }
         shares
