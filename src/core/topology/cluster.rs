@@ -255,6 +255,14 @@ impl OverrideKind {
         OverrideKind::ALL.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
+    /// Returns whether the override takes nodes out of rotation.
+    pub fn is_withdrawal(self) -> bool {
+        match self {
+            OverrideKind::Drain | OverrideKind::Down => true,
+            OverrideKind::Up => false,
+        }
+    }
+
     /// Returns the keyword in the configuration, the CLI and the API.
     pub fn keyword(self) -> &'static str {
         match self {

@@ -211,7 +211,7 @@ fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
                     .filter(|address| IpFamily::from_address(address.ip) == kind.family)
                     .peekable();
                 addresses.peek().is_some()
-                    && !pinned.is_some_and(|pinned| pinned.kind != OverrideKind::Up)
+                    && !pinned.is_some_and(|pinned| pinned.kind.is_withdrawal())
                     && addresses.all(|address| !sets.contains(address.ip))
             };
             let nodes = cluster.nodes.iter().enumerate().filter(|(_, node)| is_unused(node));

@@ -238,7 +238,7 @@ pub(crate) fn prepare_change(
             let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
             let simulate =
                 |kind| publisher.simulate_override(&RuntimeOverride { kind, ..entry.clone() }, entry.since);
-            let snapshots = (entry.kind != OverrideKind::Up).then(|| {
+            let snapshots = entry.kind.is_withdrawal().then(|| {
                 Box::new([publisher.simulate_failure(|_| false, entry.since), simulate(entry.kind)])
             });
             let (warnings, removes_last_node) = snapshots

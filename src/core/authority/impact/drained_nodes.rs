@@ -79,7 +79,7 @@ pub(super) fn summarize_nodes(cluster: &Cluster) -> BaselineNodes {
             node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == family).count()
         };
         let configured = node.static_override.as_ref().or(cluster.static_override.as_ref());
-        let is_withdrawn = configured.is_some_and(|configured| configured.kind != OverrideKind::Up);
+        let is_withdrawn = configured.is_some_and(|configured| configured.kind.is_withdrawal());
         (Arc::clone(&node.key), BaselineNode { addresses: IpFamily::ALL.map(count), is_withdrawn })
     };
     cluster.configured_nodes().map(summarize).collect()

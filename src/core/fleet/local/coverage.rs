@@ -33,8 +33,7 @@ impl LocalMember {
         let by_address = LazyCell::new(|| NodesByAddress::new(&snapshot.plan.inventory));
         let clocks = snapshot.overrides.iter().filter_map(|runtime| {
             let clock = runtime.stamp.as_ref()?.clock;
-            (runtime.kind != OverrideKind::Up && is_ineffective(runtime, snapshot, &by_address))
-                .then_some(clock)
+            (runtime.kind.is_withdrawal() && is_ineffective(runtime, snapshot, &by_address)).then_some(clock)
         });
         self.publish_if_changed(
             INEFFECTIVE_KEY,

@@ -248,9 +248,8 @@ impl TargetObservation<'_> {
             .map(|effective| effective.kind)
     }
 
-    /// Returns whether the node has a `drain` or `down` override.
     fn is_withdrawn_by_override(&self) -> bool {
-        matches!(self.override_kind(), Some(OverrideKind::Drain | OverrideKind::Down))
+        self.override_kind().is_some_and(OverrideKind::is_withdrawal)
     }
 
     /// Returns the pools whose health depends on the target, each with the index of its kind.

@@ -156,10 +156,9 @@ impl TargetStatus {
     pub fn rotation_notice(&self) -> Option<&'static str> {
         let is_down = self.health().verdict == DisplayState::Down;
         let is_withdrawn = self.drain
-            || self
-                .active_override
-                .as_ref()
-                .is_some_and(|active| OverrideKind::parse(&active.verdict) != Some(OverrideKind::Up));
+            || self.active_override.as_ref().is_some_and(|active| {
+                OverrideKind::parse(&active.verdict).is_none_or(OverrideKind::is_withdrawal)
+            });
         if self.is_last_resort && (is_down || is_withdrawn) {
             return Some("still in rotation as a last resort");
         }

@@ -281,7 +281,7 @@ impl NodeSurvey {
             let name = format!("{}/{}", cluster.key, node.key);
             let is_withdrawn = effective
                 .as_ref()
-                .is_some_and(|effective| effective.runtime.is_some() && effective.kind != OverrideKind::Up);
+                .is_some_and(|effective| effective.runtime.is_some() && effective.kind.is_withdrawal());
             withdrawn_counts[family] += usize::from(is_withdrawn);
             if runtime.matches_node(cluster, node) {
                 selected[family].push(name);

@@ -195,7 +195,7 @@ impl PendingNode {
         PendingNode {
             node: selector.to_string(),
             cause: cause.into(),
-            is_withdrawn: runtime.is_some_and(|runtime| runtime.kind != OverrideKind::Up),
+            is_withdrawn: runtime.is_some_and(|runtime| runtime.kind.is_withdrawal()),
             has_override: runtime.is_some(),
             is_confirmed: true,
             is_failing: true,
@@ -207,7 +207,7 @@ impl SurveyedNode {
     fn new(cluster: &Cluster, node: &Node, effective: Option<&EffectiveOverride>) -> SurveyedNode {
         SurveyedNode {
             name: format!("{}/{}", cluster.key, node.key),
-            withdrawal: effective.map(|effective| effective.kind).filter(|kind| *kind != OverrideKind::Up),
+            withdrawal: effective.map(|effective| effective.kind).filter(|kind| kind.is_withdrawal()),
             has_override: effective.is_some_and(|effective| effective.runtime.is_some()),
             obstacle: None,
             targets: Vec::new(),

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel};
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::observability::alert::manager::StoredAlert;
-use crate::topology::cluster::OverrideKind;
 
 /// A cluster is flapping once it has gone down [`FLAP_THRESHOLD`] times within this window, and until it has
 /// stayed up for as long.
@@ -145,10 +144,9 @@ fn is_in_drill(pools: &ClusterPools) -> bool {
 }
 
 fn is_withdrawn_by_override(pools: &ClusterPools) -> bool {
-    let is_out = |kind| matches!(kind, OverrideKind::Drain | OverrideKind::Down);
     !pools.overrides.is_empty()
         && pools
             .overrides
             .iter()
-            .all(|effective| effective.as_ref().is_some_and(|effective| is_out(effective.kind)))
+            .all(|effective| effective.as_ref().is_some_and(|effective| effective.kind.is_withdrawal()))
 }

@@ -60,8 +60,7 @@ pub(crate) struct PoolMember<'s> {
 impl PoolMember<'_> {
     /// Returns whether the node has a `drain` or `down` override.
     pub(super) fn is_withdrawn(&self) -> bool {
-        self.active_override
-            .is_some_and(|effective| matches!(effective.kind, OverrideKind::Drain | OverrideKind::Down))
+        self.active_override.is_some_and(|effective| effective.kind.is_withdrawal())
     }
 
     pub(super) fn is_forced_up(&self) -> bool {

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::verdict::{FailureCause, Verdict};
-use crate::topology::cluster::OverrideKind;
 
 /// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -65,7 +64,7 @@ pub(super) fn unprobeable_check_conditions(
 fn targets_not_withdrawn(pools: &ClusterPools) -> impl Iterator<Item = &TargetState> {
     pools.targets.iter().filter(move |state| {
         let active = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
-        !active.is_some_and(|active| matches!(active.kind, OverrideKind::Drain | OverrideKind::Down))
+        !active.is_some_and(|active| active.kind.is_withdrawal())
     })
 }
 
