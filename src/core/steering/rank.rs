@@ -374,6 +374,10 @@ pub(super) mod tests {
                 }
                 let ranked = ranking_for(&policy, location).order;
 
+                let keys =
+                    |order: &[RankedCluster]| order.iter().map(|ranked| ranked.cluster).collect::<Vec<_>>();
+                assert!(mask != 63 || keys(&ranked) == keys(&usual.order), "{order:?}: all are unreachable");
+
                 let first_reachable = usual.order.iter().find(|ranked| !is_unreachable(&ranked.cluster));
                 assert_eq!(ranked.len(), usual.order.len(), "{order:?} {mask:b}");
                 assert!(

@@ -88,7 +88,9 @@ impl Snapshot {
         pool: impl Fn(&ServiceRoute, ClusterId) -> PoolAvailability + Copy,
     ) -> Result<ClusterChoice, NoClusterReason> {
         let (list, first) = self.current_ranking(route, mapping);
-        match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
+        let reachable_len = mapping.list.reachable_len();
+        match choose::choose_reachable_cluster(list, reachable_len, first, mapping.slot, |id| pool(route, id))
+        {
             Some(choice) if self.recovering.is_empty() => Ok(choice),
             choice => {
                 self.choose_during_outage(pool, route, nodes, (mapping.list, mapping.slot), list, choice)
@@ -141,14 +143,17 @@ impl Snapshot {
         }
 
         let (mut list, mut first) = self.current_ranking(route, mapping);
+        let mut reachable_len = mapping.list.reachable_len();
         // An `only` rule may leave this client nothing but CDNs, although the CNAME's source allowed it a cluster.
         if owner_kind == OwnerKind::Wildcard
             && list.iter().all(|id| self.plan.inventory.cluster(*id).is_external())
         {
             list = &self.plan.map(route.map).candidates;
             first = 0;
+            reachable_len = list.len();
         }
-        match choose::choose_cluster(list, first, mapping.slot, |id| pool(route, id)) {
+        match choose::choose_reachable_cluster(list, reachable_len, first, mapping.slot, |id| pool(route, id))
+        {
             Some(choice) => Ok(choice),
             None => OutageContext {
                 snapshot: self,

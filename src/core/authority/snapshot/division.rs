@@ -202,7 +202,10 @@ impl<'s> Division<'s> {
     fn choose_at(&self, position: u32) -> Option<ClusterChoice> {
         let slot = self.divided_slots[(position % u32::from(SLOTS)) as usize];
         let start_rank = self.start_ranks[usize::from(slot % SLOTS)];
-        let choice = choose::choose_cluster(self.list, start_rank, slot, |id| self.availability(id))?;
+        let choice =
+            choose::choose_reachable_cluster(self.list, self.reachable_len, start_rank, slot, |id| {
+                self.availability(id)
+            })?;
         (!matches!(choice.reason, ChoiceReason::Short | ChoiceReason::Unknown)).then_some(choice)
     }
 

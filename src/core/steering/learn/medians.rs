@@ -27,7 +27,11 @@ pub(super) fn weighted_quantile(values: &mut [WeightedMs], fraction: f64) -> f32
 
 /// Returns the median, or 0 if there are no values.
 pub(super) fn median(values: impl Iterator<Item = f32>) -> f32 {
-    weighted_quantile(&mut values.map(|value| (value, 1.0)).collect::<Vec<_>>(), 0.5)
+    let mut values: Vec<f32> = values.collect();
+    let Some(last) = values.len().checked_sub(1) else { return 0.0 };
+
+    values.sort_unstable_by(f32::total_cmp);
+    f32::midpoint(values[last / 2], values[last.div_ceil(2)])
 }
 
 /// Returns the quantile at `fraction`, rounded down to one of the values, or 0 if there are none.

@@ -193,6 +193,40 @@ fn cable_cut_of_the_largest_market_is_not_load_but_a_slow_cluster_is() {
 }
 
 #[test]
+fn congestion_of_the_largest_market_moves_nobody_even_with_access_logs_alone() {
+    for has_script in [false, true] {
+        let result = learn_at(ONSET + 600, |visit| {
+            let is_logged = has_script || visit.cluster == SIN;
+            match is_logged && (visit.city == MALAYSIA || visit.carrier == CARRIERS[0]) {
+                true => Logged::Success(delay_if(visit.city == MALAYSIA && visit.second >= ONSET)),
+                false => Logged::Nothing,
+            }
+        });
+        assert_eq!(result.0, NEAREST, "{has_script}: {:?}", result.1);
+    }
+}
+
+#[test]
+fn carrier_that_times_out_everywhere_stays_but_one_with_a_working_cluster_moves_there() {
+    for percent in [50, 60, 80] {
+        for end in [240, 300, 360, 420] {
+            let result = learn_at(ONSET + end, |visit| {
+                let mut rng =
+                    SeededRng::new(u64::from(visit.second << 8 | visit.network << 2) + visit.cluster as u64);
+                timeout_if(
+                    visit.is_of_one_carrier() && visit.second >= ONSET && rng.next_below(100) < percent,
+                )
+            });
+            assert_eq!(result, (NEAREST.into(), vec![]), "{percent}% for {end} s");
+        }
+    }
+
+    let log =
+        |visit: Visit| timeout_if(visit.is_of_one_carrier() && visit.second >= ONSET && visit.cluster != 2);
+    assert_eq!(learn_at(ONSET + 240, log).0[MALAYSIA], ["sin", "fra", "sin", "sin"]);
+}
+
+#[test]
 fn carrier_stays_off_a_detour_for_four_hours_without_new_samples() {
     let log = |visit: Visit| match visit {
         _ if visit.is_of_one_carrier() && visit.is_to_singapore_during(ONSET..ONSET + 600) => {

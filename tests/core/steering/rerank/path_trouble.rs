@@ -3,6 +3,7 @@
 use steerdns_core::observability::path_text::describe_paths_to_cluster;
 
 use super::*;
+use crate::support::sim_server::{mark_down, mark_up};
 
 const HEADER: &str = "from,cluster,ms,recent_delay_ms\n";
 /// The first byte of Indonesia's addresses.
@@ -26,11 +27,16 @@ fn rerank_during_peak(sim: &mut SimServer, reranker: &mut Reranker, seconds: u32
     }
 }
 
-#[test]
-fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_cluster() {
+fn start_shedding() -> (SimServer, Reranker) {
     let mut sim = start_all_up(&files_with_table("", "ID,jkt,10,\nID,sin,20,\n"));
     let mut reranker = Reranker::default();
     rerank_during_peak(&mut sim, &mut reranker, 200);
+    (sim, reranker)
+}
+
+#[test]
+fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_cluster() {
+    let (mut sim, mut reranker) = start_shedding();
     let shed = count_by_cluster(&sim, INDONESIA);
     assert!(shed["sin"] > 400, "{shed:?}");
 
@@ -41,8 +47,11 @@ fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_clu
     ))
     .unwrap();
     assert_eq!(count_by_cluster(&sim, INDONESIA), shed, "immediately after the reload");
-    rerank_during_peak(&mut sim, &mut reranker, 3);
-    assert_eq!(count_by_cluster(&sim, INDONESIA), shed);
+    let (mut unchanged, mut unchanged_reranker) = start_shedding();
+    unchanged.reload(&files_with_table("", "ID,jkt,10,\nID,sin,20,\n")).unwrap();
+    rerank_during_peak(&mut sim, &mut reranker, 30);
+    rerank_during_peak(&mut unchanged, &mut unchanged_reranker, 30);
+    assert_eq!(count_by_cluster(&sim, INDONESIA), count_by_cluster(&unchanged, INDONESIA));
 
     sim.reload(&files_with_table("", "ID,jkt,10,\nID,sin,10020,timeout\n")).unwrap();
     for second in 0..120 {
@@ -51,6 +60,24 @@ fn new_table_keeps_shed_clients_where_they_are_unless_they_cannot_reach_that_clu
     }
     let shed = count_by_cluster(&sim, INDONESIA);
     assert!(f64::from(shed["jkt"]) / 4096.0 * 1.3 < 1.0, "{shed:?}");
+}
+
+#[test]
+fn slow_start_of_the_only_reachable_cluster_sends_nobody_to_the_other() {
+    let policy = "rtt = \"../rtt.csv\"\nclusters = [\"sin\", \"jkt\"]\n";
+    for (rows, is_kept) in [("ID,sin,10020,timeout\n", true), ("ID,sin,20,\n", false)] {
+        let clusters = CLUSTERS.replace("capacity = 100", "ramp = \"30s\"");
+        let mut files = config_files_with_clusters(&clusters, policy, "");
+        files.insert("rtt.csv", &format!("{HEADER}{rows}"));
+        let mut sim = start_all_up(&files);
+        sim.advance(Duration::from_secs(60));
+        mark_down(&mut sim, "jkt");
+        assert_eq!(count_by_cluster(&sim, INDONESIA), all_clients_at("sin"));
+
+        mark_up(&mut sim, "jkt");
+        sim.advance(Duration::from_secs(5));
+        assert_eq!(count_by_cluster(&sim, INDONESIA) == all_clients_at("jkt"), is_kept, "{rows}");
+    }
 }
 
 #[test]
