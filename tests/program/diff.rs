@@ -325,6 +325,40 @@ fn review_passes_routine_commits_and_rejects_lost_capacity() {
 }
 
 #[test]
+fn review_follows_a_name_that_was_a_cname_or_matched_a_wildcard() {
+    let clusters = "check.web.kind = 'http'\n\
+        cluster.jkt = { place = 'Jakarta', node.a = ['192.0.2.1'] }\n\
+        cluster.fra = { place = 'Frankfurt', node.a = ['192.0.2.2'] }\n";
+    let service =
+        |name: &str, key: &str| format!("service.'{name}' = {{ check = 'web', clusters = ['{key}'] }}\n");
+    let shared = service("*", "jkt") + &service("asia", "jkt") + &service("europe", "fra");
+    let directory = tempfile::tempdir().unwrap();
+
+    for (old_records, new_records, new_service, is_moved) in [
+        ("tv CNAME asia", "tv CNAME europe", String::new(), true),
+        ("tv CNAME asia", "tv CNAME asia", String::new(), false),
+        ("tv CNAME asia", "", service("tv", "fra"), true),
+        ("tv CNAME asia", "", service("tv", "jkt"), false),
+        ("", "", service("tv", "fra"), true),
+    ] {
+        for (version, records, added) in [("old", old_records, ""), ("new", new_records, &*new_service)] {
+            let root = directory.path().join(version);
+            let zone =
+                format!("$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n{records}\n");
+            fs::create_dir_all(root.join("zones")).unwrap();
+            fs::write(root.join("steerdns.toml"), "listen = ['127.0.0.1:5300']\n").unwrap();
+            fs::write(root.join("zones/clusters.toml"), clusters).unwrap();
+            fs::write(root.join("zones/live.example.com.toml"), shared.clone() + added).unwrap();
+            fs::write(root.join("zones/live.example.com.zone"), zone).unwrap();
+        }
+
+        let report = stdout_text(&run_diff(directory.path(), &["old", "new"]));
+        let expected = if is_moved { "100.0% of the clients of tv.live.example.com." } else { "no c" };
+        assert!(report.starts_with(expected), "{new_records}{new_service}: {report}");
+    }
+}
+
+#[test]
 fn review_follows_the_cname_of_a_renamed_service() {
     let clusters = "check.web.kind = 'http'\n\
         cluster.jkt = { place = 'Jakarta', capacity = 100, node.a = ['192.0.2.1'] }\n\

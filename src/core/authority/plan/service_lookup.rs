@@ -63,20 +63,35 @@ impl Plan {
         })
     }
 
-    /// For a service that may select a CDN, returns the route of its CNAME; in a dynamic zone, that of the
-    /// matching pattern. The error explains why `name` is not steered.
-    pub fn find_route(&self, name: &Name, family: IpFamily) -> Result<&ServiceRoute, String> {
+    fn lookup_addresses(&self, name: &Name, family: IpFamily) -> LookupResult {
         let qtype = if family == IpFamily::V4 { rtype::A } else { rtype::AAAA };
-        let lookup =
-            self.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), qtype);
+        self.zones.lookup(&QueryName::from_wire(name.as_wire()), &mut QueryName::default(), qtype)
+    }
+
+    /// For a service that may select a CDN, returns the route of its CNAME; in a dynamic zone, that of the
+    /// matching pattern.
+    pub(crate) fn lookup_route(&self, name: &Name, family: IpFamily) -> Option<&ServiceRoute> {
+        let lookup = self.lookup_addresses(name, family);
         if let Some(route) = self.route_for_lookup(lookup) {
-            return Ok(self.route(route));
+            return Some(self.route(route));
         }
 
+        let zone = self.dynamic_zone_for_lookup(lookup)?;
+        let service = self.dynamic_config(zone).map_or(0, |config| config.find_service_index(name));
+        self.dynamic_route(zone, service, family)
+    }
+
+    /// Like `lookup_route`, but the error explains why `name` is not steered. That compares it with every service name.
+    pub fn find_route(&self, name: &Name, family: IpFamily) -> Result<&ServiceRoute, String> {
+        if let Some(route) = self.lookup_route(name, family) {
+            return Ok(route);
+        }
+
+        let lookup = self.lookup_addresses(name, family);
         if let Some(zone) = self.dynamic_zone_for_lookup(lookup) {
-            let service = self.dynamic_config(zone).map_or(0, |config| config.find_service_index(name));
-            let ipv6 = self.dynamic_config(zone).and_then(|config| config.services.get(service)?.ipv6);
-            return self.dynamic_route(zone, service, family).ok_or_else(|| match (family, ipv6) {
+            let config = self.dynamic_config(zone);
+            let ipv6 = config.and_then(|config| config.services.get(config.find_service_index(name))?.ipv6);
+            return Err(match (family, ipv6) {
                 (IpFamily::V6, Some(Ipv6Mode::Off)) => {
                     format!("`{name}` has no AAAA records because `ipv6 = \"off\"` is set")
                 }

@@ -195,6 +195,41 @@ fn new_aaaa_records_move_the_clients_whose_cluster_has_no_ipv6() {
 }
 
 #[test]
+fn aaaa_records_behind_the_cname_of_a_cdn_service_move_the_same_clients() {
+    let build_plan = |hosts: &[u8], service_keys: &str| {
+        let mut clusters = two_sites_toml([100, 100], "clusters = ['sin', 'fra']", CDN);
+        for host in hosts {
+            clusters = clusters.replace(&format!(".2.{host}'"), &format!(".2.{host}', '2001:db8::{host}'"));
+        }
+        small_plan(&clusters, &(SERVICES.replace("off", "far") + service_keys))
+    };
+    let fallback = "all_down = { fallback = 'cdn' }\n";
+
+    assert_near(compare(build_plan(&[], fallback), build_plan(&[21], fallback)).moved, 0.25);
+    assert_near(compare(build_plan(&[], fallback), build_plan(&[11, 12, 21], fallback)).moved, 0.0);
+    assert_near(compare(build_plan(&[21], fallback), build_plan(&[21], "")).moved, 0.0);
+}
+
+#[test]
+fn renamed_services_pass_their_loads_to_those_with_the_same_clusters() {
+    let locations = geofeed_locations();
+    let ams = "[cluster.ams]\nplace = [52.37, 4.9]\ncapacity = 100\nnode = { a = ['192.0.2.31'] }\n\
+               [cluster.nrt]\nplace = [35.77, 140.39]\ncapacity = 100\nnode = { a = ['192.0.2.41'] }\n";
+    let clusters = two_sites_toml([100, 100], "", ams);
+    let build_snapshot = |services: [(&str, &str); 2]| {
+        let tables =
+            services.map(|(name, keys)| format!("[service.{name}]\ncheck = 'edge'\nclusters = {keys}\n"));
+        Snapshot::all_up(small_plan(&clusters, &tables.concat()))
+    };
+    let old = build_snapshot([("asia", "['sin']"), ("europe", "['fra']")]);
+    let new = build_snapshot([("a", "['fra', 'ams']"), ("b", "['sin', 'nrt']")]);
+
+    let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
+    let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+    assert_near(loads[FRA] + loads[2], baseline.cluster_loads(&old)[FRA]);
+}
+
+#[test]
 fn renamed_services_keep_their_own_loads_in_any_order() {
     let locations = geofeed_locations();
     let clusters = two_sites_toml([100, 100], "", "");

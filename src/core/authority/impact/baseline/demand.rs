@@ -9,7 +9,7 @@ use crate::authority::impact::cluster_sizes::{
     compute_market_rates, estimate_sizes, fill_fraction, find_reference_clusters,
 };
 use crate::authority::impact::map_overlay::for_each_overlap;
-use crate::authority::impact::route_succession::{Continuation, is_same_map, pair_routes};
+use crate::authority::impact::route_succession::{is_same_map, pair_routes};
 use crate::authority::plan::{Plan, RouteRole, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::steering::address_weights::{count_clients, located_ranges};
@@ -108,10 +108,10 @@ impl ImpactBaseline<'_> {
     /// Returns, for each group, the demand that it takes over from the groups of `old`, by their index.
     fn inherit_demand(&self, old: &ImpactBaseline<'_>) -> Vec<BTreeMap<usize, f64>> {
         let mut inherited = vec![BTreeMap::<usize, f64>::new(); self.groups.len()];
-        for pair in pair_routes(&old.before.plan, &self.before.plan) {
-            // It is unknown how many clients have IPv6, so their load stays with the A records.
+        for pair in pair_routes(&old.before.plan, &self.before.plan, &[]) {
+            // It is unknown how many clients have IPv6 or use an alias, so their load stays with the service's A records.
             if pair.old.is_steering()
-                && pair.continuation != Continuation::AddedIpv6
+                && pair.continuation.is_complete()
                 && let (Some(source), Some(heir)) = (old.find_group(pair.old), self.find_group(pair.new))
             {
                 *inherited[heir].entry(source).or_default() +=

@@ -17,6 +17,8 @@ use crate::authority::impact::route_succession::{
 use crate::authority::plan::ChoiceKey;
 use crate::authority::plan::RouteRole;
 use crate::authority::plan::{RoutingMap, ServiceRoute};
+use crate::dns::wire::name::Name;
+use crate::dns::zone::record::rtype;
 use crate::steering::address_weights::{count_clients, located_ranges};
 use crate::steering::path_cost::PathCosts;
 use crate::steering::rules::{Policy, RttRow};
@@ -34,14 +36,18 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
     let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
     let has_clients = totals.map(|total| total > 0.0);
 
+    let records = before.zones.iter().flat_map(|(_, records)| records);
+    let aliases: Vec<&Name> =
+        records.filter(|record| record.rtype == rtype::CNAME).map(|record| &record.owner).collect();
+    let pairs = pair_routes(&before.snapshot.plan, &after.snapshot.plan, &aliases);
+
     let mut assigner = DiffAssigner::new([before, after]);
     let mut groups: BTreeMap<MoveGroupKey, GroupedServices<'_>> = BTreeMap::new();
-    for RoutePair { old, new, continuation } in pair_routes(&before.snapshot.plan, &after.snapshot.plan) {
+    for RoutePair { name, old, new, continuation } in pairs {
         if continuation == Continuation::Substitute {
             continue;
         }
 
-        let name = before.snapshot.plan.route_name(old);
         let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
         let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
         let services = groups
@@ -92,7 +98,10 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
                 });
             }
             let MapSweep { mut flows, old_list_shares, .. } = sweep;
-            if continuation == Continuation::AddedIpv6 {
+            if continuation == Continuation::AddedIpv6BehindCname {
+                flows.retain(|(from, _), _| assigner.lacks_ipv6(*from));
+            }
+            if matches!(continuation, Continuation::AddedIpv6 | Continuation::AddedIpv6BehindCname) {
                 // Clients without a healthy IPv6 node keep using IPv4.
                 flows.retain(|(_, to), _| matches!(to, ClientAssignment::Healthy(_)));
             }
@@ -281,6 +290,13 @@ impl<'s> DiffAssigner<'s> {
             .cluster()
             .and_then(id)
             .map_or(ClientAssignment::ServFail, |id| assignment.map_cluster(|_| id))
+    }
+
+    /// Returns whether the cluster has nodes of its own in the new plan, but no IPv6 address.
+    fn lacks_ipv6(&self, assignment: KeyedAssignment) -> bool {
+        let Some(id) = self.resolve_in_plan(1, assignment).cluster() else { return false };
+        let cluster = self.sides[1].snapshot.plan.inventory.cluster(id);
+        !cluster.is_external() && !cluster.has_family(IpFamily::V6)
     }
 
     fn has_same_location(&self, assignment: KeyedAssignment) -> bool {
