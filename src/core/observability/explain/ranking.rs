@@ -176,7 +176,7 @@ impl ExplainedNode {
         format!("{} for {}s", self.display_verdict(), self.age_s)
     }
 
-    /// Returns an empty string if there is no failure.
+    /// Returns an empty string if `cause` is empty.
     pub fn format_cause(&self) -> String {
         if self.is_up_after_failure() { format!("last error: {}", self.cause) } else { self.cause.clone() }
     }

@@ -50,7 +50,7 @@ pub struct PendingNode {
 pub struct NodeSurvey {
     /// Omits the nodes that have left their inventory and only await removal.
     nodes: BTreeMap<(ClusterId, usize), SurveyedNode>,
-    /// Stands in for the selection if `nodes` is empty.
+    /// What is reported as pending if `nodes` is empty.
     missing: Option<PendingNode>,
     /// The [hashes](hash_target) of the targets whose status this nameserver confirms.
     confirmed: BTreeSet<u64>,
