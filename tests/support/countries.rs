@@ -2,6 +2,7 @@
 //! countries.
 
 use std::net::Ipv4Addr;
+use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use maxminddb_writer::Database;
@@ -51,12 +52,16 @@ pub fn build_from_networks(networks: impl IntoIterator<Item = ([u8; 4], u8, &'st
     )
 }
 
+/// Recent, so that no database is reported as outdated, and fixed, so that the same records always give the same file.
+static BUILD_EPOCH: LazyLock<u64> =
+    LazyLock::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs());
+
 fn build_from_records(networks: impl IntoIterator<Item = ([u8; 4], u8, serde_json::Value)>) -> Vec<u8> {
     let mut database = Database::default();
     database.metadata.binary_format_major_version = 2;
     database.metadata.database_type = "Test".into();
     database.metadata.ip_version = maxminddb_writer::metadata::IpVersion::V6;
-    database.metadata.build_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    database.metadata.build_epoch = *BUILD_EPOCH;
     for (address, prefix_len, record) in networks {
         let record = database.insert_value(record).unwrap();
         let address = Ipv4Addr::from(address).to_ipv6_compatible();
