@@ -159,7 +159,7 @@ impl<'p> RouteIndex<'p> {
 }
 
 /// A service whose name is gone was probably renamed, so it passes to the most similar added service. Without any, it passes
-/// to one with the same map.
+/// to one with the same map, or else to one that had the same map before the change.
 fn find_substitutes<'p>(
     removed: &[&'p ServiceRoute],
     pairs: &[RoutePair<'p>],
@@ -175,6 +175,11 @@ fn find_substitutes<'p>(
             let has_twin = removed.iter().any(|&old| are_twins((old_plan, old), (new_plan, new)));
             candidates.push((new, is_added, has_twin));
         }
+    }
+
+    let mut survivors = BTreeMap::new();
+    for pair in pairs.iter().filter(|pair| pair.old.is_steering() && pair.continuation.is_complete()) {
+        survivors.entry((pair.old.map, pair.old.family as u8)).or_insert(pair);
     }
 
     let mut substitutes = Vec::new();
@@ -194,12 +199,23 @@ fn find_substitutes<'p>(
             ranked.push(((!is_added, !is_twin, has_twin, distance, new.family != old.family), new));
         }
 
-        if let Some((_, new)) = ranked.into_iter().min_by_key(|(rank, _)| *rank) {
+        let best = ranked.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, new)| new);
+        if let Some(new) = best.or_else(|| follow_former_twin(old_plan, old, survivors.values().copied())) {
             let name = old_plan.route_name(old);
             substitutes.push(RoutePair { name, old, new, continuation: Continuation::Substitute });
         }
     }
     substitutes
+}
+
+/// Any edit of a rule, a geofeed or a GeoIP database gives a map another fingerprint, so this compares within the old plan.
+fn follow_former_twin<'a, 'p: 'a>(
+    old_plan: &Plan,
+    removed: &ServiceRoute,
+    survivors: impl Iterator<Item = &'a RoutePair<'p>>,
+) -> Option<&'p ServiceRoute> {
+    let twins = survivors.filter(|pair| are_twins((old_plan, removed), (old_plan, pair.old)));
+    twins.map(|pair| pair.new).min_by_key(|new| new.family != removed.family)
 }
 
 fn collect_cluster_keys<'p>(plan: &'p Plan, route: &ServiceRoute) -> BTreeSet<&'p str> {

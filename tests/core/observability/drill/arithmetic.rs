@@ -122,6 +122,11 @@ fn commit_changes_the_loads_only_by_moving_clients() {
         let loads = predict_loads(&old, &new);
         assert_near(loads[0], 0.0);
         assert_near(loads[1], expected[0] + expected[1]);
+
+        // Nor does the removal of a service.
+        new.services = vec![("play", "")];
+        let loads = predict_loads(&old, &new);
+        assert_near(loads[1], expected[0] + expected[1]);
     }
 }
 

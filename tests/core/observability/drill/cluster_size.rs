@@ -230,6 +230,25 @@ fn renamed_services_pass_their_loads_to_those_with_the_same_clusters() {
 }
 
 #[test]
+fn load_of_a_removed_service_stays_only_with_a_service_that_was_routed_alike() {
+    let locations = geofeed_locations();
+    let moved_fra = two_sites_toml([100, 100], "", "").replace("50.11", "50.2");
+    let play = "[service.play]\ncheck = 'edge'\n";
+    let new = Snapshot::all_up(small_plan(&moved_fra, play));
+
+    for (keys, is_inherited) in [("", true), ("clusters = ['fra']", false)] {
+        let services = format!("{play}[service.ingest]\ncheck = 'edge'\n{keys}\n");
+        let old = Snapshot::all_up(small_plan(&two_sites_toml([100, 100], "", ""), &services));
+        let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
+        let old_loads = baseline.cluster_loads(&old);
+        let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+
+        assert_near(new_loads[SIN], old_loads[SIN]);
+        assert_eq!(new_loads[FRA] > old_loads[FRA] - 1e-6, is_inherited, "{old_loads:?} -> {new_loads:?}");
+    }
+}
+
+#[test]
 fn renamed_services_keep_their_own_loads_in_any_order() {
     let locations = geofeed_locations();
     let clusters = two_sites_toml([100, 100], "", "");
