@@ -188,7 +188,7 @@ pub(crate) fn cluster_notes(cluster: &ClusterStatus) -> Vec<String> {
         notes.push("no load reports".to_owned());
     }
     notes.extend(cluster.shedding_notice());
-    notes.extend(cluster.bypass_notices());
+    notes.extend(cluster.routing_notices());
 
     let other_states = cluster.count_nodes().other_states;
     if !other_states.is_empty() {

@@ -266,7 +266,7 @@ impl ClusterStatus {
     /// Returns a phrase for each reason why clients are elsewhere, except for those that the states of the nodes or
     /// [`ClusterStatus::shedding_notice`] already show. Trouble on a path comes first, and is named even if
     /// it moves nobody.
-    pub fn bypass_notices(&self) -> Vec<String> {
+    pub fn routing_notices(&self) -> Vec<String> {
         let mut notices = Vec::from_iter(self.path_trouble.clone());
         let Some(bypass) = &self.bypass else { return notices };
 

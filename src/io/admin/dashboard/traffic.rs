@@ -60,7 +60,7 @@ pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Markup> {
 }
 
 pub(super) fn render_bypass(cluster: &ClusterStatus) -> Option<Markup> {
-    let notices = cluster.bypass_notices();
+    let notices = cluster.routing_notices();
     (!notices.is_empty()).then(|| html! { "Routing: " (notices.join("; ")) })
 }
 

@@ -200,14 +200,14 @@ fn status_says_why_clients_are_elsewhere() {
             let status = server.status();
             let sin = find_cluster(&status, "sin");
             let share = server.share_at_home();
-            let context = format!("{reason:?} for {prefix}: {share} at home, {:?}", sin.bypass_notices());
+            let context = format!("{reason:?} for {prefix}: {share} at home, {:?}", sin.routing_notices());
             assert!(share < 1.0, "{context}");
             assert_eq!(server.dead_node_impact(), ViewerImpact::Rerouted, "{context}");
             assert_eq!(status.describe_impact(&ActiveProblem::default()), None, "{context}");
 
             let bypass = sin.bypass.as_ref().unwrap();
             assert_eq!(Vec::from_iter(&bypass.reasons), [&reason], "{context}");
-            assert!(sin.bypass_notices().concat().contains(notice), "{context}");
+            assert!(sin.routing_notices().concat().contains(notice), "{context}");
             assert_eq!(bypass.accepted_share.is_some(), reason == DisplacementReason::SlowStart, "{context}");
             assert!((bypass.accepted_share.unwrap_or(share) - share).abs() < 0.15, "{context}");
             assert_eq!(find_cluster(&status, "fra").bypass, None, "{context}");
