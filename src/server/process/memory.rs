@@ -6,8 +6,8 @@
 const MMAP_THRESHOLD_BYTES: libc::c_int = 1 << 20;
 
 /// Makes the allocator return large allocations to the OS as soon as they are freed. By default, glibc would
-/// retain them after the first load.
-pub(crate) fn tune_allocator() {
+/// retain them once the first large one has been freed.
+pub fn tune_allocator() {
     #[cfg(target_env = "gnu")]
     // SAFETY: these calls set two allocator parameters, which may be changed at any time.
     unsafe {

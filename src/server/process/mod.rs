@@ -4,7 +4,7 @@
 pub(crate) mod clock_check;
 pub(crate) mod file_budget;
 pub(crate) mod kubernetes;
-pub(crate) mod memory;
+pub mod memory;
 pub mod privileges;
 pub(crate) mod status_line;
 pub(crate) mod threads;
