@@ -43,6 +43,10 @@ const SERVICES: &str = "[service.play]\npolicy = \"everywhere\"\ncheck = \"edge\
 
 /// Compiles a plan from the given cluster and service TOML, with [`FEED`] as its geofeed.
 fn small_plan(clusters: &str, services: &str) -> Arc<Plan> {
+    small_plan_with_records(clusters, services, "")
+}
+
+fn small_plan_with_records(clusters: &str, services: &str, records: &str) -> Arc<Plan> {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
@@ -55,6 +59,7 @@ fn small_plan(clusters: &str, services: &str) -> Arc<Plan> {
         "small/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 host 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",
     );
+    files.append("small/live.example.com.zone", records);
     Arc::new(files.load().unwrap().plan)
 }
 

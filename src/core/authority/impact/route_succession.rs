@@ -159,7 +159,8 @@ impl<'p> RouteIndex<'p> {
 }
 
 /// A service whose name is gone was probably renamed, so it passes to the most similar added service. Without any, it passes
-/// to one with the same map, or else to one that had the same map before the change.
+/// to one with the same map, or else to one that had the same map before the change. No existing service inherits from a name
+/// that now leads elsewhere, such as to a CDN.
 fn find_substitutes<'p>(
     removed: &[&'p ServiceRoute],
     pairs: &[RoutePair<'p>],
@@ -177,18 +178,17 @@ fn find_substitutes<'p>(
         }
     }
 
-    let mut survivors = BTreeMap::new();
-    for pair in pairs.iter().filter(|pair| pair.old.is_steering() && pair.continuation.is_complete()) {
-        survivors.entry((pair.old.map, pair.old.family as u8)).or_insert(pair);
-    }
+    let survivors = find_largest_survivors(pairs, old_plan);
 
     let mut substitutes = Vec::new();
     for &old in removed {
+        let name = old_plan.route_name(old);
+        let leads_elsewhere = new_plan.has_unsteered_answer(name);
         let old_keys = collect_cluster_keys(old_plan, old);
         let mut ranked = Vec::new();
         for &(new, is_added, has_twin) in &candidates {
             let is_twin = are_twins((old_plan, old), (new_plan, new));
-            if !is_added && !is_twin {
+            if !is_added && (!is_twin || leads_elsewhere) {
                 continue;
             }
 
@@ -199,23 +199,48 @@ fn find_substitutes<'p>(
             ranked.push(((!is_added, !is_twin, has_twin, distance, new.family != old.family), new));
         }
 
-        let best = ranked.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, new)| new);
-        if let Some(new) = best.or_else(|| follow_former_twin(old_plan, old, survivors.values().copied())) {
-            let name = old_plan.route_name(old);
+        let mut heir = ranked.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, new)| new);
+        if heir.is_none() && !leads_elsewhere {
+            heir = follow_former_twin(old, &survivors, old_plan, new_plan);
+        }
+        if let Some(new) = heir {
             substitutes.push(RoutePair { name, old, new, continuation: Continuation::Substitute });
         }
     }
     substitutes
 }
 
+/// Returns one continued service for each combination of old map, new map and family, the largest `demand` first.
+fn find_largest_survivors<'a, 'p>(pairs: &'a [RoutePair<'p>], old_plan: &Plan) -> Vec<&'a RoutePair<'p>> {
+    let mut survivors: Vec<_> =
+        pairs.iter().filter(|pair| pair.old.is_steering() && pair.continuation.is_complete()).collect();
+    survivors.sort_by(|a, b| get_demand(old_plan, b.old).total_cmp(&get_demand(old_plan, a.old)));
+
+    let mut seen = HashSet::new();
+    survivors.retain(|pair| seen.insert((pair.old.map, pair.new.map, pair.new.family)));
+    survivors
+}
+
 /// Any edit of a rule, a geofeed or a GeoIP database gives a map another fingerprint, so this compares within the old plan.
-fn follow_former_twin<'a, 'p: 'a>(
-    old_plan: &Plan,
+/// A smaller service, such as ingest next to playback, probably has other clients.
+fn follow_former_twin<'p>(
     removed: &ServiceRoute,
-    survivors: impl Iterator<Item = &'a RoutePair<'p>>,
+    survivors: &[&RoutePair<'p>],
+    old_plan: &Plan,
+    new_plan: &Plan,
 ) -> Option<&'p ServiceRoute> {
-    let twins = survivors.filter(|pair| are_twins((old_plan, removed), (old_plan, pair.old)));
-    twins.map(|pair| pair.new).min_by_key(|new| new.family != removed.family)
+    let demand = get_demand(old_plan, removed);
+    let large_enough = survivors.iter().take_while(|pair| get_demand(old_plan, pair.old) >= demand);
+    let twins = large_enough.filter(|pair| are_twins((old_plan, removed), (old_plan, pair.old)));
+
+    let policy = &old_plan.map(removed.map).policy;
+    twins
+        .map(|pair| pair.new)
+        .min_by_key(|new| (new_plan.map(new.map).policy != *policy, new.family != removed.family))
+}
+
+fn get_demand(plan: &Plan, route: &ServiceRoute) -> f64 {
+    plan.service(route.service).demand
 }
 
 fn collect_cluster_keys<'p>(plan: &'p Plan, route: &ServiceRoute) -> BTreeSet<&'p str> {

@@ -81,6 +81,21 @@ impl Plan {
         self.dynamic_route(zone, service, family)
     }
 
+    /// Returns whether the clients of `name`, which has no route, get static addresses, a CNAME or a referral.
+    pub(crate) fn has_unsteered_answer(&self, name: &Name) -> bool {
+        IpFamily::ALL.into_iter().any(|family| match self.lookup_addresses(name, family) {
+            LookupResult::Alias(_) => true,
+            LookupResult::Template(template) => {
+                let header = self.zones.template(template).header();
+                header.rcode() != rcode::NXDOMAIN && (!header.is_authoritative() || header.answer_count() > 0)
+            }
+            LookupResult::OutOfZone
+            | LookupResult::Binding(_)
+            | LookupResult::Steered(_)
+            | LookupResult::Dname(_) => false,
+        })
+    }
+
     /// Like `lookup_route`, but the error explains why `name` is not steered. That compares it with every service name.
     pub fn find_route(&self, name: &Name, family: IpFamily) -> Result<&ServiceRoute, String> {
         if let Some(route) = self.lookup_route(name, family) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    CLUSTERS, SERVICES, assert_near, geofeed_locations, predict_impact, small_plan,
+    CLUSTERS, SERVICES, assert_near, geofeed_locations, predict_impact, small_plan, small_plan_with_records,
     snapshots_before_and_after,
 };
 use crate::dns::answer_properties::{ecs_query, send_query};
@@ -230,21 +230,50 @@ fn renamed_services_pass_their_loads_to_those_with_the_same_clusters() {
 }
 
 #[test]
-fn load_of_a_removed_service_stays_only_with_a_service_that_was_routed_alike() {
+fn load_of_a_removed_service_stays_only_if_another_can_take_its_clients() {
     let locations = geofeed_locations();
-    let moved_fra = two_sites_toml([100, 100], "", "").replace("50.11", "50.2");
+    let clusters = two_sites_toml([100, 100], "", "");
+    let moved_fra = clusters.replace("50.11", "50.2");
     let play = "[service.play]\ncheck = 'edge'\n";
-    let new = Snapshot::all_up(small_plan(&moved_fra, play));
 
-    for (keys, is_inherited) in [("", true), ("clusters = ['fra']", false)] {
-        let services = format!("{play}[service.ingest]\ncheck = 'edge'\n{keys}\n");
-        let old = Snapshot::all_up(small_plan(&two_sites_toml([100, 100], "", ""), &services));
+    // The keys of the removed service, the records that replace it, the new clusters, and whether its load stays.
+    for (keys, records, new_clusters, is_inherited) in [
+        ("", "", &clusters, true),
+        ("", "", &moved_fra, true),
+        ("", "watch TXT retired", &moved_fra, true),
+        ("clusters = ['fra']", "", &moved_fra, false),
+        ("demand = 9", "", &moved_fra, false),
+        ("", "watch CNAME live.cdn.example.net.", &clusters, false),
+        ("", "watch CNAME live.cdn.example.net.", &moved_fra, false),
+        ("", "watch A 198.51.100.1", &moved_fra, false),
+        ("", "watch NS ns.example.net.", &moved_fra, false),
+    ] {
+        let services = format!("{play}[service.watch]\ncheck = 'edge'\n{keys}\n");
+        let old = Snapshot::all_up(small_plan(&clusters, &services));
+        let new = Snapshot::all_up(small_plan_with_records(new_clusters, play, &format!("{records}\n")));
         let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
-        let old_loads = baseline.cluster_loads(&old);
-        let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        let old_load = baseline.cluster_loads(&old)[FRA];
+        let new_load = baseline.build_comparable(&new, &locations).cluster_loads(&new)[FRA];
 
-        assert_near(new_loads[SIN], old_loads[SIN]);
-        assert_eq!(new_loads[FRA] > old_loads[FRA] - 1e-6, is_inherited, "{old_loads:?} -> {new_loads:?}");
+        assert_eq!(new_load > old_load - 1e-6, is_inherited, "{keys}{records}: {old_load} -> {new_load}");
+    }
+}
+
+#[test]
+fn load_of_a_removed_service_does_not_follow_a_small_one_whatever_its_name() {
+    let locations = geofeed_locations();
+    let clusters = two_sites_toml([100, 100], "", "");
+    for small in ["a", "publishing"] {
+        let play = "[service.play]\ncheck = 'edge'\n";
+        let ingest = format!("[service.{small}]\ncheck = 'edge'\ndemand = 0.01\n");
+        let old = format!("{play}{ingest}[service.watch]\ncheck = 'edge'\n");
+        let new = format!("{play}{ingest}clusters = ['fra']\n");
+        let old = Snapshot::all_up(small_plan(&clusters, &old));
+        let new = Snapshot::all_up(small_plan(&clusters.replace("50.11", "50.2"), &new));
+
+        let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
+        let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        assert_near(loads[SIN], baseline.cluster_loads(&old)[SIN] * 2.0 / 2.01);
     }
 }
 
