@@ -113,7 +113,7 @@ fn describe_failure_overloads(
     let mut messages = Vec::new();
     for killed in new_simulator.most_severe(failures) {
         let impact = new_simulator.compute_impact(std::slice::from_ref(&killed));
-        if impact.overloaded_clusters().next().is_none() {
+        if !impact.has_overload() {
             continue;
         }
 
@@ -201,7 +201,7 @@ fn is_worse(
             !old.exceeds_capacity()
                 || overload.full_after > old.full_after.map(|load| load * OVERLOAD_GROWTH_MAX)
         }
-        None => before.is_none_or(|before| before.overloaded_clusters().next().is_none()),
+        None => before.is_none_or(|before| !before.has_overload()),
     }
 }
 

@@ -184,7 +184,7 @@ impl DrillArgs {
                 let Some((worst, extremes)) = simulate_extremes(&failures, &simulator, &demand) else {
                     continue;
                 };
-                let has_overload = extremes.iter().chain([&worst]).any(is_overloaded);
+                let has_overload = extremes.iter().chain([&worst]).any(ImpactReport::has_overload);
                 if self.fail_if_over_capacity && !has_overload {
                     others.extend(find_remaining_overload(failures, &simulator));
                 }
@@ -327,11 +327,7 @@ fn find_remaining_overload(
     let unchecked = failures.iter().filter(|failure| !checked.contains(&failure.target));
     unchecked
         .map(|failure| simulator.compute_impact(std::slice::from_ref(&failure.target)))
-        .find(is_overloaded)
-}
-
-fn is_overloaded(impact: &ImpactReport) -> bool {
-    impact.overloaded_clusters().next().is_some()
+        .find(ImpactReport::has_overload)
 }
 
 /// Returns the figure that --fail-if-moved limits.
@@ -371,7 +367,7 @@ fn impacts_section(
             kind.map_or("--kill".into(), |kind| format!("worst single {} failure", kind.as_str())),
             impact.summary(),
         ],
-        is_severe: impact.unanswered > 0.0 || is_overloaded(impact),
+        is_severe: impact.unanswered > 0.0 || impact.has_overload(),
     };
     let title = "Simulated drill".into();
     let columns = vec!["Failure", "Impact"];

@@ -251,6 +251,10 @@ impl ImpactReport {
         self.clusters.iter().filter(|cluster| cluster.is_overloaded())
     }
 
+    pub fn has_overload(&self) -> bool {
+        self.overloaded_clusters().next().is_some()
+    }
+
     pub fn score(&self) -> ImpactScore {
         let degraded = self.services.iter().flat_map(|service| &service.thinned);
         ImpactScore {

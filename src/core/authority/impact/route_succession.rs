@@ -221,8 +221,9 @@ fn find_largest_survivors<'a, 'p>(pairs: &'a [RoutePair<'p>], old_plan: &Plan) -
     survivors
 }
 
-/// Any edit of a rule, a geofeed or a GeoIP database gives a map another fingerprint, so this compares within the old plan.
-/// A smaller service, such as ingest next to playback, probably has other clients.
+/// Returns the new route of a service that [ranked clusters like](are_twins) `removed` in the old plan. The new plan cannot show
+/// that after an edit of a rule or a geofeed, which changes the map's fingerprint. Skips services with less `demand`, such as
+/// ingest next to playback, because they probably have other clients.
 fn follow_former_twin<'p>(
     removed: &ServiceRoute,
     survivors: &[&RoutePair<'p>],

@@ -96,7 +96,8 @@ impl Plan {
         })
     }
 
-    /// Like `lookup_route`, but the error explains why `name` is not steered. That compares it with every service name.
+    /// Like `lookup_route`, but the error explains why `name` is not steered. An error is slow, because it searches all
+    /// service names for a similar one.
     pub fn find_route(&self, name: &Name, family: IpFamily) -> Result<&ServiceRoute, String> {
         if let Some(route) = self.lookup_route(name, family) {
             return Ok(route);

@@ -6,7 +6,7 @@ use super::clusters::render_unused_reason;
 use super::format::{format_count, format_percent, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
 use super::traffic::{
-    describe_share_basis, render_bypass, render_failover, render_load, render_share, render_shedding,
+    describe_share_basis, render_failover, render_load, render_routing_notices, render_share, render_shedding,
 };
 use super::{DashboardData, actions, events, graphs, nodes, overrides, problems};
 use steerdns_core::observability::status::ClusterStatus;
@@ -70,7 +70,7 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
             dd {
                 (render_share(cluster))
                 @if cluster.failover.is_none() { p.small { (describe_share_basis(&data.status)) } }
-                @if let Some(bypass) = render_bypass(cluster) { p { (bypass) } }
+                @if let Some(notices) = render_routing_notices(cluster) { p { (notices) } }
                 @if let Some(reason) = render_unused_reason(data, cluster) { p { (reason) } }
             }
             @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) {

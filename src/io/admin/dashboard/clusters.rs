@@ -12,7 +12,7 @@ use super::list::{
 };
 use super::nodes::NodeRow;
 use super::traffic::{
-    describe_share_basis, render_bypass, render_failover, render_load, render_share, render_shedding,
+    describe_share_basis, render_failover, render_load, render_routing_notices, render_share, render_shedding,
 };
 use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -181,7 +181,7 @@ fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
     }
     notes.extend(cluster.failover.as_ref().map(|failover| render_failover(failover, MAX_NAMED, params)));
     notes.extend(render_shedding(cluster));
-    notes.extend(render_bypass(cluster));
+    notes.extend(render_routing_notices(cluster));
     notes.extend(render_unused_reason(data, cluster));
     notes
 }

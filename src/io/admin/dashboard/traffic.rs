@@ -59,7 +59,7 @@ pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Markup> {
     Some(html! { "Load balancing: " (notice) })
 }
 
-pub(super) fn render_bypass(cluster: &ClusterStatus) -> Option<Markup> {
+pub(super) fn render_routing_notices(cluster: &ClusterStatus) -> Option<Markup> {
     let notices = cluster.routing_notices();
     (!notices.is_empty()).then(|| html! { "Routing: " (notices.join("; ")) })
 }

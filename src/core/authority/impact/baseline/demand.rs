@@ -121,7 +121,7 @@ impl ImpactBaseline<'_> {
         inherited
     }
 
-    /// A backup name counts for its service.
+    /// The route of a backup name belongs to the group of its service.
     fn find_group(&self, route: &ServiceRoute) -> Option<usize> {
         let key = self.before.plan.choice_key(&ServiceRoute { role: RouteRole::Steering, ..*route });
         self.group_indexes.get(&(key, route.sticky)).copied()
