@@ -290,7 +290,7 @@ def measure_probes(program: str, args: argparse.Namespace) -> Rows:
     nodes = HttpNodes(args.nodes, interval_ms=500)
     with serve(program, Workload(nodes=nodes)) as server:
         time.sleep(8)
-        # The caches of the first load are written at idle priority.
+        # The caches of the first load are written in the background.
         written = -1
         while written != (written := server.read_field("io", "write_bytes")):
             time.sleep(3)

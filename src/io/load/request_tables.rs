@@ -21,7 +21,7 @@ const MAGIC: [u8; 8] = *b"steertb\x01";
 pub(super) struct RequestTables {
     /// The file of each table.
     pub(super) paths: Vec<PathBuf>,
-    /// The client locations, followed by the record tables. They are saved at the lowest thread priority, so
+    /// The client locations, followed by the record tables. They are saved at a reduced thread priority, so
     /// no lock is held meanwhile.
     tables: Vec<Mutex<Arc<StoredTable>>>,
 }

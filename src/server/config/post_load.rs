@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::audit_log::AuditLog;
 use crate::backup::last_good;
 use crate::process::memory::release_free_memory;
-use crate::process::threads::spawn_idle;
+use crate::process::threads::spawn_background;
 use crate::requests::PublisherSender;
 use crate::state_writer::StateWriter;
 use crate::write_permit::WritePermit;
@@ -61,7 +61,7 @@ pub(crate) fn spawn_post_load_work(
         }
         release_free_memory();
     };
-    if let Err(error) = spawn_idle("upkeep", body) {
+    if let Err(error) = spawn_background("upkeep", body) {
         tracing::warn!(
             target: "steerdns::server::upkeep",
             "failed to start the thread that caches compiled routing maps: {error}"

@@ -11,11 +11,10 @@ use crate::error::StartError;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::udp::UdpEngine;
 
-const NICE_IDLE: i32 = 19;
-
 /// The nice value for work that should yield but must still finish. A normal-priority thread gets three times
 /// as much CPU time. Competing with two busy processes, such work takes 7 times as long as on an idle
-/// machine; at nice 10 it would take 20 times as long, and at 19 over 100 times.
+/// machine; at nice 10 it would take 20 times as long, and at 19 over 100 times. No thread may have a lower
+/// priority, because a handover waits even for cache writes.
 const NICE_BACKGROUND: i32 = 5;
 
 /// Delay before a task restarts after a panic.
@@ -30,38 +29,22 @@ pub(crate) fn spawn_named<T: Send + 'static>(
     builder.spawn(body).expect("failed to spawn a thread")
 }
 
-/// Spawns a reduced-priority thread for work that can take seconds and that someone is waiting for, such as a
-/// reload or signing.
+/// Spawns a reduced-priority thread for work that can take seconds, such as a reload or signing.
 ///
 /// Answering queries takes precedence, but the work still finishes on a busy machine. Child threads inherit
 /// the priority, which only root could raise again.
 pub(crate) fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    spawn_with_nice(NICE_BACKGROUND, name, body)
-}
-
-/// Spawns a lowest-priority thread for work that no caller waits for. It barely progresses on a busy machine.
-pub(crate) fn spawn_idle(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    spawn_with_nice(NICE_IDLE, name, body)
-}
-
-/// Spawns a detached thread that adds `nice` to its nice value and then runs `body`.
-fn spawn_with_nice(nice: i32, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let body = move || {
-        apply_nice(nice);
+        lower_thread_priority();
         body();
     };
     thread::Builder::new().name(name.into()).spawn(body).map(drop)
 }
 
-/// Slightly lowers the current thread's priority, for work that untrusted clients can trigger at will. UDP
-/// responses take precedence.
+/// Slightly lowers the current thread's priority, for background work and for work that untrusted clients can
+/// trigger at will. UDP responses take precedence. A failure is only logged.
 pub(crate) fn lower_thread_priority() {
-    apply_nice(NICE_BACKGROUND);
-}
-
-/// Adds `nice` to the current thread's nice value. A failure is only logged.
-fn apply_nice(nice: i32) {
-    if let Err(error) = rustix::process::nice(nice) {
+    if let Err(error) = rustix::process::nice(NICE_BACKGROUND) {
         tracing::debug!(target: "steerdns::server::threads", "failed to lower a thread's priority: {error}");
     }
 }

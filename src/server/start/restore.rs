@@ -12,7 +12,7 @@ use crate::identity;
 use crate::journal::store::JournalStore;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::overrides::lost::report_lost_overrides;
-use crate::process::threads::{spawn_idle, spawn_named};
+use crate::process::threads::{spawn_background, spawn_named};
 use crate::process::{clock_check, kubernetes};
 use crate::removal_guard::{OperatorConfirmation, RemovalCheck, RemovalGuard};
 use crate::state_writer::StateWriter;
@@ -157,10 +157,10 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
         }
     }
     let state_writer = StateWriter::start(state_dir, stats, |body| Some(spawn_named("state", body)));
-    // At idle priority, a long write does not indicate a failing disk.
+    // At reduced priority, a long write does not indicate a failing disk.
     let last_good_writer =
         StateWriter::start_with_timeout(state_dir, stats, std::time::Duration::MAX, |body| {
-            if let Err(error) = spawn_idle("last good", body) {
+            if let Err(error) = spawn_background("last good", body) {
                 tracing::error!(
                     target: "steerdns::server::start",
                     "failed to start the thread that saves the last known good configuration: {error}"

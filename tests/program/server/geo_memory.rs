@@ -142,7 +142,7 @@ fn a_further_policy_takes_far_less_memory_than_an_address_trie() {
         }
         fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], &policies));
         fixture.write_file("zones/live.example.com.toml", &services);
-        // A server would write the cache at the lowest priority, which takes long for this many ranges.
+        // A server would write the cache in the background, which takes long for this many ranges.
         let (config, cache) = (fixture.config_path(), Arc::default());
         let loaded = ConfigLoader { map_cache: Some(&cache), ..ConfigLoader::new(&config) }.load().unwrap();
         loaded.cache_update.unwrap().run().unwrap();

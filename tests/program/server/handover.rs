@@ -1,8 +1,9 @@
 //! Tests `steerdns replace`, the handover from a running server to a new process.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -39,6 +40,32 @@ impl Drop for TakenOverProcess {
     /// Kills the server process, which is not a child of the test.
     fn drop(&mut self) {
         let _ = Command::new("kill").args(["-KILL", &self.0.to_string()]).stderr(Stdio::null()).status();
+    }
+}
+
+/// Blocks a server's write of its map cache until it is dropped. Opening a pipe blocks until it has a reader.
+pub(crate) struct BlockedCacheWrite {
+    pipe: PathBuf,
+}
+
+impl BlockedCacheWrite {
+    pub(crate) fn start(server: &ServerProcess, state_dir: &Path) -> BlockedCacheWrite {
+        let index = state_dir.join("maps/databases.json");
+        wait_until("the maps are cached", || index.exists());
+
+        let pipe = index.with_extension("new");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        fs::remove_file(&index).unwrap();
+        server.cli_stdout(&["reload"]);
+        BlockedCacheWrite { pipe }
+    }
+}
+
+impl Drop for BlockedCacheWrite {
+    fn drop(&mut self) {
+        let moved = self.pipe.with_extension("pipe");
+        let _ = fs::rename(&self.pipe, &moved);
+        let _ = File::options().read(true).write(true).open(moved);
     }
 }
 
@@ -142,6 +169,17 @@ fn read_parent_pid(pid: &str) -> Option<String> {
     status.lines().find_map(|line| Some(line.strip_prefix("PPid:")?.trim().to_owned()))
 }
 
+/// Returns the name and nice value of each thread of the process.
+fn read_nice_values(pid: u32) -> Vec<(String, i32)> {
+    let mut threads = Vec::new();
+    for task in fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten() {
+        let Ok(stat) = fs::read_to_string(task.path().join("stat")) else { continue };
+        let (name, fields) = stat.split_once('(').unwrap().1.rsplit_once(") ").unwrap();
+        threads.push((name.to_owned(), fields.split(' ').nth(16).unwrap().parse().unwrap()));
+    }
+    threads
+}
+
 /// Runs `action` while one thread sends queries and another sends UPDATEs. Checks that every query is
 /// answered, and that every confirmed UPDATE is served afterward.
 fn run_under_load<T>(server: &ServerProcess, action: impl FnOnce() -> T) -> T {
@@ -211,6 +249,25 @@ fn handover_loses_no_query_and_no_confirmed_change() {
     assert_ne!(third_process.0, new_process.0);
     std::mem::forget(new_process); // It exits on its own, so its ID may be reused.
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
+}
+
+#[test]
+fn busy_machine_cannot_starve_a_thread_that_a_handover_waits_for() {
+    let fixture = create_fixture();
+    let server = start_server(&fixture, &[]);
+    let _blocked = BlockedCacheWrite::start(&server, &fixture.path("state"));
+    let normal = read_nice_values(server.pid())[0].1;
+    // This priority gets a third of a normal thread's CPU time.
+    let lowest = (normal + 5).min(19);
+
+    for writer in ["upkeep", "last good"] {
+        wait_until(&format!("`{writer}` yields to queries"), || {
+            read_nice_values(server.pid()).iter().any(|(name, nice)| name == writer && *nice >= lowest)
+        });
+    }
+
+    let threads = read_nice_values(server.pid());
+    assert!(threads.iter().all(|(_, nice)| *nice <= lowest), "{threads:?}");
 }
 
 #[test]
