@@ -130,8 +130,14 @@ impl Server {
     /// answers, from the last snapshot, and the lock that keeps `steerdns restore` out of the directory. This
     /// waits for every blocking task of the runtime, so reads that can hang must run elsewhere
     /// (`detach_blocking` in `steerdns_io`).
-    pub(crate) fn release_state_dir(self) -> (QueryService, StateDirLock) {
+    ///
+    /// `before_stopping` runs after the background writes, which can take long, and while all tasks still run.
+    pub(crate) fn release_state_dir(
+        self,
+        before_stopping: impl FnOnce(&Server),
+    ) -> (QueryService, StateDirLock) {
         self.state_writers.iter().for_each(|writer| writer.permit.revoke());
+        before_stopping(&self);
         self.stop_tasks(WITHOUT_TIMEOUT, WITHOUT_TIMEOUT)
     }
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::read_journal;
 
-use crate::server::handover::replace;
+use crate::server::handover::{BlockedCacheWrite, TakenOverProcess, replace};
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{ServerFixture, fetch_status};
 use crate::support::fleet_setup::{init_fleet, join_fleet};
@@ -216,22 +216,48 @@ fn start_pair_for_handover() -> (FleetFixture, ServerProcess, ServerProcess) {
     (setup, ns1, ns2)
 }
 
+/// Waits for the handover of `server`, which must answer each name that `peer` confirms in the meantime.
+fn update_during_handover(
+    handover: thread::ScopedJoinHandle<'_, TakenOverProcess>,
+    server: &ServerProcess,
+    peer: &ServerProcess,
+    prefix: &str,
+) -> TakenOverProcess {
+    let mut unanswered = Vec::new();
+    for number in (0..).take_while(|_| !handover.is_finished()) {
+        let name = format!("{prefix}{number}");
+        update_until_confirmed(peer, &[format!("add {name} 60 A 192.0.2.2")]);
+        if query_rdata(server, &name, "A").is_empty() {
+            unanswered.push(name);
+        }
+    }
+
+    let new_process = handover.join().unwrap();
+    assert_eq!(unanswered, [""; 0]);
+    new_process
+}
+
 #[test]
 fn a_confirmed_name_is_answered_throughout_a_handover() {
     let (_setup, ns1, ns2) = start_pair_for_handover();
     wait_until_in_sync(&ns1);
-    let mut names = (0..).map(|number| format!("name{number}"));
-    let _new_processes = [(); 3].map(|()| {
-        thread::scope(|scope| {
-            let (handover, mut unanswered) = (scope.spawn(|| replace(&ns2)), Vec::new());
-            for name in names.by_ref().take_while(|_| !handover.is_finished()) {
-                update_until_confirmed(&ns1, &[format!("add {name} 60 A 192.0.2.2")]);
-                unanswered.extend(query_rdata(&ns2, &name, "A").is_empty().then_some(name));
-            }
-            let new_process = handover.join().unwrap();
-            assert_eq!(unanswered, [""; 0]);
-            new_process
-        })
+    let _new_processes = ["a", "b", "c"].map(|prefix| {
+        thread::scope(|scope| update_during_handover(scope.spawn(|| replace(&ns2)), &ns2, &ns1, prefix))
+    });
+}
+
+#[test]
+fn a_confirmed_name_is_answered_throughout_a_handover_that_waits_for_a_slow_write() {
+    let (setup, ns1, ns2) = start_pair_for_handover();
+    wait_until_in_sync(&ns1);
+    let blocked = BlockedCacheWrite::start(&ns2, &setup.server_path(2, "state"));
+
+    let _new_process = thread::scope(|scope| {
+        let handover = scope.spawn(|| replace(&ns2));
+        // The announcement of a handover expires after 15 s.
+        thread::sleep(Duration::from_secs(17));
+        drop(blocked);
+        update_during_handover(handover, &ns2, &ns1, "name")
     });
 }
 

@@ -78,14 +78,18 @@ impl Server {
     /// Stops everything but answering queries, and blocks until this process no longer writes the state
     /// directory. Commands and connections to the admin listener queue up from then on.
     pub fn suspend(self) -> SuspendedServer {
+        let sockets = Arc::clone(self.sockets());
+        let tracker = Arc::clone(&self.handle.handover);
+        let (queries, state_lock) = self.release_state_dir(Server::announce_handover);
+        SuspendedServer { queries, sockets, tracker, _state_lock: state_lock }
+    }
+
+    /// The announcement delays the fleet's dynamic updates and expires, so it must be as late as possible.
+    fn announce_handover(&self) {
         if let Some(fleet) = self.handle.fleet.get() {
             fleet.update(LocalMember::announce_handover);
             self.block_on(async { tokio::time::sleep(ANNOUNCEMENT_TIME).await });
         }
-        let sockets = Arc::clone(self.sockets());
-        let tracker = Arc::clone(&self.handle.handover);
-        let (queries, state_lock) = self.release_state_dir();
-        SuspendedServer { queries, sockets, tracker, _state_lock: state_lock }
     }
 }
 
