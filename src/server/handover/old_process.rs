@@ -84,7 +84,7 @@ impl Server {
         SuspendedServer { queries, sockets, tracker, _state_lock: state_lock }
     }
 
-    /// The announcement delays the fleet's dynamic updates and expires, so it must be as late as possible.
+    /// Makes the peers stop confirming dynamic updates. The announcement expires, so send it as late as possible.
     fn announce_handover(&self) {
         if let Some(fleet) = self.handle.fleet.get() {
             fleet.update(LocalMember::announce_handover);

@@ -175,7 +175,8 @@ fn read_nice_values(pid: u32) -> Vec<(String, i32)> {
     for task in fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten() {
         let Ok(stat) = fs::read_to_string(task.path().join("stat")) else { continue };
         let (name, fields) = stat.split_once('(').unwrap().1.rsplit_once(") ").unwrap();
-        threads.push((name.to_owned(), fields.split(' ').nth(16).unwrap().parse().unwrap()));
+        let nice = fields.split(' ').nth(16).unwrap().parse().unwrap();
+        threads.push((name.to_owned(), nice));
     }
     threads
 }
@@ -252,22 +253,25 @@ fn handover_loses_no_query_and_no_confirmed_change() {
 }
 
 #[test]
-fn busy_machine_cannot_starve_a_thread_that_a_handover_waits_for() {
+fn cache_writers_yield_to_queries_but_have_enough_priority_for_a_handover() {
     let fixture = create_fixture();
     let server = start_server(&fixture, &[]);
+    // The `upkeep` thread exists only while it writes the cache.
     let _blocked = BlockedCacheWrite::start(&server, &fixture.path("state"));
-    let normal = read_nice_values(server.pid())[0].1;
+    let main_nice = read_nice_values(server.pid())[0].1;
     // This priority gets a third of a normal thread's CPU time.
-    let lowest = (normal + 5).min(19);
+    let background_nice = (main_nice + 5).min(19);
 
     for writer in ["upkeep", "last good"] {
         wait_until(&format!("`{writer}` yields to queries"), || {
-            read_nice_values(server.pid()).iter().any(|(name, nice)| name == writer && *nice >= lowest)
+            read_nice_values(server.pid())
+                .iter()
+                .any(|(name, nice)| name == writer && *nice >= background_nice)
         });
     }
 
     let threads = read_nice_values(server.pid());
-    assert!(threads.iter().all(|(_, nice)| *nice <= lowest), "{threads:?}");
+    assert!(threads.iter().all(|(_, nice)| *nice <= background_nice), "{threads:?}");
 }
 
 #[test]

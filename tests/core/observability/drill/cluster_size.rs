@@ -236,26 +236,29 @@ fn load_of_a_removed_service_stays_only_if_another_can_take_its_clients() {
     let moved_fra = clusters.replace("50.11", "50.2");
     let play = "[service.play]\ncheck = 'edge'\n";
 
-    // The keys of the removed service, the records that replace it, the new clusters, and whether its load stays.
-    for (keys, records, new_clusters, is_inherited) in [
-        ("", "", &clusters, true),
-        ("", "", &moved_fra, true),
-        ("", "watch TXT retired", &moved_fra, true),
-        ("clusters = ['fra']", "", &moved_fra, false),
-        ("demand = 9", "", &moved_fra, false),
-        ("", "watch CNAME live.cdn.example.net.", &clusters, false),
-        ("", "watch CNAME live.cdn.example.net.", &moved_fra, false),
-        ("", "watch A 198.51.100.1", &moved_fra, false),
-        ("", "watch NS ns.example.net.", &moved_fra, false),
+    // The keys of the removed service, the records that replace it, the new clusters, whether its load stays, and the
+    // fraction of sin's total load that remains.
+    for (keys, records, new_clusters, is_inherited, kept_at_sin) in [
+        ("", "", &clusters, true, 1.0),
+        ("", "", &moved_fra, true, 1.0),
+        ("", "watch TXT retired", &moved_fra, true, 1.0),
+        ("clusters = ['fra']", "", &moved_fra, false, 1.0),
+        ("demand = 9", "", &moved_fra, false, 0.1),
+        ("", "watch CNAME live.cdn.example.net.", &clusters, false, 0.5),
+        ("", "watch CNAME live.cdn.example.net.", &moved_fra, false, 0.5),
+        ("", "watch A 198.51.100.1", &moved_fra, false, 0.5),
+        ("", "watch NS ns.example.net.", &moved_fra, false, 0.5),
     ] {
         let services = format!("{play}[service.watch]\ncheck = 'edge'\n{keys}\n");
         let old = Snapshot::all_up(small_plan(&clusters, &services));
         let new = Snapshot::all_up(small_plan_with_records(new_clusters, play, &format!("{records}\n")));
         let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
-        let old_load = baseline.cluster_loads(&old)[FRA];
-        let new_load = baseline.build_comparable(&new, &locations).cluster_loads(&new)[FRA];
+        let old_loads = baseline.cluster_loads(&old);
+        let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
 
-        assert_eq!(new_load > old_load - 1e-6, is_inherited, "{keys}{records}: {old_load} -> {new_load}");
+        assert_near(new_loads[SIN], old_loads[SIN] * kept_at_sin);
+        let is_kept_at_fra = new_loads[FRA] > old_loads[FRA] - 1e-6;
+        assert_eq!(is_kept_at_fra, is_inherited, "{keys}{records}: {old_loads:?} -> {new_loads:?}");
     }
 }
 
