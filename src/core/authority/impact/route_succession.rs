@@ -6,6 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use crate::authority::plan::{Plan, RouteAnswer, RouteRole, RoutingMap, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::topology::cluster::IpFamily;
+use crate::topology::succession::all_addresses;
+
+/// An added service with a smaller fraction of a removed one's `demand` probably has other clients, as ingest does next to
+/// playback.
+const MIN_DEMAND_AFTER_RENAME: f64 = 0.25;
 
 pub(super) struct RoutePair<'p> {
     /// The name that clients query.
@@ -172,18 +177,21 @@ fn find_substitutes<'p>(
     let mut candidates = Vec::new();
     for new in new_plan.routes.iter().filter(|route| route.is_steering()) {
         let is_added = !continued.contains(&new.service.0);
-        if seen.insert((new.map, new.family, is_added)) {
+        let added_demand = is_added.then(|| get_demand(new_plan, new).to_bits());
+        if seen.insert((new.map, new.family, added_demand)) {
             let has_twin = removed.iter().any(|&old| are_twins((old_plan, old), (new_plan, new)));
             candidates.push((new, is_added, has_twin));
         }
     }
 
     let survivors = find_largest_survivors(pairs, old_plan);
+    let node_addresses = all_addresses(&new_plan.inventory);
 
     let mut substitutes = Vec::new();
     for &old in removed {
         let name = old_plan.route_name(old);
-        let leads_elsewhere = new_plan.has_unsteered_answer(name);
+        let leads_elsewhere = new_plan.leads_to_other_hosts(name, &node_addresses);
+        let min_demand = MIN_DEMAND_AFTER_RENAME * get_demand(old_plan, old);
         let old_keys = collect_cluster_keys(old_plan, old);
         let mut ranked = Vec::new();
         for &(new, is_added, has_twin) in &candidates {
@@ -195,8 +203,11 @@ fn find_substitutes<'p>(
             let new_keys = collect_cluster_keys(new_plan, new);
             let shared_count = old_keys.intersection(&new_keys).count();
             let distance = (Reverse(shared_count), old_keys.len().abs_diff(new_keys.len()));
+            let is_likely_rename =
+                is_added && (is_twin || shared_count > 0) && get_demand(new_plan, new) >= min_demand;
             // The twin of another removed service probably continues that one.
-            ranked.push(((!is_added, !is_twin, has_twin, distance, new.family != old.family), new));
+            let rank = (!is_likely_rename, !is_added, !is_twin, has_twin, distance, new.family != old.family);
+            ranked.push((rank, new));
         }
 
         let mut heir = ranked.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, new)| new);

@@ -1,4 +1,4 @@
-//! Walks the records of a message that another server sent. It allocates, so it is not for the query path.
+//! Walks the records of a message. It allocates, so it is not for the query path.
 
 use std::iter::repeat_n;
 

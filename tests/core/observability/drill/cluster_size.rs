@@ -242,6 +242,11 @@ fn load_of_a_removed_service_stays_only_if_another_can_take_its_clients() {
         ("", "", &clusters, true, 1.0),
         ("", "", &moved_fra, true, 1.0),
         ("", "watch TXT retired", &moved_fra, true, 1.0),
+        ("", "* A 198.51.100.1", &clusters, true, 1.0),
+        ("", "* CNAME www.example.com.", &clusters, true, 1.0),
+        ("", "watch A 192.0.2.21", &clusters, true, 1.0),
+        ("", "watch CNAME pool\npool A 192.0.2.21\npool A 198.51.100.1", &clusters, true, 1.0),
+        ("", "watch CNAME pool\npool A 198.51.100.1", &clusters, false, 0.5),
         ("clusters = ['fra']", "", &moved_fra, false, 1.0),
         ("demand = 9", "", &moved_fra, false, 0.1),
         ("", "watch CNAME live.cdn.example.net.", &clusters, false, 0.5),
@@ -259,6 +264,29 @@ fn load_of_a_removed_service_stays_only_if_another_can_take_its_clients() {
         assert_near(new_loads[SIN], old_loads[SIN] * kept_at_sin);
         let is_kept_at_fra = new_loads[FRA] > old_loads[FRA] - 1e-6;
         assert_eq!(is_kept_at_fra, is_inherited, "{keys}{records}: {old_loads:?} -> {new_loads:?}");
+    }
+}
+
+#[test]
+fn load_of_a_renamed_service_does_not_pass_to_a_small_added_one() {
+    let locations = geofeed_locations();
+    let clusters = two_sites_toml([100, 100], "", "");
+    let old = Snapshot::all_up(small_plan(&clusters, "[service.play]\ncheck = 'edge'\n"));
+    let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
+
+    for (api_keys, watch_keys, kept_at_sin) in [
+        ("demand = 0.05", "clusters = ['fra']", 0.0),
+        ("demand = 0.05\nclusters = ['fra']", "", 1.0),
+        ("clusters = ['fra']", "demand = 0.5", 1.0),
+        ("clusters = ['fra']", "demand = 10", 1.0),
+    ] {
+        let services = format!(
+            "[service.api]\ncheck = 'edge'\n{api_keys}\n[service.watch]\ncheck = 'edge'\n{watch_keys}\n"
+        );
+        let new = Snapshot::all_up(small_plan(&clusters, &services));
+
+        let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        assert_near(loads[SIN], baseline.cluster_loads(&old)[SIN] * kept_at_sin);
     }
 }
 
