@@ -48,6 +48,7 @@ fn documented_lines(prefixes: &[&str]) -> String {
 }
 
 /// Starts one nginx with the manual's lines for `cluster`. It logs to `CLUSTER.log`, and serves the fixture's directory.
+/// Its pages are isolated from other origins, which is the strictest case for the script's requests.
 fn start_nginx(fixture: &ServerFixture, cluster: &str, listen: &str, addr: SocketAddr) -> ChildProcess {
     let certificate = generate_simple_self_signed(["*.example.com".into()]).unwrap();
     fixture.write_file("tls.pem", &(certificate.cert.pem() + &certificate.signing_key.serialize_pem()));
@@ -64,6 +65,7 @@ fn start_nginx(fixture: &ServerFixture, cluster: &str, listen: &str, addr: Socke
             {formats}
             log_format seen '$host $http_cookie $http_referer';
             access_log seen.log seen;
+            add_header Cross-Origin-Embedder-Policy require-corp;
             server {{ listen {listen}; ssl_certificate tls.pem; ssl_certificate_key tls.pem; root .; default_type text/html; {location} }}
         }}"
     );
@@ -98,7 +100,7 @@ fn assert_log_is_parsed(fixture: &ServerFixture, count: usize) -> String {
 
     // Loopback has no location, so only parsing can be tested.
     let stderr = stderr_text(&run_steerdns(
-        &["learn", "--recent", "10m", path.to_str().unwrap()],
+        &["learn", "--recent", "5m", path.to_str().unwrap()],
         &fixture.config_path(),
     ));
     let skipped_lines = stderr.lines().any(|line| line.contains("skipped ") && line.contains(" line"));
@@ -106,7 +108,8 @@ fn assert_log_is_parsed(fixture: &ServerFixture, count: usize) -> String {
     read_log()
 }
 
-/// Sends reports to a server of the cluster `sin`, and asserts that only a plain name is logged as a timeout.
+/// Sends reports to a server of the cluster `sin`, and asserts that only a plain name is logged as a timeout, and that
+/// only `/rtt` is opened to other origins.
 fn assert_only_names_are_logged(fixture: &ServerFixture, addr: SocketAddr) {
     let too_long = "a".repeat(64);
     let invalid = [
@@ -128,10 +131,9 @@ fn assert_only_names_are_logged(fixture: &ServerFixture, addr: SocketAddr) {
             .unwrap();
         let mut response = String::new();
         viewer.read_to_string(&mut response).unwrap();
-        assert!(
-            path == "/" || response.to_lowercase().contains("access-control-allow-origin: *"),
-            "{response}"
-        );
+        for header in ["access-control-allow-origin: *", "cross-origin-resource-policy: cross-origin"] {
+            assert_eq!(response.to_lowercase().contains(header), path != "/", "{path}: {response}");
+        }
     }
 
     let log = assert_log_is_parsed(fixture, invalid.len() + 2);
@@ -185,8 +187,10 @@ fn haproxy_logs_rtts_and_timeouts() {
         return;
     }
     let (fixture, addr) = (ServerFixture::new(), free_port());
+    // The backend responds like a media server to a CORS preflight.
     let config = format!(
-        "defaults\nmode http\ntimeout client 60s\nfrontend viewers\nbind {addr}\nlog stdout format rfc3164 local0\noption dontlognull\n{}\n",
+        "defaults\nmode http\ntimeout client 60s\nfrontend viewers\nbind {addr}\nlog stdout format rfc3164 local0\noption dontlognull\n{}\n\
+         default_backend media\nbackend media\nhttp-request return status 204\n",
         documented_lines(&["log-format", "http-request", "http-after-response"])
     );
     fixture.write_file("haproxy.cfg", &config);
@@ -278,7 +282,7 @@ fn block_and_repair_path() {
         fixture.write_file("all.log", &logs.concat().lines().map(add_network_delay).collect::<String>());
 
         let [table, log] = ["rtt.csv", "all.log"].map(|name| fixture.path(name).display().to_string());
-        let args = ["learn", "--recent", "10m", "--output", &table, &log];
+        let args = ["learn", "--recent", "5m", "--output", &table, &log];
         let output = run_steerdns(&args, &fixture.config_path());
         assert!(output.status.success(), "{}", stderr_text(&output));
         server.cli_stdout(&["reload"]);
