@@ -8,7 +8,7 @@ use super::regions::{NetworkGroup, NetworkRegion, RttCorrection, RttCorrections}
 use super::residuals::{RttResidual, RttResiduals};
 use crate::topology::geo::location::Country;
 
-/// A carrier gets its own row if its route to a cluster differs from its neighbors' by at least this much.
+/// A carrier gets its own row if its path to a cluster differs from its neighbors' by at least this much.
 /// Smaller differences rarely change a choice.
 const MIN_CARRIER_OFFSET_MS: f32 = 5.0;
 
@@ -18,7 +18,7 @@ pub(super) struct RttBaseline {
     pub(super) corrections: RttCorrections,
     /// The countries that have residuals.
     pub(super) countries: BTreeSet<Country>,
-    /// The correction for a region without any measured route: the last-mile delay.
+    /// The correction for a region without any measured path: the last-mile delay.
     pub(super) default_correction: RttCorrection,
 }
 
@@ -81,17 +81,17 @@ fn add_carrier_corrections(
     quorum: usize,
     corrections: &mut RttCorrections,
 ) {
-    let routes = || differences.chunk_by(|a, b| a.cluster == b.cluster).filter(|route| route.len() >= quorum);
-    // Delay common to the routes to all clusters is the carrier's last mile, which does not favor any
+    let paths = || differences.chunk_by(|a, b| a.cluster == b.cluster).filter(|path| path.len() >= quorum);
+    // Delay common to the paths to all clusters is the carrier's last mile, which does not favor any
     // cluster.
-    let last_mile = median(routes().map(|route| median(route.iter().map(|residual| residual.ms))));
-    for route in routes() {
+    let last_mile = median(paths().map(|path| median(path.iter().map(|residual| residual.ms))));
+    for path in paths() {
         // Add "no difference" as a prior, so that a single network counts half.
-        let ms = median(route.iter().map(|residual| residual.ms - last_mile).chain([0.0]));
+        let ms = median(path.iter().map(|residual| residual.ms - last_mile).chain([0.0]));
         if ms.abs() >= MIN_CARRIER_OFFSET_MS {
             corrections
                 .0
-                .insert((carrier, route[0].cluster), RttCorrection { ms, networks: route.len() as u32 });
+                .insert((carrier, path[0].cluster), RttCorrection { ms, networks: path.len() as u32 });
         }
     }
 }

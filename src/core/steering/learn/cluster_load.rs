@@ -1,7 +1,7 @@
-//! Separates the delay that a cluster's load causes from that of the routes to it.
+//! Separates the delay that a cluster's load causes from that of the paths to it.
 //!
 //! Load slows most carriers of a cluster at the same time. So does a cable cut if one country has most of them, but it
-//! leaves the other countries fast. Unlike congestion within the country, it also leaves its other routes fast.
+//! leaves the other countries fast. Unlike congestion within the country, it also leaves its other paths fast.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const MAX_UNAFFECTED_FRACTION: f64 = 2.0 / 3.0;
 const NO_LOAD_PRIOR: WeightedMs = (0.0, 2.0);
 /// Distant countries send few samples, so the loaded slices up to this many before and after a slice also count.
 const NEARBY_SLICES: u32 = 6;
-/// The minimum number of samples that can show that other countries, or a country's other routes, are fast.
+/// The minimum number of samples that can show that other countries, or a country's other paths, are fast.
 const OTHER_SAMPLES_MIN: usize = 5;
 
 /// One time slice of one cluster.
@@ -28,7 +28,7 @@ struct SliceLoad {
     /// Unix time divided by [`TIME_SLICE_SECS`].
     number: u32,
     ms: f32,
-    /// Empty unless `ms` is high enough to change a route.
+    /// Empty unless `ms` is high enough to change a path.
     countries: BTreeMap<Country, CountryCounts>,
 }
 
@@ -135,7 +135,7 @@ fn estimate_load(samples: &[ExcessDelay], totals: &SliceTotals, residuals: &RttR
     SliceLoad { number, ms, countries }
 }
 
-/// Returns the countries, in ascending order, whose delay in `slice` is due to their route.
+/// Returns the countries, in ascending order, whose delay in `slice` is due to their path.
 fn find_cut_off_countries(slice: &SliceLoad, slices: &[SliceLoad]) -> Vec<Country> {
     if slice.countries.is_empty() {
         return Vec::new();

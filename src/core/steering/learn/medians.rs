@@ -42,7 +42,7 @@ pub(super) fn lower_quantile(values: impl Iterator<Item = f32>, fraction: f64) -
 }
 
 /// Returns the weighted median of one value per network and of `prior`, which has weight 1. A carrier's `n`
-/// networks have a total weight of √n: they share routes, so one large carrier's detour must not dominate the
+/// networks have a total weight of √n: they share paths, so one large carrier's detour must not dominate the
 /// result.
 pub(super) fn carrier_weighted_median(
     values: impl Iterator<Item = (CarrierAsn, f32)> + Clone,

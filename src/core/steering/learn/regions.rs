@@ -55,13 +55,13 @@ impl NetworkRegion {
         NetworkGroup::Cell(self.country, self.cell)
     }
 
-    /// The group includes the country, because one AS may have different routes in each country.
+    /// The group includes the country, because one AS may have different paths in each country.
     pub(super) fn carrier_group(self) -> NetworkGroup {
         NetworkGroup::Carrier(self.country, self.carrier)
     }
 }
 
-/// A group of networks that probably share their routes.
+/// A group of networks that probably share their paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NetworkGroup {
     Country(Country),
@@ -79,11 +79,11 @@ impl NetworkGroup {
     }
 }
 
-/// How much slower than estimated a group's route to a cluster is.
+/// How much slower than estimated a group's path to a cluster is.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RttCorrection {
     pub(super) ms: f32,
-    /// The number of networks that measured the route.
+    /// The number of networks that measured the path.
     pub(super) networks: u32,
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::baseline::RttBaseline;
 use super::regions::{ClientGrid, NetworkRegion, RttCorrection, RttCorrections};
-use super::unreachable::UnreachableRoutes;
+use super::unreachable::UnreachablePaths;
 use crate::steering::distance::{PathEnd, SiteDistances, speed_of_light_rtt_ms};
 use crate::steering::rules::{PathTrouble, RttRow, RttSource};
 use crate::topology::cluster::{ClusterId, Inventory};
@@ -19,7 +19,7 @@ const LAST_MILE_MAX_MS: f32 = 50.0;
 pub(super) struct RowBuilder<'b> {
     pub(super) baseline: &'b RttBaseline,
     pub(super) delays: &'b RttCorrections,
-    pub(super) unreachable: &'b UnreachableRoutes,
+    pub(super) unreachable: &'b UnreachablePaths,
     pub(super) inventory: &'b Inventory,
     pub(super) sites: &'b SiteDistances,
 }
@@ -52,7 +52,7 @@ impl RowBuilder<'_> {
 
                 for &asn in cell.carriers {
                     let region = NetworkRegion { carrier: Some(asn), ..region };
-                    let clusters = self.find_carrier_routes(region).into_iter();
+                    let clusters = self.find_carrier_paths(region).into_iter();
                     carrier_rows
                         .extend(clusters.filter_map(|cluster| self.build_row(&from, region, cluster)));
                 }
@@ -74,7 +74,7 @@ impl RowBuilder<'_> {
     }
 
     /// Returns the clusters for which the region's carrier differs from its neighbors.
-    fn find_carrier_routes(&self, region: NetworkRegion) -> BTreeSet<ClusterId> {
+    fn find_carrier_paths(&self, region: NetworkRegion) -> BTreeSet<ClusterId> {
         let carrier = region.carrier_group();
         let corrected = self.baseline.corrections.iter_group(carrier).chain(self.delays.iter_group(carrier));
         let unreachable = self.unreachable.range((carrier, ClusterId(0))..=(carrier, ClusterId(u16::MAX)));
