@@ -151,7 +151,7 @@ impl<'i> AccessLogReader<'i> {
         let until =
             self.samples.newest_timestamp().map_or(self.newest_mtime.as_secs() / 3600 * 3600, u64::from);
         let now = unix_now();
-        self.samples.set_current_time(to_secs(now + CLOCK_TOLERANCE));
+        self.samples.set_latest_valid_time(to_secs(now + CLOCK_TOLERANCE));
         Ok(LogContents {
             samples: self.samples,
             measured_until: Duration::from_secs(until).min(now),

@@ -70,7 +70,7 @@ fn collect_visits(end: u32, log: impl Fn(Visit) -> Logged) -> SampleCollector {
             }
         }
     }
-    samples.set_current_time(NOW_UNIX_SECS + end + 60);
+    samples.set_latest_valid_time(NOW_UNIX_SECS + end + 60);
     samples
 }
 
