@@ -1,6 +1,7 @@
 //! Tests the RTT table that `steerdns learn` builds from samples, by checking which cluster serves clients
 //! that sent no samples.
 
+mod large_carriers;
 mod path_trouble;
 
 use std::collections::VecDeque;
@@ -8,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use steerdns_core::observability::path_text::describe_troubled_path;
 use steerdns_core::steering::distance::DistanceModel::{Backbone, GreatCircle};
 use steerdns_core::steering::learn::samples::SampleCollector;
 use steerdns_core::steering::learn::{LearnStats, LearnedRttTable, learn_rtt_table};
@@ -26,6 +28,7 @@ const CLUSTERS: [(&str, f64, f64); 3] = [("sin", 1.35, 103.8), ("bkk", 13.8, 100
 const SIN: usize = 0;
 /// The countries of the clients, each with the coordinates of one city.
 const CITIES: [(&str, f64, f64); 3] = [("MY", 3.1, 101.7), ("ID", 0.5, 101.4), ("BN", 4.9, 114.9)];
+const MALAYSIA: usize = 0;
 /// The AS numbers of the carriers. Each carrier operates in every country.
 const CARRIERS: [u32; 4] = [64500, 64501, 64502, 64503];
 /// The number of networks that a carrier has in each country. The first half of them send samples.
@@ -154,6 +157,19 @@ fn preferred_clusters(table: &LearnedRttTable) -> Vec<[&'static str; 4]> {
 
 /// The result of `preferred_clusters` if there are no detours.
 const NEAREST: [[&str; 4]; 3] = [["sin"; 4]; 3];
+const ONE_CARRIER_MOVED: [[&str; 4]; 3] = [["sin", "bkk", "sin", "sin"], NEAREST[1], NEAREST[2]];
+const MALAYSIA_MOVED: [[&str; 4]; 3] = [["bkk"; 4], NEAREST[1], NEAREST[2]];
+
+/// Returns each carrier's cluster, and the troubled paths.
+fn route_and_describe(
+    samples: SampleCollector,
+    locations: &LocationTable,
+) -> (Vec<[&'static str; 4]>, Vec<String>) {
+    let inventory = build_inventory();
+    let table = learn_rtt_table(samples, locations, &inventory, GreatCircle, 1000);
+    let paths = find_troubled_paths(&table.rows);
+    (preferred_clusters(&table), paths.iter().map(|path| describe_troubled_path(path, &inventory)).collect())
+}
 
 #[test]
 fn without_detours_clients_stay_at_the_nearest_cluster_despite_bogus_samples() {

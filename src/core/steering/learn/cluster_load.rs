@@ -76,7 +76,7 @@ pub(super) fn subtract_cluster_load(recent: &mut [ExcessDelay], residuals: &RttR
     recent.sort_unstable_by_key(|excess| (excess.cluster, slice_number(excess), observer(excess, residuals)));
 
     let mut totals = SliceTotals::new();
-    for excess in recent.iter().filter(|excess| !excess.is_minimum) {
+    for excess in recent.iter() {
         totals
             .entry((slice_number(excess), residuals.region(excess.network).country))
             .or_default()
@@ -125,7 +125,7 @@ fn estimate_load(samples: &[ExcessDelay], totals: &SliceTotals, residuals: &RttR
     let number = slice_number(&samples[0]);
     let mut countries: BTreeMap<Country, CountryCounts> = BTreeMap::new();
     if ms >= PATH_CHANGE_MS as f32 {
-        for excess in samples.iter().filter(|excess| !excess.is_minimum) {
+        for excess in samples {
             let country = residuals.region(excess.network).country;
             let counts = countries.entry(country).or_default();
             counts.this_cluster.count(excess);

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use super::regions::CarrierAsn;
 
+/// The width of a one-sided confidence interval, in standard deviations.
+const CONFIDENCE_DEVIATIONS: f64 = 2.2;
+
 /// A value in ms, and its weight.
 pub(super) type WeightedMs = (f32, f32);
 
@@ -39,6 +42,14 @@ pub(super) fn lower_quantile(values: impl Iterator<Item = f32>, fraction: f64) -
     let mut values: Vec<f32> = values.collect();
     let Some(last) = values.len().checked_sub(1) else { return 0.0 };
     *values.select_nth_unstable_by((last as f64 * fraction) as usize, f32::total_cmp).1
+}
+
+/// Returns a value that the true median exceeds with a probability of about 99%, by the sign test. With up to eight values,
+/// that is their minimum.
+pub(super) fn median_lower_bound(values: impl ExactSizeIterator<Item = f32>) -> f32 {
+    // The fraction of `n` values that are below the true median has a standard deviation of 0.5 / √n.
+    let deviation = 0.5 / (values.len() as f64).sqrt();
+    lower_quantile(values, (0.5 - CONFIDENCE_DEVIATIONS * deviation).max(0.0))
 }
 
 /// Returns the weighted median of one value per network and of `prior`, which has weight 1. A carrier's `n`

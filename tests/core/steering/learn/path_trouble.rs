@@ -2,15 +2,10 @@
 
 use std::ops::Range;
 
-use steerdns_core::observability::path_text::describe_troubled_path;
-
 use super::*;
 
-const MALAYSIA: usize = 0;
 /// When the trouble starts, in seconds since [`NOW_UNIX_SECS`]. Deliberately not a full minute.
 const ONSET: u32 = 1205;
-const ONE_CARRIER_MOVED: [[&str; 4]; 3] = [["sin", "bkk", "sin", "sin"], NEAREST[1], NEAREST[2]];
-const MALAYSIA_MOVED: [[&str; 4]; 3] = [["bkk"; 4], NEAREST[1], NEAREST[2]];
 
 /// One network's connection to one cluster.
 #[derive(Clone, Copy)]
@@ -72,17 +67,6 @@ fn collect_visits(end: u32, log: impl Fn(Visit) -> Logged) -> SampleCollector {
     }
     samples.set_latest_valid_time(NOW_UNIX_SECS + end + 60);
     samples
-}
-
-/// Returns each carrier's cluster, and the troubled paths.
-fn route_and_describe(
-    samples: SampleCollector,
-    locations: &LocationTable,
-) -> (Vec<[&'static str; 4]>, Vec<String>) {
-    let inventory = build_inventory();
-    let table = learn_rtt_table(samples, locations, &inventory, GreatCircle, 1000);
-    let paths = find_troubled_paths(&table.rows);
-    (preferred_clusters(&table), paths.iter().map(|path| describe_troubled_path(path, &inventory)).collect())
 }
 
 fn learn_at(end: u32, log: impl Fn(Visit) -> Logged) -> (Vec<[&'static str; 4]>, Vec<String>) {
