@@ -9,7 +9,7 @@ use crate::topology::cluster::{ClusterId, Inventory};
 /// The number of paths that a cluster's note names.
 const NAMED_PATHS_MAX: usize = 2;
 
-/// Names the largest troubled paths to `cluster`, if it has any, and counts the others.
+/// Names the first troubled paths to `cluster`, if it has any, and counts the others.
 pub fn describe_paths_to_cluster(plan: &Plan, cluster: ClusterId) -> Option<String> {
     let paths = plan.troubled_paths.iter().filter(|path| path.cluster == cluster);
     let note =

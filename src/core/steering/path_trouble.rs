@@ -29,7 +29,14 @@ pub struct TroubledPath {
     pub networks: u32,
 }
 
-/// Returns each troubled path once, the largest first. A carrier is listed only if its trouble is worse than its
+impl TroubledPath {
+    /// Sorts blocked paths before slow ones, and then the largest first.
+    pub(crate) fn sort_key(&self) -> impl Ord + use<> {
+        Reverse((self.trouble == PathTrouble::Unreachable, self.networks, self.trouble))
+    }
+}
+
+/// Returns each troubled path once, by [`TroubledPath::sort_key`]. A carrier is listed only if its trouble is worse than its
 /// country's. Considers only rows for a point in a country, which are those that `steerdns learn` writes.
 pub fn find_troubled_paths(rows: &[RttRow]) -> Vec<TroubledPath> {
     let mut paths: BTreeMap<(PathClients, ClusterId), TroubledPath> = BTreeMap::new();
@@ -57,7 +64,7 @@ pub fn find_troubled_paths(rows: &[RttRow]) -> Vec<TroubledPath> {
 
     let mut listed: Vec<TroubledPath> =
         paths.values().filter(|path| !is_explained_by_country(path, &paths)).copied().collect();
-    listed.sort_by_key(|path| Reverse((path.networks, path.trouble)));
+    listed.sort_by_key(TroubledPath::sort_key);
     listed
 }
 

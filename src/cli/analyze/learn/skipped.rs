@@ -77,7 +77,7 @@ impl SkipReason {
             ),
             SkipReason::TimeoutWithoutTime => fixed("with a timeout but no usable timestamp", None),
             SkipReason::TimeoutWithoutWindow => {
-                fixed("with a timeout", Some("to avoid unreachable clusters, add `--recent 10m`"))
+                fixed("with a timeout", Some("to avoid unreachable clusters, add `--recent 5m`"))
             }
         }
     }

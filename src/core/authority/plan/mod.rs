@@ -19,7 +19,6 @@ mod usual_paths;
 mod wildcards;
 pub mod zones;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -86,7 +85,7 @@ pub struct Plan {
     pub services: Vec<Service>,
     /// The policies, indexed by `PolicyId`.
     pub policies: Vec<Policy>,
-    /// The trouble in the RTT tables that services use, the largest first.
+    /// The trouble in the RTT tables that services use, by [`TroubledPath::sort_key`].
     pub troubled_paths: Vec<TroubledPath>,
     pub inventory: Inventory,
     /// The checks, indexed by [`CheckId`].
@@ -606,7 +605,7 @@ fn collect_troubled_paths(services: &[Service], policies: &[Policy]) -> Vec<Trou
 
     // Several policies may use one table.
     let mut seen = BTreeSet::new();
-    paths.sort_by_key(|path| Reverse(path.networks));
+    paths.sort_by_key(TroubledPath::sort_key);
     paths.retain(|path| seen.insert((path.clients, path.cluster)));
     paths
 }

@@ -136,9 +136,8 @@ fn why_lines_and_status_name_the_trouble() {
     let plan = &sim.snapshot.plan;
 
     let note = |key: &str| describe_paths_to_cluster(plan, plan.inventory.find_id(key).unwrap());
-    let largest =
-        "part of ID needs 80 ms more than usual to reach sin, TH needs 60 ms more than usual to reach sin";
-    assert_eq!((note("sin"), note("fra")), (Some(format!("{largest} and 1 more")), None));
+    let blocked_first = "AS64500 in ID cannot reach sin, part of ID needs 80 ms more than usual to reach sin";
+    assert_eq!((note("sin"), note("fra")), (Some(format!("{blocked_first} and 1 more")), None));
 
     let client = IpAddr::from([INDONESIA, 1, 1, 1]);
     let explanation =
