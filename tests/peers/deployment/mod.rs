@@ -4,3 +4,4 @@ mod cargo_install;
 mod ci_workflows;
 mod packaging;
 mod production;
+mod rtt_job;

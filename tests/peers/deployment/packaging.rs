@@ -40,6 +40,27 @@ fn systemd_accepts_the_unit_and_rates_it_as_hardened() {
 }
 
 #[test]
+fn systemd_accepts_the_units_of_the_rtt_job() {
+    if !are_installed(&["/usr/bin/systemd-analyze"]) {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let mut analyze = Command::new("systemd-analyze");
+    analyze.arg("verify");
+    for name in ["steerdns-rtt.service", "steerdns-rtt.timer"] {
+        let unit = directory.path().join(name);
+        let text = fs::read_to_string(format!("{PACKAGING}/rtt/{name}")).unwrap();
+        fs::write(&unit, text.replace("/usr/bin/", &format!("{PACKAGING}/rtt/"))).unwrap();
+        analyze.arg(unit);
+    }
+
+    // An unknown key is only a warning.
+    let output = analyze.output().unwrap();
+    let report = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && !report.contains("steerdns-rtt"), "{report}");
+}
+
+#[test]
 fn manifests_match_the_kubernetes_schemas() {
     if !are_installed(&[KUBERNETES_VALIDATE]) {
         return;
