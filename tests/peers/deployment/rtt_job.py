@@ -49,9 +49,11 @@ def write(path: Path, text: str) -> None:
 
 def log_views(path: Path, cluster: str, country: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
+    index = COUNTRIES.index(country)
     with path.open("a") as log:
-        for network in range(10):
-            log.write(f"{time.time():.3f},{20 + COUNTRIES.index(country)}.0.{network}.7,{cluster},40000\n")
+        # The sizes differ, because rsync skips a file that has the same size and second as its copy.
+        for network in range(10 + index):
+            log.write(f"{time.time():.3f},{20 + index}.0.{network}.7,{cluster},40000\n")
 
 
 def is_running(pid: int) -> bool:
