@@ -42,7 +42,7 @@ impl CapacityTracker {
         let plan = &*snapshot.plan;
         // For each cluster, the pool kinds that use it, with their demand.
         let mut kinds: Vec<Vec<(usize, f64)>> = vec![Vec::new(); plan.inventory.clusters.len()];
-        for group in &plan.groups {
+        for group in plan.steering_groups() {
             for id in &group.candidates {
                 kinds[usize::from(id.0)].push((usize::from(group.kind), group.demand));
             }
@@ -115,7 +115,7 @@ pub(super) fn capacity_in_rotation(snapshot: &Snapshot, id: ClusterId) -> Option
         return Some(configured);
     }
 
-    let groups = plan.groups.iter().filter(|group| group.candidates.contains(&id));
+    let groups = plan.steering_groups().iter().filter(|group| group.candidates.contains(&id));
     let kinds: Vec<(usize, f64)> = groups.map(|group| (usize::from(group.kind), group.demand)).collect();
     let nodes = compute_node_availability(plan, cluster, &snapshot.pools[id], &kinds);
     let availability = CapacityTracker::default().combine_nodes(cluster, &nodes, None);

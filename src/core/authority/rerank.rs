@@ -160,7 +160,7 @@ impl Reranker {
             RankAdjustments { penalties, vantage_penalties: regional, ..RankAdjustments::default() };
         let mut ranks = vec![0; plan.inventory.clusters.len()];
         let lists: Vec<Vec<PenalizedList>> = plan
-            .groups
+            .steering_groups()
             .iter()
             .enumerate()
             .map(|(index, group)| {
@@ -285,7 +285,7 @@ impl Reranker {
         }
 
         let mut lists = Vec::new();
-        for ((group, penalized), weights) in plan.groups.iter().zip(penalized).zip(&self.weights) {
+        for ((group, penalized), weights) in plan.steering_groups().iter().zip(penalized).zip(&self.weights) {
             for ((list, penalized), weight) in group_lists(plan, group).iter().zip(penalized).zip(weights) {
                 let len = balanced_len(list);
                 let base_list = WeightedList::new(
@@ -343,7 +343,7 @@ impl Reranker {
             let lists: Vec<_> = lists.collect();
             RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
         };
-        let groups: Vec<_> = plan.groups.iter().zip(penalized).map(group).collect();
+        let groups: Vec<_> = plan.steering_groups().iter().zip(penalized).map(group).collect();
         if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups }
     }
 
@@ -388,7 +388,7 @@ fn update_penalties(
         };
         penalties.iter_mut().enumerate().map(update_one).collect()
     };
-    plan.groups.iter().zip(penalties).map(update_group).collect()
+    plan.steering_groups().iter().zip(penalties).map(update_group).collect()
 }
 
 /// Returns each cluster's learned demand as a fraction of its capacity, to be saved across a restart.
@@ -467,14 +467,14 @@ fn find_list_origins(
     let (new, new_weights) = new;
     let mut rows = Vec::new();
     let mut next = 0;
-    for group in &old.groups {
+    for group in old.steering_groups() {
         rows.push(next);
         next += group_lists(old, group).len();
     }
     let group_weight =
         |weights: &[Vec<f64>], index: usize| weights.get(index).map_or(0.0, |lists| lists.iter().sum());
     let mut origins = Vec::new();
-    for (index, new_group) in new.groups.iter().enumerate() {
+    for (index, new_group) in new.steering_groups().iter().enumerate() {
         let weight_ratio = remap.groups[index]
             .map(|old_index| group_weight(old_weights, old_index) / group_weight(new_weights, index));
         let weight_ratio = weight_ratio
@@ -515,18 +515,18 @@ pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
             && group_lists(a, group) == group_lists(b, other_group)
     };
     clusters.iter().map(|cluster| &cluster.key).eq(others.iter().map(|cluster| &cluster.key))
-        && a.groups.len() == b.groups.len()
-        && a.groups.iter().zip(&b.groups).all(is_same)
+        && a.steering_groups().len() == b.steering_groups().len()
+        && a.steering_groups().iter().zip(b.steering_groups()).all(is_same)
 }
 
 /// Returns each list's share of all demand, by group and list. The weights add up to 1.
 fn compute_list_weights(plan: &Plan) -> Vec<Vec<f64>> {
-    let total: f64 = plan.groups.iter().map(|group| group.demand).sum();
+    let total: f64 = plan.steering_groups().iter().map(|group| group.demand).sum();
     let group_weights = |group: &ServiceGroup| {
         // The load on dynamic names is unknown.
         let is_dynamic = group.candidates.iter().any(|id| plan.inventory.cluster(*id).writer.is_some());
         let demand = if total > 0.0 && !is_dynamic { group.demand / total } else { 0.0 };
         group.list_shares.iter().map(|share| share * demand).collect()
     };
-    plan.groups.iter().map(group_weights).collect()
+    plan.steering_groups().iter().map(group_weights).collect()
 }

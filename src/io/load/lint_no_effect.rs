@@ -185,7 +185,7 @@ fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
 /// small to get a node slot, and notes weights that long answers override.
 fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut kinds: BTreeMap<ClusterId, BTreeSet<u16>> = BTreeMap::new();
-    for group in &plan.groups {
+    for group in plan.steering_groups() {
         group.candidates.iter().for_each(|id| _ = kinds.entry(*id).or_default().insert(group.kind));
     }
 

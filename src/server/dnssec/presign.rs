@@ -127,7 +127,7 @@ fn presign_addresses(
     let signature_counter = &snapshot.signing.cache.generated;
     let before = signature_counter.count();
     for route in routes.iter().map(|index| &plan.routes[*index]).filter(|route| {
-        route.role != RouteRole::Passive
+        matches!(route.role, RouteRole::Steering | RouteRole::Backup)
             && route.answer == RouteAnswer::Addresses
             && plan.dynamic_config(route.zone).is_none()
     }) {

@@ -235,7 +235,7 @@ pub fn target_statuses(
 fn is_partly_held_back(snapshot: &Snapshot, cluster: usize) -> bool {
     let pools = &snapshot.pools[cluster];
     pools.failback_pending_since().is_some()
-        && snapshot.plan.groups.iter().any(|group| {
+        && snapshot.plan.steering_groups().iter().any(|group| {
             let pool = pools.pool(group.kind);
             let is_serving = pool.failback_pending.is_none() && pool.pool.status == PoolStatus::Up;
             is_serving && group.candidates.iter().any(|id| usize::from(id.0) == cluster)

@@ -256,6 +256,7 @@ mod tests {
             services: Vec::new(),
             demand: 1.0,
             list_shares: Arc::default(),
+            cname_group: None,
         };
         let plan = Arc::new(Plan { groups: vec![group], ..Plan::default() });
         let snapshot_cell =

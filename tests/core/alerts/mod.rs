@@ -8,4 +8,5 @@ mod alert_outage_text;
 mod alert_properties;
 mod alert_rejected;
 mod alert_summary;
+mod behind_cdn;
 mod incident_keys;

@@ -168,12 +168,7 @@ fn find_client_subnets(
 pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s ServiceRoute> {
     let mut cache: HashMap<_, bool> = HashMap::new();
     let mut routes = Vec::new();
-    for route in &before.plan.routes {
-        // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already chosen
-        // it.
-        if !route.is_steering() {
-            continue;
-        }
+    for route in before.plan.routes.iter().filter(|route| route.is_serving()) {
         let key = before.plan.choice_key(route);
         if *cache
             .entry(key)
@@ -204,9 +199,8 @@ pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec
 
 /// Returns whether some clients of a service get a healthy cluster in the state `before` but none in `after`.
 fn loses_answer(before: ServiceView<'_>, after: ServiceView<'_>) -> bool {
-    let lists = &before.snapshot.plan.map(before.route.map).policy_map.lists;
     // All slots of a list agree on whether any cluster answers.
-    lists.iter().zip(0..).any(|list| {
+    after.lists_with_clients().any(|list| {
         let [had_answer, has_answer] = [before, after]
             .map(|service| matches!(assign_slot(service, list, 0).0, ClientAssignment::Healthy(_)));
         had_answer && !has_answer

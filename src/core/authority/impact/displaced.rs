@@ -15,7 +15,8 @@ use super::assignment::{ClientAssignment, SlotAssigner, assign_slot};
 use super::client_weights::list_address_share;
 use super::flow::added_cost_ms;
 use crate::authority::dynamic::nodes::NodeSet;
-use crate::authority::plan::{ClientMapping, Plan, ServiceRoute};
+use crate::authority::plan::{ClientMapping, Plan, RouteRole, ServiceRoute};
+use crate::authority::snapshot::after_cname::is_cname_target;
 use crate::authority::snapshot::name_groups::{LISTED_NAMES_MAX, NameGroup, collect_name_groups};
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
@@ -71,7 +72,7 @@ pub struct ClientGroup {
     /// The total demand of the services.
     pub demand: f64,
     /// The offsets of the services' rows in [`Plan::counter_ids`], each with the number of the group's names
-    /// whose answers that row counts.
+    /// whose answers that row counts. Empty after a CNAME, because only the CNAME is counted.
     pub(crate) counter_rows: BTreeMap<u32, usize>,
     /// For dynamic names, the nodes of one of them.
     nodes: Option<Arc<NodeSet>>,
@@ -90,23 +91,23 @@ impl ClientGroup {
         }
     }
 
-    /// Groups the configured services, so that a simulation evaluates each group once. Excludes dynamic
-    /// zones.
-    pub(crate) fn collect_static(plan: &Plan) -> Vec<ClientGroup> {
+    /// Groups the routes of configured services that have `role`, so that a simulation evaluates each group once.
+    /// Excludes dynamic zones.
+    pub(crate) fn collect_static(plan: &Plan, role: RouteRole) -> Vec<ClientGroup> {
         let mut groups = Vec::new();
         let mut indexes = HashMap::new();
-        for route in plan
-            .routes
-            .iter()
-            .filter(|route| route.is_steering() && plan.dynamic_config(route.zone).is_none())
+        for route in
+            plan.routes.iter().filter(|route| route.role == role && plan.dynamic_config(route.zone).is_none())
         {
             let index = *indexes.entry(plan.choice_key(route)).or_insert_with(|| {
                 groups.push(ClientGroup::from_route(route));
                 groups.len() - 1
             });
             let service = plan.service(route.service);
-            groups[index].demand += service.demand;
-            *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
+            if route.is_steering() {
+                groups[index].demand += service.demand;
+                *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
+            }
             match &mut groups[index] {
                 full if full.services.len() == LISTED_NAMES_MAX => full.unlisted_count += 1,
                 group => group.services.push(service.owner.to_string()),
@@ -153,7 +154,7 @@ impl ClientGroup {
 
     /// Returns the clusters whose down nodes are served to some of these clients.
     pub(crate) fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
-        let lists = snapshot.plan.map(self.route.map).policy_map.lists.iter().zip(0..);
+        let lists = self.view(snapshot).lists_with_clients();
         let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
             ClientAssignment::FailOpen(cluster) => Some(cluster),
             ClientAssignment::Healthy(_) | ClientAssignment::OtherFamily | ClientAssignment::ServFail => None,
@@ -337,6 +338,15 @@ impl<'s> ListClients<'s> {
         if is_open && !is_reranked && snapshot.recovering.is_empty() {
             return assignments;
         }
+
+        // A generated name keeps its cluster while that is up. If IPv4 is unusable too, the CNAME has moved the clients.
+        if let (RouteRole::AfterCname, Some(cname)) = (route.role, route.other_family)
+            && (pool.status == PoolStatus::Up
+                || !is_cname_target(self.pools, home, snapshot.plan.route(cname).kind))
+        {
+            return assignments;
+        }
+
         chooser.for_each_slot(
             (self.placement.list, self.placement.list_index),
             u64::MAX,

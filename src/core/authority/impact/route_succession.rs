@@ -271,7 +271,8 @@ fn are_twins((old_plan, old): (&Plan, &ServiceRoute), (new_plan, new): (&Plan, &
 
 /// Returns the routes that choose a cluster, by service name or backup name, and family.
 pub(super) fn steered_routes(plan: &Plan) -> BTreeMap<(Name, u8), &ServiceRoute> {
-    let routes = plan.routes.iter().filter(|route| route.role != RouteRole::Passive);
+    let routes =
+        plan.routes.iter().filter(|route| matches!(route.role, RouteRole::Steering | RouteRole::Backup));
     routes.map(|route| ((plan.route_name(route).clone(), route.family as u8), route)).collect()
 }
 

@@ -8,6 +8,7 @@ mod distinct_routes;
 pub mod dynamic;
 pub mod effective_settings;
 mod expected_answers;
+mod groups;
 pub mod input;
 mod json;
 mod memberships;
@@ -19,11 +20,12 @@ mod usual_paths;
 mod wildcards;
 pub mod zones;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 pub use self::client_lookup::ClientMapping;
+use self::groups::build_service_groups;
 use self::input::{AuthoritySettings, PlanInput};
 use self::router::{MapSpec, RouteBuilder, build_maps, collect_map_specs};
 use self::services::{BindingAnswer, MultiClusterAnswer, ServiceAlias, ServiceCompiler};
@@ -96,7 +98,7 @@ pub struct Plan {
     pub counter_ids: Vec<AnswerCounterId>,
     /// The counter ID of each zone.
     pub zone_counter_ids: Vec<ZoneCounterId>,
-    /// Groups of services that share a map and a kind of pool.
+    /// Groups of services that share a map and a kind of pool. The [steering groups](Plan::steering_groups) come first.
     pub groups: Vec<ServiceGroup>,
     /// The kinds of pools. A pool is one kind in one cluster.
     pub pool_kinds: Vec<PoolKind>,
@@ -156,6 +158,8 @@ pub struct ServiceGroup {
     /// Each ranked list's share of the family's clients; the shares add up to 1. Empty if load is not
     /// balanced.
     pub list_shares: Arc<[f64]>,
+    /// For [`RouteRole::AfterCname`], the index of the CNAME's group. That group has the demand.
+    pub cname_group: Option<u16>,
 }
 
 /// How one service is answered in one family.
@@ -205,7 +209,10 @@ pub enum RouteRole {
     Steering,
     /// The cluster for the service's [backup name](Service::backup). The route otherwise equals the service's own.
     Backup,
-    /// No cluster: the route belongs to a cluster's own name, or a CNAME has already chosen the cluster.
+    /// Where IPv6 clients go if the cluster that a CNAME has chosen lacks working IPv6. This is the AAAA route of a service
+    /// with external targets.
+    AfterCname,
+    /// No cluster: the route belongs to a cluster's own name, or to a family in which a dynamic zone has no nodes.
     Passive,
 }
 
@@ -218,9 +225,14 @@ pub enum RouteAnswer {
 }
 
 impl ServiceRoute {
-    /// Only these routes count for alerts, demand and predictions.
+    /// Only these routes count for demand, load balancing and predictions.
     pub fn is_steering(&self) -> bool {
         self.role == RouteRole::Steering
+    }
+
+    /// Returns whether a service's clients get the route's nodes. Such routes count for alerts, drains and evictions.
+    pub fn is_serving(&self) -> bool {
+        matches!(self.role, RouteRole::Steering | RouteRole::AfterCname)
     }
 
     pub fn rtype_name(&self) -> &'static str {
@@ -325,6 +337,15 @@ impl Plan {
     #[inline]
     pub fn map(&self, index: u16) -> &Arc<RoutingMap> {
         &self.maps[usize::from(index)]
+    }
+
+    /// Returns the groups of the [steering](ServiceRoute::is_steering) routes, which have the same indexes in [`Plan::groups`].
+    pub fn steering_groups(&self) -> &[ServiceGroup] {
+        &self.groups[..self.groups.partition_point(|group| group.cname_group.is_none())]
+    }
+
+    pub(crate) fn cname_group(&self, group: &ServiceGroup) -> Option<&ServiceGroup> {
+        Some(&self.groups[usize::from(group.cname_group?)])
     }
 
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
@@ -633,49 +654,6 @@ fn configure_external_targets(
         spec.named_host =
             Some(Arc::new(NamedHost { name, resolvers: Arc::clone(resolvers), private_networks: None }));
     }
-}
-
-/// Also stores the group's index in each route that chooses a cluster. If `is_balanced`, each group records
-/// its `list_shares`.
-fn build_service_groups(
-    services: &[Service],
-    routes: &mut [ServiceRoute],
-    maps: &[Arc<RoutingMap>],
-    inventory: &Inventory,
-    is_balanced: bool,
-) -> Vec<ServiceGroup> {
-    let mut groups: BTreeMap<(u16, u16), ServiceGroup> = BTreeMap::new();
-    // Skip routes that choose no cluster. Outages at a cluster's own name show up in the verdicts of its
-    // nodes.
-    for route in routes.iter().filter(|route| route.is_steering()) {
-        let group = groups.entry((route.map, route.kind)).or_insert_with(|| {
-            let map = &maps[usize::from(route.map)];
-            // A cluster that writes to a dynamic zone is in its ranked lists before it has written any
-            // address. A cluster with an inventory stays a candidate while it is empty, like one that is
-            // forced down.
-            let candidates = map
-                .candidates
-                .iter()
-                .copied()
-                .filter(|id| inventory.cluster(*id).may_have_family(route.family))
-                .collect();
-            let list_shares = if is_balanced {
-                Arc::clone(&map.policy_map.list_weights[route.family as usize])
-            } else {
-                Arc::default()
-            };
-            let services = Vec::new();
-            ServiceGroup { map: route.map, kind: route.kind, candidates, services, demand: 0.0, list_shares }
-        });
-        group.services.push(route.service);
-        group.demand += services[route.service.0 as usize].demand;
-    }
-
-    for route in routes.iter_mut().filter(|route| route.role != RouteRole::Passive) {
-        let index = groups.keys().position(|key| *key == (route.map, route.kind));
-        route.group = index.and_then(|index| u16::try_from(index).ok()).unwrap_or(NO_GROUP);
-    }
-    groups.into_values().collect()
 }
 
 /// Precomputes `Plan::serve_all`.

@@ -141,7 +141,7 @@ impl RouteBuilder<'_> {
             _ if service.is_exposed => (RouteRole::Passive, RouteAnswer::Addresses),
             (false, _) => (RouteRole::Steering, RouteAnswer::Addresses),
             (true, IpFamily::V4) => (RouteRole::Steering, RouteAnswer::Alias),
-            (true, IpFamily::V6) => (RouteRole::Passive, RouteAnswer::Addresses),
+            (true, IpFamily::V6) => (RouteRole::AfterCname, RouteAnswer::Addresses),
         };
         Some(ServiceRoute {
             service: id,

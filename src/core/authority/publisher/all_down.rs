@@ -9,6 +9,7 @@ use super::Publisher;
 use super::changes::AllDownEvent;
 use crate::authority::plan::{Plan, PoolKind, ServiceGroup};
 use crate::authority::snapshot::ClusterPools;
+use crate::authority::snapshot::after_cname::group_has_clients;
 use crate::dns::wire::name::Name;
 use crate::health::check::leaf_checks;
 use crate::health::scheduler::IsolationLevel;
@@ -40,12 +41,17 @@ impl Publisher {
                 continue;
             }
 
-            match self.recovery_deadline(group) {
-                Some(until) if !is_down && until > now => _ = self.recovery_deadlines.insert(index, until),
-                _ => _ = self.recovery_deadlines.remove(&index),
-            }
-            if is_down {
-                self.revert_limits_after_shared_failure(index, group.kind, now);
+            // After a CNAME, an outage is only reported. The CNAME's group decides how the clients return.
+            if group.cname_group.is_none() {
+                match self.recovery_deadline(group) {
+                    Some(until) if !is_down && until > now => {
+                        _ = self.recovery_deadlines.insert(index, until)
+                    }
+                    _ => _ = self.recovery_deadlines.remove(&index),
+                }
+                if is_down {
+                    self.revert_limits_after_shared_failure(index, group.kind, now);
+                }
             }
 
             let group = &self.plan.groups[index];
@@ -58,8 +64,8 @@ impl Publisher {
         }
     }
 
-    /// A CDN that stays up does not show that the other clusters were overloaded. Its services have no group for IPv6,
-    /// so this covers both families.
+    /// A CDN that stays up does not show that the other clusters were overloaded. Its services have no steering group for
+    /// IPv6, so this covers both families.
     fn update_own_nodes_down(&mut self, index: usize, now: Instant) {
         let plan = Arc::clone(&self.plan);
         let group = &plan.groups[index];
@@ -178,7 +184,9 @@ pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<Clus
                 .iter()
                 .any(|route| route.service == group.services[0] && route.family == IpFamily::V4)
     };
-    !group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind)) && !is_unused_ipv6()
+    !group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind))
+        && !is_unused_ipv6()
+        && group_has_clients(plan, group, pools)
 }
 
 fn is_alive(pools: &ClusterPools, kind: u16) -> bool {

@@ -72,7 +72,7 @@ impl SpareCapacity<'_> {
                 || all().map(|cluster| cluster.assigned).sum::<f64>()
                     <= limit * alternatives.map(|cluster| cluster.capacity).sum::<f64>()
         };
-        let groups = self.plan.groups.iter().filter(|group| {
+        let groups = self.plan.steering_groups().iter().filter(|group| {
             usize::from(group.kind) == kind
                 && group.candidates.contains(&id)
                 && group.candidates.iter().any(is_alternative)

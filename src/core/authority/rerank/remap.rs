@@ -37,18 +37,18 @@ impl PlanRemap {
             new.inventory.clusters.iter().map(|cluster| by_key.get(&cluster.key).copied()).collect();
 
         let old_groups: HashMap<_, _> = old
-            .groups
+            .steering_groups()
             .iter()
             .enumerate()
             .map(|(index, group)| (ServiceGroupKey::new(old, group), index))
             .collect();
         let groups: Vec<Option<usize>> = new
-            .groups
+            .steering_groups()
             .iter()
             .map(|group| old_groups.get(&ServiceGroupKey::new(new, group)).copied())
             .collect();
 
-        let penalty_groups = new.groups.iter().zip(&groups).map(|(group, old_group)| {
+        let penalty_groups = new.steering_groups().iter().zip(&groups).map(|(group, old_group)| {
             let key = ServiceGroupKey::new(new, group);
             let has_same_policy =
                 |other: &ServiceGroupKey<'_>| other.policy == key.policy && other.family == key.family;
@@ -59,7 +59,7 @@ impl PlanRemap {
         let penalty_groups = penalty_groups.collect();
 
         let mut list_cache: HashMap<(u16, u16), Rc<Vec<Option<usize>>>> = HashMap::new();
-        let lists = new.groups.iter().zip(&groups).map(|(group, old_group)| {
+        let lists = new.steering_groups().iter().zip(&groups).map(|(group, old_group)| {
             let Some(old_group) = old_group.map(|index| &old.groups[index]) else { return Rc::default() };
             let lists =
                 || Rc::new(match_lists(group_lists(old, old_group), group_lists(new, group), &clusters));
@@ -186,7 +186,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         let lists: Vec<_> = lists.collect();
         RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
     };
-    let groups: Vec<_> = new.groups.iter().enumerate().map(group).collect();
+    let groups: Vec<_> = new.steering_groups().iter().enumerate().map(group).collect();
     let groups = if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups };
 
     let (shares, short) = match new.balance {

@@ -216,7 +216,9 @@ impl ServiceView<'_> {
     ) -> Result<ClusterChoice, NoClusterReason> {
         match self.route.role {
             RouteRole::Backup => self.snapshot.choose_cluster_in_pools(pools, self.route, mapping),
-            RouteRole::Steering | RouteRole::Passive => self.choose_primary_cluster(pools, mapping),
+            RouteRole::Steering | RouteRole::AfterCname | RouteRole::Passive => {
+                self.choose_primary_cluster(pools, mapping)
+            }
         }
     }
 

@@ -142,7 +142,7 @@ pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
     let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
     let mut is_used = vec![false; snapshot.pools.len()];
     let mut addresses = HashMap::<_, Vec<DisplayState>>::new();
-    for pool in PoolEvaluation::evaluate_served(snapshot) {
+    for pool in PoolEvaluation::evaluate_all(snapshot) {
         let id = usize::from(pool.id.0);
         is_used[id] |= pool.is_used;
         for member in pool.all_members() {

@@ -161,6 +161,10 @@ impl QueryShareEstimator {
         group: &ClientGroup,
         displaced: &DisplacedClients,
     ) -> Option<f64> {
+        if group.counter_rows.is_empty() {
+            return None;
+        }
+
         let shares = answer_counters(plan, group, displaced.from).map(|(id, names)| {
             let traffic = self.counters.get(&id).filter(|traffic| traffic.all_queries >= MIN_QUERIES)?;
             Some(traffic.queries / traffic.all_queries * names * displaced.share / traffic.space)

@@ -12,7 +12,7 @@ use super::query_shares::QueryShareEstimator;
 use crate::authority::impact::displaced::{
     ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
 };
-use crate::authority::plan::RoutingMap;
+use crate::authority::plan::{RouteRole, RoutingMap};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::balance::output::ShedShare;
 use crate::steering::choose::{ChoiceReason, PoolAvailability, PoolStatus};
@@ -37,8 +37,8 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_millis(5);
 const SHARE_CHANGE_THRESHOLD: f64 = 0.1;
 /// The same for a share that follows health and overrides, which is logged whenever it really changes.
 const ROUNDING_THRESHOLD: f64 = 1e-9;
-/// Shifts caused by load or path quality are ignored if they affect a smaller share of a service's clients
-/// than this.
+/// Shifts caused by load or path quality are ignored if they affect a smaller share than this, both of a
+/// service's address space and of the queries. A large market can have very few addresses.
 const MIN_RERANKED_SHARE: f64 = 0.001;
 
 #[derive(Debug, Default)]
@@ -121,7 +121,8 @@ impl TrafficShiftTracker {
         let last = self.last.replace((Arc::clone(snapshot), time)).map(|(last, _)| last);
         let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
         if last.is_none() {
-            self.audiences = ClientGroup::collect_static(&snapshot.plan);
+            self.audiences = ClientGroup::collect_static(&snapshot.plan, RouteRole::Steering);
+            self.audiences.extend(ClientGroup::collect_static(&snapshot.plan, RouteRole::AfterCname));
             self.configured_audience_count = self.audiences.len();
         }
         let clusters = snapshot.pools.iter().chain(snapshot.regional_pools.iter().flatten());
@@ -213,15 +214,16 @@ impl TrafficShiftTracker {
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
 
         for displaced in displacements {
-            let is_balanced =
-                matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality);
-            if is_balanced && displaced.share < MIN_RERANKED_SHARE {
-                continue;
-            }
             let audience = &self.audiences[displaced.client_group];
-            let key = traffic_shift_key(&snapshot, audience, &displaced);
             let share = displaced.share;
             let query_share = self.query_shares.query_share(&snapshot.plan, audience, &displaced);
+            let is_balanced =
+                matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality);
+            if is_balanced && share.max(query_share.unwrap_or(0.0)) < MIN_RERANKED_SHARE {
+                continue;
+            }
+
+            let key = traffic_shift_key(&snapshot, audience, &displaced);
             let lists: Vec<u32> = displaced.lists.iter().map(|(list, _)| *list).collect();
 
             let previous = ended.remove(&key);

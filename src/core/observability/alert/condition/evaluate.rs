@@ -19,6 +19,7 @@ use super::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
 use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::snapshot::after_cname::is_cname_target;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::text::{format_and_more, format_and_others};
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
@@ -426,7 +427,10 @@ fn predict_failover(
 ) -> (OutageEffect, Vec<(Arc<str>, u32)>) {
     let groups = &snapshot.plan.groups;
     let uses_pool = |index: &usize| candidate_keys(snapshot, &groups[*index]).any(|key| key == pool.key());
-    let group_indices: Vec<usize> = (0..groups.len()).filter(uses_pool).collect();
+    let group_indices: Vec<usize> = (0..groups.len())
+        .filter(uses_pool)
+        .map(|index| find_deciding_group(snapshot, index, pool.id))
+        .collect();
     if group_indices.is_empty() {
         // The cluster is only a fallback, so it has no traffic of its own.
         (OutageEffect::None, Vec::new())
@@ -439,6 +443,16 @@ fn predict_failover(
         (OutageEffect::FailedOver, targets.map(|(id, percent)| (key(id), percent)).collect())
     } else {
         (OutageEffect::SomeStranded, Vec::new())
+    }
+}
+
+/// Returns the index of the group that decides where the clients of a failed cluster go. That is the CNAME's group if the
+/// CNAME avoids the cluster too.
+fn find_deciding_group(snapshot: &Snapshot, index: usize, failed: ClusterId) -> usize {
+    let groups = &snapshot.plan.groups;
+    match groups[index].cname_group.map(usize::from) {
+        Some(cname) if !is_cname_target(&snapshot.pools, failed, groups[cname].kind) => cname,
+        _ => index,
     }
 }
 

@@ -1,13 +1,13 @@
 //! Evaluates the nodes of a cluster under the check that services use: which are down, since when, and in
 //! which layer.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::AlertCondition;
-use crate::authority::plan::Plan;
+use crate::authority::plan::{Plan, RouteRole};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::check::{CheckKind, leaf_checks};
 use crate::health::composite::combine_verdicts;
@@ -19,9 +19,12 @@ use crate::topology::member_set::MemberSet;
 
 /// Drops the alert conditions about clusters that no service uses, because they affect no end user.
 pub(super) fn retain_used_clusters(conditions: &mut Vec<AlertCondition>, snapshot: &Snapshot) {
-    let inventory = &snapshot.plan.inventory;
-    let used: HashSet<_> =
-        used_pool_keys(&snapshot.plan).into_iter().map(|(id, ..)| &inventory.cluster(id).key).collect();
+    let mut used = HashSet::new();
+    for ((id, ..), pool_use) in find_pool_uses(&snapshot.plan) {
+        if pool_use == PoolUse::Service {
+            used.insert(&snapshot.plan.inventory.cluster(id).key);
+        }
+    }
     conditions
         .retain(|condition| condition.place.as_ref().is_none_or(|affected| used.contains(&affected.cluster)));
 }
@@ -74,53 +77,50 @@ pub(super) type UnavailableNode<'s> = (Option<Instant>, &'s Node);
 /// A cluster, with the check and the family under which it is evaluated.
 pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
 
-/// Returns the pools that services choose among, including fallbacks. Names from `expose` make no choice and
-/// are not included.
-fn used_pool_keys(plan: &Plan) -> BTreeSet<EvaluationKey> {
-    let groups = plan.groups.iter().flat_map(|group| group.candidates.iter().map(|id| (*id, group.kind)));
-    let steering = plan.distinct_routes().filter(|route| route.is_steering());
-    let fallbacks = steering.filter_map(|route| Some((route.all_down.fallback_cluster()?, route.kind)));
-    let keys = groups.chain(fallbacks).filter_map(|(id, kind)| {
-        let kind = &plan.pool_kinds[usize::from(kind)];
-        Some((id, kind.effective_check(plan.inventory.cluster(id))?, kind.family))
-    });
-    keys.collect()
+/// Which names return a pool's addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PoolUse {
+    /// Only names from `expose`, which make no choice.
+    ExposedName,
+    /// A service, by its policy or as its fallback.
+    Service,
+}
+
+/// Omits the pools that no name returns, such as a cluster's pool under the check of a service that does not use
+/// the cluster. Such a check can still have a verdict, as a component of another one.
+fn find_pool_uses(plan: &Plan) -> BTreeMap<EvaluationKey, PoolUse> {
+    let mut uses = BTreeMap::new();
+    for route in plan.distinct_routes().filter(|route| route.role != RouteRole::Backup) {
+        let pool_use = if route.is_serving() { PoolUse::Service } else { PoolUse::ExposedName };
+        for id in plan.map(route.map).candidates.iter().copied().chain(route.all_down.fallback_cluster()) {
+            let cluster = plan.inventory.cluster(id);
+            if cluster.may_have_family(route.family)
+                && let Some(check) = plan.pool_kind(route).effective_check(cluster)
+            {
+                let entry = uses.entry((id, check, route.family)).or_insert(pool_use);
+                *entry = pool_use.max(*entry);
+            }
+        }
+    }
+    uses
 }
 
 impl<'s> PoolEvaluation<'s> {
+    /// Evaluates the pools that have a [`PoolUse`].
     pub(crate) fn evaluate_all(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
-        let used = used_pool_keys(&snapshot.plan);
-        snapshot
+        let uses = find_pool_uses(&snapshot.plan);
+        let all = snapshot
             .plan
             .inventory
             .ids()
-            .flat_map(|id| PoolEvaluation::evaluate_cluster(snapshot, id, &used))
-            .collect()
-    }
-
-    /// Omits the pools that no name returns, such as a cluster's pool under the check of a service that does not use
-    /// the cluster. Such a check can still have a verdict, as a component of another one.
-    pub(crate) fn evaluate_served(snapshot: &'s Snapshot) -> Vec<PoolEvaluation<'s>> {
-        let plan = &*snapshot.plan;
-        let mut served: BTreeSet<EvaluationKey> = BTreeSet::new();
-        for route in plan.distinct_routes() {
-            let policy = plan.policy(plan.service(route.service).policy);
-            for id in policy.clusters.iter().copied().chain(route.all_down.fallback_cluster()) {
-                if let Some(check) = plan.pool_kind(route).effective_check(plan.inventory.cluster(id)) {
-                    served.insert((id, check, route.family));
-                }
-            }
-        }
-
-        let mut evaluations = PoolEvaluation::evaluate_all(snapshot);
-        evaluations.retain(|pool| pool.is_used || served.contains(&pool.key()));
-        evaluations
+            .flat_map(|id| PoolEvaluation::evaluate_cluster(snapshot, id, &uses));
+        all.filter(|pool| uses.contains_key(&pool.key())).collect()
     }
 
     pub(super) fn evaluate_cluster(
         snapshot: &'s Snapshot,
         id: ClusterId,
-        used: &BTreeSet<EvaluationKey>,
+        uses: &BTreeMap<EvaluationKey, PoolUse>,
     ) -> Vec<PoolEvaluation<'s>> {
         let plan = &*snapshot.plan;
         let pools = &snapshot.pools[id];
@@ -144,7 +144,7 @@ impl<'s> PoolEvaluation<'s> {
                     ((target_states.target.check, target_states.target.member), target_states)
                 })
                 .collect();
-            let is_used = used.contains(&(id, check, family));
+            let is_used = uses.get(&(id, check, family)) == Some(&PoolUse::Service);
             evaluations.push(PoolEvaluation {
                 id,
                 cluster,

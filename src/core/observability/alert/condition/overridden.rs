@@ -7,16 +7,22 @@ use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::after_cname::group_has_clients;
 use crate::base::text::format_and_others;
 use crate::health::overrides::EffectiveOverride;
 use crate::steering::service::ServiceId;
 use crate::topology::cluster::OverrideKind;
 
-/// Returns the override of every node that can answer for the group, or `None` if any node has none.
+/// Returns the override of every node that can answer for the group, or `None` if any node has none, or a CDN has all of
+/// the clients.
 fn overrides_covering_group<'s>(
     snapshot: &'s Snapshot,
     group: &ServiceGroup,
 ) -> Option<Vec<&'s EffectiveOverride>> {
+    if !group_has_clients(&snapshot.plan, group, &snapshot.pools) {
+        return None;
+    }
+
     let pools = group.candidates.iter().map(|id| &snapshot.pools[*id]);
     pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect()
 }

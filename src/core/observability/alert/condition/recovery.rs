@@ -1,7 +1,7 @@
 //! Distinguishes a recovery from an alert that resolves because its nodes were overridden or removed, or now fail
 //! in another way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::evaluate::candidate_keys;
 use super::node_health::{PoolEvaluation, PoolMember};
@@ -16,7 +16,7 @@ use crate::steering::choose::PoolStatus;
 pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
     let plan = &*snapshot.plan;
     let label = |label| key.label(label).map_or("", |value| &**value);
-    let pools_of = |id| PoolEvaluation::evaluate_cluster(snapshot, id, &BTreeSet::new());
+    let pools_of = |id| PoolEvaluation::evaluate_cluster(snapshot, id, &BTreeMap::new());
 
     if key.kind == AlertKind::AllDown {
         let is_subject = |group: &ServiceGroup| {

@@ -45,7 +45,7 @@ impl SegmentMismatches {
         }
         // Routes with the same key return the same nodes together, so each group is compared once.
         let mut groups: BTreeMap<_, (&ServiceRoute, usize)> = BTreeMap::new();
-        for route in plan.routes.iter().filter(|route| route.is_steering()) {
+        for route in plan.routes.iter().filter(|route| route.is_serving()) {
             let spread = plan.service(route.service).spread_answers;
             let key = (route.map, route.kind, spread, is_dynamic(snapshot, route));
             groups.entry(key).or_insert((route, 0)).1 += 1;

@@ -223,7 +223,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
         if !impacts.iter().any(|impact| impact.is_caused_by_rule()) {
             return Vec::new();
         }
-        let routes = plan.routes.iter().filter(|route| route.is_steering());
+        let routes = plan.routes.iter().filter(|route| route.is_serving());
         let down = routes.filter_map(|route| {
             let index = usize::from(route.group);
             let impact = impacts.get(index).filter(|impact| impact.is_caused_by_rule())?;
@@ -410,7 +410,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
 fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
     let plan = &snapshot.plan;
     let mut services: Vec<Vec<ServiceView<'_>>> = vec![Vec::new(); plan.groups.len()];
-    for route in plan.distinct_routes().filter(|route| route.is_steering()) {
+    for route in plan.distinct_routes().filter(|route| route.is_serving()) {
         if let Some(group_services) = services.get_mut(usize::from(route.group)) {
             group_services.push(snapshot.service_view(route));
         }
@@ -421,7 +421,18 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
         let impact = if is_all_up { None } else { outage_impact(&services) };
         impact.unwrap_or_else(|| forced_up_impact(snapshot, group))
     };
-    plan.groups.iter().zip(services).map(group_impact).collect()
+    let mut impacts: Vec<ViewerImpact> = plan.groups.iter().zip(services).map(group_impact).collect();
+
+    // If both families are down, the CNAME decides what clients get.
+    for (index, group) in plan.groups.iter().enumerate() {
+        if let Some(cname) = group.cname_group.map(usize::from)
+            && snapshot.all_down[cname]
+            && snapshot.all_down[index]
+        {
+            impacts[index] = impacts[cname];
+        }
+    }
+    impacts
 }
 
 /// Returns `None` if all viewers of the names in `group` have a usable cluster. See [`outage_impact`].
@@ -476,8 +487,9 @@ fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
         impacts.max()
     };
 
-    let unserved =
-        || lists.iter().zip(0..).filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none());
+    let unserved = || {
+        first.lists_with_clients().filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none())
+    };
     Some(match unserved().filter_map(list_impact).max()? {
         // Other clusters are up, but rules keep these viewers away from them.
         ViewerImpact::DownNodes if unserved().count() < lists.len() => ViewerImpact::SomeDownNodes,

@@ -4,6 +4,7 @@ use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_core::steering::choose::ChoiceReason;
 
 use super::*;
 
@@ -121,6 +122,34 @@ fn history_has_the_start_and_peak_of_a_surge_but_few_entries_for_steady_shedding
         assert!(actual > 0.0 || second < 20);
     }
     assert!(late_scans <= 5, "{late_scans}");
+}
+
+#[test]
+fn history_has_the_shedding_of_a_market_with_few_addresses_but_many_queries() {
+    for (queries_per_s, is_recorded) in [(1000, true), (0, false)] {
+        let mut files = config_with_check(LOAD_CHECKS, "");
+        files.insert("geoip/own.csv", "0.0.0.0/1,DE,,,\n128.0.0.0/1,DE,,,\n16.0.0.0/12,SG,,,\n");
+        let mut server = ReportingServer::start(&files);
+        let plan = Arc::clone(&server.sim.snapshot.plan);
+        let counter = |key: &str| plan.counter_ids[usize::from(plan.inventory.find_id(key).unwrap().0)];
+
+        let mut tracker = TrafficShiftTracker::default();
+        for second in 0..100 {
+            server.probed.insert(("sin", "traffic"), if second < 20 { 0.2 } else { 1.1 });
+            server.run(1);
+
+            let now = ClockReading { instant: server.sim.now, unix_ms: 1000 * second };
+            let rates = [(counter("sin"), queries_per_s), (counter("fra"), 1000)];
+            let counts = rates.map(|(id, rate)| ((id, ChoiceReason::First), rate * second));
+            tracker.record_answer_counts(counts.into(), now.instant);
+            tracker.observe_snapshot(&Arc::new(server.sim.snapshot.clone()), now);
+            tracker.poll_changes(now);
+        }
+
+        assert!(server.sim.snapshot.rank_adjustments.shed_shares.contains_key("sin"));
+        assert!(tracker.ongoing_shifts().all(|shift| shift.share < 0.001));
+        assert_eq!(tracker.ongoing_shifts().any(|shift| shift.key.from == "sin"), is_recorded);
+    }
 }
 
 #[test]

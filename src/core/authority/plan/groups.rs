@@ -1,0 +1,91 @@
+//! Sorts the routes into [`ServiceGroup`]s.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{NO_GROUP, RouteRole, RoutingMap, ServiceGroup, ServiceRoute};
+use crate::steering::service::Service;
+use crate::topology::cluster::Inventory;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct GroupKey {
+    /// The map and kind of pool of the preceding CNAME, if any. The steering groups therefore sort first.
+    cname: Option<(u16, u16)>,
+    map: u16,
+    kind: u16,
+}
+
+impl GroupKey {
+    fn new(route: &ServiceRoute, routes: &[ServiceRoute]) -> GroupKey {
+        let cname = match (route.role, route.other_family) {
+            (RouteRole::AfterCname, Some(id)) => Some(&routes[id.0 as usize]),
+            _ => None,
+        };
+        GroupKey { cname: cname.map(|cname| (cname.map, cname.kind)), map: route.map, kind: route.kind }
+    }
+}
+
+/// Also stores the group's index in each route that is not passive. If `is_balanced`, each group records its `list_shares`.
+pub(super) fn build_service_groups(
+    services: &[Service],
+    routes: &mut [ServiceRoute],
+    maps: &[Arc<RoutingMap>],
+    inventory: &Inventory,
+    is_balanced: bool,
+) -> Vec<ServiceGroup> {
+    let mut groups: BTreeMap<GroupKey, ServiceGroup> = BTreeMap::new();
+    // Outages at a cluster's own name show up in the verdicts of its nodes.
+    for route in routes.iter().filter(|route| route.is_serving()) {
+        let group = groups
+            .entry(GroupKey::new(route, routes))
+            .or_insert_with(|| new_group(route, &maps[usize::from(route.map)], inventory, is_balanced));
+        group.services.push(route.service);
+        if route.is_steering() {
+            group.demand += services[route.service.0 as usize].demand;
+        }
+    }
+
+    let keys: Vec<GroupKey> = groups.keys().copied().collect();
+    for index in 0..routes.len() {
+        if routes[index].role != RouteRole::Passive {
+            routes[index].group =
+                find_index(&keys, GroupKey::new(&routes[index], routes)).unwrap_or(NO_GROUP);
+        }
+    }
+    for (key, group) in &mut groups {
+        group.cname_group =
+            key.cname.and_then(|(map, kind)| find_index(&keys, GroupKey { cname: None, map, kind }));
+    }
+    groups.into_values().collect()
+}
+
+fn new_group(
+    route: &ServiceRoute,
+    map: &RoutingMap,
+    inventory: &Inventory,
+    is_balanced: bool,
+) -> ServiceGroup {
+    // A cluster that writes to a dynamic zone is in its ranked lists before it has written any address. A cluster with
+    // an inventory stays a candidate while it is empty, like one that is forced down.
+    let mut candidates = map.candidates.clone();
+    candidates.retain(|id| inventory.cluster(*id).may_have_family(route.family));
+
+    let list_shares = if is_balanced {
+        Arc::clone(&map.policy_map.list_weights[route.family as usize])
+    } else {
+        Arc::default()
+    };
+    ServiceGroup {
+        map: route.map,
+        kind: route.kind,
+        candidates,
+        services: Vec::new(),
+        demand: 0.0,
+        list_shares,
+        cname_group: None,
+    }
+}
+
+fn find_index(sorted_keys: &[GroupKey], key: GroupKey) -> Option<u16> {
+    u16::try_from(sorted_keys.binary_search(&key).ok()?).ok()
+}

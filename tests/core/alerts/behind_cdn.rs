@@ -1,0 +1,238 @@
+//! Compares what operators see for a dual-stack service with and without a CDN, whose CNAME precedes the AAAA answers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use steerdns_core::authority::impact::clients::find_routes_losing_answers;
+use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
+use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::health::quality::LatestResult;
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpact;
+use steerdns_core::observability::alert::summary::ProblemSummary;
+use steerdns_core::observability::history::period::ClockReading;
+use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_core::observability::status::node_survey::NodeSurvey;
+use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
+use steerdns_server::stats::ServerStats;
+
+use crate::support::sim_server::{MemoryFiles, SimServer, mark_down};
+
+const NOW: Duration = Duration::from_secs(1_800_000_000);
+const OWN_CLUSTERS: [&str; 3] = ["sin", "fra", "iad"];
+/// `iad` has no IPv6. `sin` comes last, so that its nodes can be appended.
+const CLUSTERS: &str = r#"
+[check.edge]
+kind = "tcp"
+port = 80
+[cluster.cdn]
+target = "play.cdn.example.net"
+[cluster.fra]
+place = [50.11, 8.68]
+node.fra-1 = ["192.0.2.21", "2001:db8:2::1"]
+[cluster.iad]
+place = [38.9, -77.4]
+node.iad-1 = ["192.0.2.31"]
+[cluster.sin]
+place = [1.35, 103.82]
+"#;
+const SIN_NODES: [(&str, [&str; 2]); 2] =
+    [("sin-1", ["198.51.100.1", "2001:db8:1::1"]), ("sin-2", ["198.51.100.2", "2001:db8:1::2"])];
+
+#[derive(Clone, Copy, Debug)]
+enum Cdn {
+    Absent,
+    Listed,
+    Fallback,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Nodes {
+    Configured,
+    Inventory,
+}
+
+fn start_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
+    let mut files = MemoryFiles::default();
+    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    files
+        .insert("zones/x.test.zone", "$TTL 300\n@ SOA ns1 hostmaster 1 2 3 4 5\n@ NS ns1\nns1 A 192.0.2.1\n");
+    let selection = match cdn {
+        Cdn::Absent => "clusters = ['sin', 'fra', 'iad']",
+        Cdn::Listed => "clusters = ['sin', 'fra', 'iad', 'cdn']",
+        Cdn::Fallback => "clusters = ['sin', 'fra', 'iad']\nall_down = { fallback = 'cdn' }",
+    };
+    files.insert(
+        "zones/x.test.toml",
+        &format!("[service.play]\ncheck = 'edge'\nipv6 = 'far'\n{selection}\n{rules}"),
+    );
+
+    files.insert("zones/clusters.toml", CLUSTERS);
+    let sin = match nodes {
+        Nodes::Configured => {
+            SIN_NODES.map(|(name, addresses)| format!("node.{name} = {addresses:?}\n")).concat()
+        }
+        Nodes::Inventory => {
+            "inventory = { file = 'sin.json', networks = ['198.51.100.0/24', '2001:db8:1::/48'], max = 10 }\n"
+                .into()
+        }
+    };
+    files.append("zones/clusters.toml", &sin);
+
+    let mut sim = SimServer::start(&files).unwrap();
+    if let Nodes::Inventory = nodes {
+        let mut entries = Vec::new();
+        for (name, addresses) in SIN_NODES {
+            let entry = |ip: &str| InventoryEntry {
+                name: Some(name.into()),
+                ..InventoryEntry::new(ip.parse().unwrap(), None)
+            };
+            entries.extend(addresses.map(entry));
+        }
+        let inventory = &sim.snapshot.plan.inventory;
+        let list =
+            NodeList::from_entries(inventory.cluster(inventory.find_id("sin").unwrap()), &entries).unwrap();
+        sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+    }
+    sim.bring_all_up();
+    sim.advance(Duration::from_secs(600));
+    sim
+}
+
+fn fail_family(sim: &mut SimServer, selector: &str, family: IpFamily) {
+    for target in sim.select_targets(selector, None).iter().filter(|target| target.family() == family) {
+        sim.bring_down(target);
+    }
+}
+
+fn summarize(sim: &SimServer) -> ProblemSummary {
+    let conditions = health_conditions(&sim.snapshot, sim.now, NOW).unwrap();
+    ProblemSummary::new(&sim.snapshot, &conditions, &BTreeMap::new())
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct OperatorView {
+    /// The conditions that are not inhibited.
+    alerts: BTreeSet<String>,
+    problems: Vec<(String, ViewerImpact)>,
+    /// The nodes for which `clear --wait` fails.
+    failing_nodes: Vec<String>,
+    /// The clusters whose row says that clients are elsewhere.
+    bypassed: Vec<Arc<str>>,
+    /// The clusters whose clients a report lists as rerouted.
+    reported: BTreeSet<String>,
+}
+
+fn observe(sim: &SimServer) -> OperatorView {
+    let mut view = OperatorView::default();
+    for condition in health_conditions(&sim.snapshot, sim.now, NOW).unwrap() {
+        if !condition.is_inhibited {
+            view.alerts.insert(format!("{:?}", condition.identity));
+        }
+    }
+    view.problems =
+        summarize(sim).problems.into_iter().map(|problem| (problem.alert.into(), problem.viewers)).collect();
+
+    for cluster in OWN_CLUSTERS {
+        let selector = NodeSelector::parse(cluster).unwrap();
+        let pending =
+            NodeSurvey::new(&sim.snapshot, &selector, |_| Some(LatestResult::Passed)).find_pending_nodes(&[]);
+        view.failing_nodes.extend(pending.into_iter().filter(|node| node.is_failing).map(|node| node.node));
+    }
+
+    let status = ServerStats::new(sim.now).build_status(&sim.snapshot, sim.now);
+    let bypassed = status.clusters.into_iter().filter(|cluster| cluster.bypass.is_some());
+    view.bypassed = bypassed.map(|cluster| cluster.cluster).collect();
+
+    let now = ClockReading { instant: sim.now, unix_ms: 0 };
+    let mut shifts = TrafficShiftTracker::default();
+    shifts.observe_snapshot(&Arc::new(sim.snapshot.clone()), now);
+    view.reported = shifts.poll_changes(now).into_iter().map(|change| change.state.key.from).collect();
+    view
+}
+
+#[test]
+fn failures_of_either_family_look_the_same_with_and_without_a_cdn() {
+    let failures: [(&[&str], &[IpFamily], &str); 7] = [
+        (&["sin/sin-1"], &[IpFamily::V4], "NodeDown"),
+        (&["sin/sin-1"], &[IpFamily::V6], "NodeDown"),
+        (&["sin/sin-1"], &IpFamily::ALL, "NodeDown"),
+        (&["sin"], &[IpFamily::V4], "ClusterDown"),
+        (&["sin"], &[IpFamily::V6], "ClusterDown"),
+        (&["sin"], &IpFamily::ALL, "ClusterDown"),
+        (&["sin", "fra"], &[IpFamily::V6], "AllDown"),
+    ];
+    for nodes in [Nodes::Configured, Nodes::Inventory] {
+        for (selectors, families, alert) in failures {
+            let [absent, listed, fallback] = [Cdn::Absent, Cdn::Listed, Cdn::Fallback].map(|cdn| {
+                let mut sim = start_server(cdn, nodes, "");
+                assert_eq!(observe(&sim), OperatorView::default(), "{cdn:?} with {nodes:?} on a healthy day");
+
+                for (selector, family) in selectors
+                    .iter()
+                    .flat_map(|selector| families.iter().map(move |family| (selector, family)))
+                {
+                    fail_family(&mut sim, selector, *family);
+                }
+                observe(&sim)
+            });
+
+            let context = format!("{families:?} of {selectors:?} with {nodes:?}");
+            assert!(absent.problems.len() == 1 && absent.problems[0].0 == alert, "{context}: {absent:?}");
+            assert!(absent.failing_nodes.contains(&"sin/sin-1".into()), "{context}: {absent:?}");
+            assert_eq!(listed, absent, "{context}");
+            assert_eq!(fallback, absent, "{context}");
+        }
+    }
+}
+
+#[test]
+fn ipv6_has_no_outage_of_its_own_while_the_cdn_serves_everyone() {
+    for cdn in [Cdn::Listed, Cdn::Fallback] {
+        let mut sim = start_server(cdn, Nodes::Configured, "");
+        OWN_CLUSTERS.into_iter().for_each(|cluster| mark_down(&mut sim, cluster));
+        let problems = summarize(&sim).problems;
+        assert!(!problems.is_empty(), "{cdn:?}");
+        assert!(
+            problems.iter().all(|problem| problem.viewers == ViewerImpact::Rerouted),
+            "{cdn:?}: {problems:?}"
+        );
+
+        let mut sim = start_server(cdn, Nodes::Configured, "");
+        let before = sim.snapshot.clone();
+        OWN_CLUSTERS.into_iter().for_each(|cluster| _ = sim.apply_override("down", cluster, None).unwrap());
+        assert!(find_routes_losing_answers(&before, &sim.snapshot).is_empty(), "{cdn:?}");
+    }
+
+    let mut sim = start_server(Cdn::Listed, Nodes::Configured, "");
+    OWN_CLUSTERS.into_iter().for_each(|cluster| _ = sim.apply_override("drain", cluster, None).unwrap());
+    assert_eq!(find_last_resort_clusters(&sim.snapshot), BTreeSet::new());
+    assert_eq!(summarize(&sim).problems, []);
+}
+
+#[test]
+fn total_outage_is_one_problem_for_both_families() {
+    let mut sim = start_server(Cdn::Listed, Nodes::Configured, "");
+    mark_down(&mut sim, "all");
+    assert_eq!(observe(&sim).problems, [("AllDown".into(), ViewerImpact::DownNodes)]);
+}
+
+#[test]
+fn drain_waits_for_the_last_cluster_with_ipv6_unless_its_clients_get_the_cdn() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        let mut sim = start_server(cdn, Nodes::Configured, "");
+        sim.apply_override("drain", "sin", None).unwrap();
+        assert_eq!(find_last_resort_clusters(&sim.snapshot).len(), 0, "{cdn:?}");
+
+        sim.apply_override("drain", "fra", None).unwrap();
+        assert_eq!(find_last_resort_clusters(&sim.snapshot).len(), 2, "{cdn:?}: iad has no IPv6");
+    }
+
+    let rule = "[[service.play.rule]]\nfrom = { country = ['SG'] }\nonly = ['sin', 'cdn']\n";
+    let mut sim = start_server(Cdn::Listed, Nodes::Configured, rule);
+    sim.apply_override("drain", "sin", None).unwrap();
+    assert_eq!(find_last_resort_clusters(&sim.snapshot).len(), 0);
+}
