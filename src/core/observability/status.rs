@@ -21,6 +21,7 @@ pub use self::cluster::{
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
 pub use self::inventory::InventoryStatus;
+use super::alert::condition::AlertLabel;
 use super::alert::condition::viewer_impact::ViewerImpact;
 use super::alert::condition::withdrawal::Withdrawal;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
@@ -351,10 +352,14 @@ impl ServerStatus {
     }
 
     /// Returns the impact of `problem`, to follow the word "clients". Returns `None` instead of "are not affected"
-    /// while any cluster's clients are elsewhere, because that would read as a statement about those too.
+    /// while clients of the problem's cluster are elsewhere, or of any cluster if it has none, because that would read as a
+    /// statement about those too.
     pub fn describe_impact(&self, problem: &ActiveProblem) -> Option<&'static str> {
-        let is_misleading = problem.viewers == ViewerImpact::Unaffected
-            && self.clusters.iter().any(|cluster| cluster.bypass.is_some());
+        let subject = problem.labels.get(AlertLabel::Cluster.name());
+        let mut clusters =
+            self.clusters.iter().filter(|cluster| subject.is_none_or(|key| *key == cluster.cluster));
+        let is_misleading =
+            problem.viewers == ViewerImpact::Unaffected && clusters.any(|cluster| cluster.bypass.is_some());
         if is_misleading { None } else { Some(problem.viewers.description()) }
     }
 

@@ -113,7 +113,7 @@ impl ServerStats {
 
     fn write_rotation_metrics(&self, text: &mut Exposition, snapshot: &Snapshot, now: Instant) {
         let help = "Fraction (0 to 1) of a cluster's nodes that are in rotation, as in `steerdns status`. A node \
-                    counts only if it is healthy for all of its services and addresses. Nodes that are still \
+                    that is down for only some of its services or addresses counts half. Nodes that are still \
                     booting are not counted. Absent for an unused cluster, and until the first probes finish.";
         let mut ratios = text.family("steerdns_cluster_in_rotation_ratio", MetricKind::Gauge, help);
         for cluster in self.cluster_statuses(snapshot, &self.cluster_shares(), &BypassedClusters::new(), now)

@@ -91,15 +91,20 @@ fn dead_cluster_is_out_of_rotation_and_one_without_its_exporter_is_not() {
 }
 
 #[test]
-fn node_counts_only_if_it_serves_all_of_its_services() {
+fn node_that_is_down_for_one_of_its_services_counts_half() {
     let mut sim = start_server("[service.stats]\nclusters = [\"fra\"]\ncheck = \"traffic\"\n");
     sim.bring_all_up();
     fail_check(&mut sim, "sin", "traffic");
     assert_eq!(read_ratios(&sim), ["fra 1", "sin 1"], "`stats` does not use sin");
 
     fail_check(&mut sim, "fra/fra-1", "play");
-    assert_eq!(read_ratios(&sim), ["fra 0.5", "sin 1"]);
+    assert_eq!(read_ratios(&sim), ["fra 0.75", "sin 1"]);
 
     fail_check(&mut sim, "fra/fra-2", "play");
+    assert_eq!(read_ratios(&sim), ["fra 0.5", "sin 1"]);
+    let status = ServerStats::new(sim.now).build_status(&sim.snapshot, sim.now);
+    assert_eq!(status.clusters[0].count_nodes().in_rotation, 2, "`stats` still uses the nodes");
+
+    fail_check(&mut sim, "fra", "traffic");
     assert_eq!(read_ratios(&sim), ["fra 0", "sin 1"]);
 }

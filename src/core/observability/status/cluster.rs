@@ -19,7 +19,8 @@ use crate::topology::cluster::OverrideKind;
 /// A shedding cluster also shows its expected load if that exceeds the reported one by this much.
 const NOTABLE_LOAD_DIFFERENCE: f64 = 0.15;
 
-const SERVING_STATES: [DisplayState; 3] = [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect];
+const SERVING_STATES: [DisplayState; 4] =
+    [DisplayState::Up, DisplayState::HeldUp, DisplayState::Suspect, DisplayState::PartlyDown];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -204,7 +205,7 @@ pub struct NodeOverrideStatus {
 /// How many nodes are in rotation, and how many are in each unusual state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStateCounts {
-    /// The nodes that get clients other than as a last resort, and are down for none of their services and addresses.
+    /// The nodes that get clients other than as a last resort, in at least one service and address family.
     pub in_rotation: usize,
     pub total: usize,
     /// All nodes except those that are up and in rotation, such as `1 down, 2 forced up`.
@@ -274,6 +275,8 @@ impl ClusterStatus {
             let cause = if self.client_limit.is_some() { "client limit" } else { "slow start" };
             notices.push(format!("accepts {:.0}% of its clients ({cause})", 100.0 * share));
         }
+
+        let counts = self.count_nodes();
         for reason in &bypass.reasons {
             let cause = match reason {
                 DisplacementReason::Short => "below min_nodes",
@@ -281,7 +284,16 @@ impl ClusterStatus {
                 DisplacementReason::HeldBack => "awaiting manual failback",
                 DisplacementReason::Waiting => "waiting for other clusters to recover",
                 DisplacementReason::Quality => "degraded network path",
-                DisplacementReason::Load if self.shedding_notice().is_none() => "load balancing",
+                // The states of the nodes are the vote of the whole fleet.
+                DisplacementReason::Down if counts.in_rotation > 0 && counts.other_states.is_empty() => {
+                    "unreachable from their probe region"
+                }
+                DisplacementReason::Down if counts.in_rotation > 0 => {
+                    "down for a service, address family or probe region"
+                }
+                DisplacementReason::Override if counts.in_rotation > 0 => {
+                    "overrides leave no node for a service or address family"
+                }
                 DisplacementReason::Load
                 | DisplacementReason::SlowStart
                 | DisplacementReason::Down
@@ -321,7 +333,7 @@ impl ClusterStatus {
     }
 
     /// Returns the fraction of the nodes that are [in rotation](NodeStateCounts::in_rotation), not counting those
-    /// without a health status yet. Returns `None` if the cluster is unused, or has not been probed yet.
+    /// without a health status yet. A partially down node counts half. Returns `None` if the cluster is unused, or has not been probed yet.
     pub fn rotation_ratio(&self) -> Option<f64> {
         if !self.used || self.state == DisplayState::Unknown {
             return None;
@@ -329,6 +341,8 @@ impl ClusterStatus {
 
         let uncounted = [DisplayState::Starting, DisplayState::Unknown, DisplayState::Unused];
         let total = self.nodes.iter().filter(|node| !uncounted.contains(&node.state)).count();
-        Some(self.count_nodes().in_rotation as f64 / total.max(1) as f64)
+        let in_rotation = self.count_nodes().in_rotation;
+        let partly_down = self.nodes.iter().filter(|node| node.state == DisplayState::PartlyDown).count();
+        Some((in_rotation as f64 - 0.5 * partly_down.min(in_rotation) as f64) / total.max(1) as f64)
     }
 }

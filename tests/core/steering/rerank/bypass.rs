@@ -1,15 +1,19 @@
 //! Compares what the status says about a cluster's clients with the answers that they get.
 
+use std::collections::BTreeSet;
+
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::health::quorum::{Quorum, QuorumPeer};
 use steerdns_core::observability::alert::condition::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use steerdns_core::observability::alert::condition::{AlertKey, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::summary::ActiveProblem;
-use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
+use steerdns_core::observability::status::{ClusterLoadStatus, ClusterStatus, ServerStatus};
 use steerdns_server::stats::ServerStats;
 
 use super::*;
 use crate::support::dns_client::TestQuery;
+use crate::support::sim_fleet::cluster_votes;
 use crate::support::sim_server::{mark_down, mark_up};
 
 /// `sin` comes last, so that a test can append its keys.
@@ -119,7 +123,14 @@ impl DegradedServer {
     }
 
     fn status(&self) -> ServerStatus {
-        ServerStats::new(self.sim.now).build_status(&self.sim.snapshot, self.sim.now)
+        let mut status = ServerStats::new(self.sim.now).build_status(&self.sim.snapshot, self.sim.now);
+        // In a server, the balancer's task supplies this.
+        for cluster in &mut status.clusters {
+            let shed = self.sim.snapshot.rank_adjustments.shed_shares.get(&cluster.cluster);
+            cluster.load = shed
+                .map(|shed| ClusterLoadStatus { shed_share: shed.fraction, ..ClusterLoadStatus::default() });
+        }
+        status
     }
 }
 
@@ -160,8 +171,8 @@ fn clients_are_not_affected_while_none_leaves() {
 fn status_says_why_clients_are_elsewhere() {
     type Cause = (&'static str, fn(&mut DegradedServer), DisplacementReason, &'static str);
     let causes: [Cause; 8] = [
-        ("", |server| server.fail(&[1, 2, 3]), DisplacementReason::Down, ""),
-        ("", |server| server.drain(&[1, 2, 3]), DisplacementReason::Override, ""),
+        ("", |server| server.fail(&[1, 2, 3]), DisplacementReason::Down, "clients rerouted (down for"),
+        ("", |server| server.drain(&[1, 2, 3]), DisplacementReason::Override, "clients rerouted (overrides"),
         ("min_nodes = 4\n", |_| {}, DisplacementReason::Short, "min_nodes"),
         ("", |server| server.restart(&[1, 2, 3], 10), DisplacementReason::SlowStart, "slow start"),
         (
@@ -180,7 +191,7 @@ fn status_says_why_clients_are_elsewhere() {
             "",
             |server| rerank_with_loads(&mut server.sim, &mut Reranker::default(), [1.1, 0.2, 0.2, 0.2], 30),
             DisplacementReason::Load,
-            "load balancing",
+            "sheds",
         ),
         (
             "[balance]\nenabled = false\n",
@@ -207,7 +218,8 @@ fn status_says_why_clients_are_elsewhere() {
 
             let bypass = sin.bypass.as_ref().unwrap();
             assert_eq!(Vec::from_iter(&bypass.reasons), [&reason], "{context}");
-            assert!(sin.routing_notices().concat().contains(notice), "{context}");
+            let notices = [sin.routing_notices(), Vec::from_iter(sin.shedding_notice())].concat();
+            assert!(notices.len() == 1 && notices[0].contains(notice), "{context}");
             assert_eq!(bypass.accepted_share.is_some(), reason == DisplacementReason::SlowStart, "{context}");
             assert!((bypass.accepted_share.unwrap_or(share) - share).abs() < 0.15, "{context}");
             assert_eq!(find_cluster(&status, "fra").bypass, None, "{context}");
@@ -227,4 +239,87 @@ fn standby_in_slow_start_loses_clients_only_during_a_failover() {
     mark_down(&mut server.sim, "jkt");
     assert!((0.1..0.9).contains(&server.share_at_home()));
     assert_eq!(server.dead_node_impact(), ViewerImpact::Rerouted);
+}
+
+#[test]
+fn cluster_that_is_down_or_drained_as_a_whole_gets_no_second_note() {
+    let causes: [fn(&mut DegradedServer); 2] =
+        [|server| mark_down(&mut server.sim, "sin"), |server| server.drain(&[1, 2, 3, 4])];
+    for apply in causes {
+        let mut server = DegradedServer::start("", SIN_PREFIXES[0]);
+        apply(&mut server);
+
+        let status = server.status();
+        assert!(find_cluster(&status, "sin").bypass.is_some());
+        assert_eq!(find_cluster(&status, "sin").routing_notices(), Vec::<String>::new());
+    }
+}
+
+#[test]
+fn slow_start_at_a_low_load_is_not_blamed_on_load_balancing() {
+    let mut server = DegradedServer::start("", SIN_PREFIXES[0]);
+    let mut reranker = Reranker::default();
+    rerank_with_loads(&mut server.sim, &mut reranker, [0.3; 4], 10);
+    server.fail(&[1, 2, 3]);
+    rerank_with_loads(&mut server.sim, &mut reranker, [0.3; 4], 10);
+    (1..=4).for_each(|node| mark_up(&mut server.sim, &format!("sin/sin-{node}")));
+
+    let mut reasons = BTreeSet::new();
+    for _ in 0..40 {
+        // Slots open between the balancer's steps.
+        server.sim.advance(Duration::from_millis(600));
+        let status = server.status();
+        reasons.extend(find_cluster(&status, "sin").bypass.iter().flat_map(|bypass| &bypass.reasons));
+        rerank_with_loads(&mut server.sim, &mut reranker, [0.3; 4], 1);
+    }
+    assert_eq!(reasons, BTreeSet::from([DisplacementReason::SlowStart]));
+}
+
+#[test]
+fn dead_node_affects_no_clients_while_only_another_cluster_loses_some() {
+    let mut server = DegradedServer::start("", SIN_PREFIXES[0]);
+    mark_down(&mut server.sim, "fra");
+    let status = server.status();
+
+    for (cluster, impact) in [("sin", Some("are not affected")), ("fra", None)] {
+        let problem =
+            ActiveProblem { labels: [("cluster".into(), cluster.into())].into(), ..ActiveProblem::default() };
+        assert_eq!(status.describe_impact(&problem), impact, "{cluster}");
+    }
+}
+
+#[test]
+fn status_names_a_cluster_that_only_its_own_probe_region_cannot_reach() {
+    let regions = "[vantage.asia]\nplace = [1.35, 103.82]\n[vantage.europe]\nplace = [50.11, 8.68]\n";
+    for (blind_region, notices) in
+        [("asia", &["clients rerouted (unreachable from their probe region)"][..]), ("europe", &[])]
+    {
+        let mut files = config_files_with_clusters(DUAL_STACK_CLUSTERS, "", regions);
+        files.append("steerdns.toml", "builtin = \"countries\"\n");
+        let mut server = DegradedServer { sim: start_all_up(&files), prefix: SIN_PREFIXES[0] };
+        server.wait(40);
+
+        let mut peers = Vec::new();
+        for region in ["asia", "europe"] {
+            let mut peer = start_all_up(&files);
+            if region == blind_region {
+                mark_down(&mut peer, "sin");
+            }
+            peers.push(QuorumPeer {
+                name: region.into(),
+                region: region.into(),
+                cluster_votes: Arc::new(cluster_votes(&peer.snapshot)),
+                cluster_details: Arc::default(),
+                failbacks: Arc::default(),
+            });
+        }
+        let quorum = Quorum { name: "america".into(), region: "america".into(), peers, ..Quorum::default() };
+        server.sim.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)));
+
+        let status = server.status();
+        let sin = find_cluster(&status, "sin");
+        assert_eq!(server.share_at_home(), if notices.is_empty() { 1.0 } else { 0.0 }, "{blind_region}");
+        assert_eq!(sin.count_nodes().in_rotation, 4, "{blind_region}");
+        assert_eq!(sin.routing_notices(), notices, "{blind_region}");
+    }
 }

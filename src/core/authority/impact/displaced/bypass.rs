@@ -33,7 +33,7 @@ pub(crate) fn find_bypassed_clusters(snapshot: &Snapshot) -> BypassedClusters {
 
     let mut groups = ClientGroup::collect_dynamic(&[snapshot]);
     for route in plan.distinct_routes() {
-        if route.is_steering() && plan.dynamic_config(route.zone).is_none() {
+        if route.is_serving() && plan.dynamic_config(route.zone).is_none() {
             groups.push(ClientGroup::from_route(route));
         }
     }
@@ -47,7 +47,6 @@ pub(crate) fn find_bypassed_clusters(snapshot: &Snapshot) -> BypassedClusters {
         }
     }
 
-    // A cluster may shed only the clients of a failed neighbor.
     for key in snapshot.rank_adjustments.shed_shares.keys() {
         if let Some(id) = plan.inventory.find_id(key) {
             bypassed.entry(id).or_default().reasons.insert(DisplacementReason::Load);
@@ -89,8 +88,10 @@ impl ListClients<'_> {
     /// Returns whether it is because of cluster `id` as a whole that the clients of `home` skip it.
     fn is_attributable(&self, id: ClusterId, home: ClusterId, reason: DisplacementReason) -> bool {
         match reason {
-            // Load balancing divides a failover among several neighbors, whether or not the first one is full.
-            DisplacementReason::Load | DisplacementReason::Quality => id == home,
+            // Only shedding counts. Load balancing also divides a failover among several neighbors, and follows a slow
+            // start one step late.
+            DisplacementReason::Load => false,
+            DisplacementReason::Quality => id == home,
             DisplacementReason::Waiting => true,
             // The nodes of one dynamic name can fail while the cluster serves all other names.
             _ if self.service.nodes.is_some() => {
