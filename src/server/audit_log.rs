@@ -12,6 +12,7 @@ use crate::removal_guard::OperatorConfirmation;
 use crate::requests::{PublisherRequest, PublisherSender};
 use crate::state_writer::StateWriter;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::history::entry::TABLE_PARAMETER;
 use steerdns_io::admin::backend::{AuditActor, AuditContext};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::responses::ChangeOutcome;
@@ -176,14 +177,15 @@ impl AuditLog {
         entries.map_err(|error| AdminError::storage(format!("cannot read the audit log: {error}")))
     }
 
-    /// Runs a reload that the server itself initiated, waits for the result, and records it with `cause`
-    /// (such as `files`). Returns `None` if the server is shutting down.
-    pub(crate) fn reload_and_record(&self, requests: &PublisherSender, cause: &str) -> Option<()> {
+    /// Runs a reload because files have changed, waits for the result, and records it. `table` is as in
+    /// [`ReloadJob`](crate::requests::ReloadJob). Returns `None` if the server is shutting down.
+    pub(crate) fn reload_and_record(&self, requests: &PublisherSender, table: Option<String>) -> Option<()> {
+        let parameters = table.as_ref().map_or(Value::Null, |table| json!({ TABLE_PARAMETER: table }));
         let result = requests.try_call_blocking(|reply| {
-            PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, reply)
+            PublisherRequest::reload_from_disk(OperatorConfirmation::Unconfirmed, table, reply)
         })?;
         let result = result.map(|report| report.message).map_err(|failure| failure.error.message);
-        self.record_blocking("reload", &AuditActor::system(cause), &Value::Null, &result);
+        self.record_blocking("reload", &AuditActor::system("files"), &parameters, &result);
         Some(())
     }
 }

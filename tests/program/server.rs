@@ -50,6 +50,7 @@ mod rejected_updates;
 mod reload;
 mod restarts;
 mod reworded_replies;
+mod rtt_tables;
 mod segment_mismatch;
 mod series;
 mod startup;

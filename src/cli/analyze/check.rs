@@ -192,9 +192,11 @@ fn check_xdp(server: &ServerConfig) -> Option<Diagnostic> {
     ))
 }
 
-/// Warns about each RTT table that is older than `[alert] measurements_age`.
+/// Warns about each RTT table that is older than `[alert] measurements_age`. One cluster's old log does not count,
+/// because the cluster may be down, and the change that retires it must pass.
 fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
-    let old = stale_measurement_conditions(&loaded.plan, loaded.alerts.max_measurement_age, unix_now());
+    let old =
+        stale_measurement_conditions(&loaded.plan, |_| false, loaded.alerts.max_measurement_age, unix_now());
     let warning =
         |message: String| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };
     let hint = "run `steerdns learn` with newer logs, or increase `[alert] measurements_age`";

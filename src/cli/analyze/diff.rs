@@ -114,7 +114,7 @@ impl DiffArgs {
         let mut new = match &self.new {
             Some(new) => self.load_version(new, earlier)?,
             None => {
-                ConfigVersion::load(&self.config.path(), self.working_copy(), local_file_system(), earlier)?
+                self.load_files(&self.config.path(), self.working_copy(), local_file_system(), earlier)?
             }
         };
         let server = ControlClient::new(self.config.explicit_path.clone());
@@ -187,10 +187,10 @@ impl DiffArgs {
         let config = &self.config.path();
         let file = config.file_name().ok_or("--config must be the path of a file")?;
         if path.is_dir() {
-            return ConfigVersion::load(&path.join(file), None, local_file_system(), earlier);
+            return self.load_files(&path.join(file), None, local_file_system(), earlier);
         }
         if path.is_file() {
-            return ConfigVersion::load(path, None, local_file_system(), earlier);
+            return self.load_files(path, None, local_file_system(), earlier);
         }
         let directory = self.working_copy().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
@@ -204,7 +204,7 @@ impl DiffArgs {
             Some(_) => (config.clone(), Some(&*directory)),
             None => (directory.join(file), None),
         };
-        ConfigVersion::load(&config, tree, revision_fs, earlier).map_err(|message| {
+        self.load_files(&config, tree, revision_fs, earlier).map_err(|message| {
             format!("cannot load the configuration at commit {}:\n{message}", revision.short_id())
         })
     }
@@ -326,9 +326,12 @@ impl ConfigVersion {
     fn as_earlier_load(&self) -> EarlierLoad<'_> {
         EarlierLoad { plan: &self.plan, locations: &self.locations, geo_fingerprint: self.geo_fingerprint }
     }
+}
 
+impl DiffArgs {
     /// Files that come from a git repository are read from the working copy `tree`.
-    fn load(
+    fn load_files(
+        &self,
         config: &Path,
         tree: Option<&Path>,
         disk: FileSystem<'_>,
@@ -344,6 +347,11 @@ impl ConfigVersion {
             expectations.set(all.cloned().collect());
             effective_settings.set(std::mem::take(&mut validated.effective_settings));
             masked_names.set(std::mem::take(&mut validated.masked_names));
+            // A change outlasts the temporary trouble in an RTT table, so that must not affect its review.
+            if !self.live {
+                let rows = validated.parts.policies.iter_mut().flat_map(|policy| &mut policy.rtt_rows);
+                rows.for_each(|row| row.trouble = None);
+            }
             let all = validated.parts.zones.iter();
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
         };

@@ -13,12 +13,13 @@
 //!
 //! A learned table has more: the `networks` column counts the measured networks, the `only_in` column limits
 //! a point to one country, the `recent_delay_ms` column has the temporary part of `ms` or `timeout`, and a comment
-//! dates the newest measurement: `# measured until 2026-12-20T03:00:00Z`.
+//! dates the newest measurement: `# measured until 2026-12-20T03:00:00Z`. Another lists the clusters whose logs stopped
+//! earlier: `# stale clusters: sin=2026-12-18T09:00:00Z`.
 //!
 //! Columns may be in any order, and extra columns are ignored. The file often comes from a program or another
 //! organization, so an invalid line is skipped with a warning and the rest is used.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,7 @@ use crate::text::file_kind::explain_parse_failure;
 use crate::text::geo_codes::{parse_country_lenient, unknown_subdivision_message};
 use crate::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
 use crate::text::wording::{closest_match, format_value};
+use steerdns_core::base::text::join_truncated;
 use steerdns_core::steering::rules::{PathTrouble, RttRow, RttSource, RttTableDate};
 use steerdns_core::topology::cluster::ClusterId;
 use steerdns_core::topology::geo::countries;
@@ -56,7 +58,10 @@ pub const ROWS_MAX: usize = 1_000_000;
 
 /// The start of the comment that dates the newest measurement.
 const DATE_COMMENT_PREFIX: &str = "# measured until ";
-/// How many lines are searched for the date comment.
+const STALE_COMMENT_PREFIX: &str = "# stale clusters: ";
+/// How many unknown clusters the note on a learned table names.
+const NAMED_CLUSTERS_MAX: usize = 5;
+/// How many lines are searched for these comments.
 const DATE_SEARCH_LINES: usize = 10;
 
 /// A table of round-trip times.
@@ -73,20 +78,53 @@ pub(crate) fn parse_rtt_table(
     name: &str,
     clusters: &BTreeMap<&str, ClusterId>,
 ) -> (ParsedRttTable, Vec<Diagnostic>) {
-    let (rows, diagnostics) = parse_rows(source, clusters);
-    let measured_until = source.text.lines().take(DATE_SEARCH_LINES).find_map(|line| {
-        let date = line.trim_start_matches(['\u{feff}', '"']).strip_prefix(DATE_COMMENT_PREFIX)?;
-        let date: Timestamp = date.split([' ', ',', ';', '"']).next()?.parse().ok()?;
-        u64::try_from(date.as_second()).ok().map(Duration::from_secs)
-    });
-    let date =
-        measured_until.map(|measured_until| Arc::new(RttTableDate { file: name.into(), measured_until }));
-    (ParsedRttTable { rows, date }, diagnostics)
+    let date = parse_date(&source.text, name, clusters);
+    let unknown_clusters = if date.is_some() { UnknownClusters::Retired } else { UnknownClusters::Invalid };
+    let (mut rows, mut diagnostics) = parse_rows(source, clusters, unknown_clusters);
+    if rows.is_empty() && unknown_clusters == UnknownClusters::Retired {
+        // A table without any known cluster belongs to another configuration.
+        (rows, diagnostics) = parse_rows(source, clusters, UnknownClusters::Invalid);
+    }
+    (ParsedRttTable { rows, date: date.map(Arc::new) }, diagnostics)
+}
+
+/// What the rows of unknown clusters mean.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnknownClusters {
+    /// In a handwritten table, each is an invalid line.
+    Invalid,
+    /// A learned table has them from the commit that retires or renames a cluster until its next run.
+    Retired,
+}
+
+fn parse_date(text: &str, name: &str, clusters: &BTreeMap<&str, ClusterId>) -> Option<RttTableDate> {
+    let measured_until = parse_unix_time(find_comment(text, DATE_COMMENT_PREFIX)?)?;
+
+    let mut stale_clusters = Vec::new();
+    for entry in find_comment(text, STALE_COMMENT_PREFIX).unwrap_or_default().split(' ') {
+        if let Some((key, time)) = entry.split_once('=') {
+            stale_clusters.extend(clusters.get(key).copied().zip(parse_unix_time(time)));
+        }
+    }
+    Some(RttTableDate { file: name.into(), measured_until, stale_clusters })
+}
+
+/// Returns the rest of the line after `prefix`.
+fn find_comment<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
+    let mut lines = text.lines().take(DATE_SEARCH_LINES);
+    lines.find_map(|line| line.trim_start_matches(['\u{feff}', '"']).strip_prefix(prefix))
+}
+
+/// Ignores the separators and quotes that a spreadsheet appends.
+fn parse_unix_time(text: &str) -> Option<Duration> {
+    let time: Timestamp = text.split([' ', ',', ';', '"']).next()?.parse().ok()?;
+    u64::try_from(time.as_second()).ok().map(Duration::from_secs)
 }
 
 fn parse_rows(
     source: &Arc<SourceFile>,
     clusters: &BTreeMap<&str, ClusterId>,
+    unknown_clusters: UnknownClusters,
 ) -> (Vec<RttRow>, Vec<Diagnostic>) {
     let mut remaining_lines = data_lines(&source.text);
     let path = &source.path;
@@ -99,7 +137,13 @@ fn parse_rows(
         return unusable(format!("`{path}` {}", explain_parse_failure(source.text.as_bytes(), reason)));
     };
 
-    let mut parser = RttRowParser { header, clusters, diagnostics: CsvDiagnostics::new(source) };
+    let mut parser = RttRowParser {
+        header,
+        clusters,
+        unknown_clusters,
+        retired_keys: BTreeSet::new(),
+        diagnostics: CsvDiagnostics::new(source),
+    };
     let mut rows: Vec<RttRow> = Vec::new();
     // Compare parsed values, not their spelling: `us` and `US` are the same country.
     let mut seen: HashMap<(RttOriginKey, Option<Country>, ClusterId), f64> = HashMap::new();
@@ -166,6 +210,16 @@ fn parse_rows(
             ..long_prefix_warning(&first, more)
         }),
     );
+    if !parser.retired_keys.is_empty() {
+        let keys = parser.retired_keys.iter().map(|key| format!("`{}`", format_value(key)));
+        let message = format!(
+            "ignoring the rows of clusters that are not configured: {}",
+            join_truncated(keys, NAMED_CLUSTERS_MAX)
+        );
+        let note = Diagnostic::note(SourceSpan { source: Arc::clone(source), range: 0..0 }, message);
+        diagnostics
+            .push(note.with_hint("`steerdns learn` drops these rows once it runs with this configuration"));
+    }
     if let Some(span) = second_state_code {
         let message = "an earlier row has another code for the same subdivision; using the first RTT";
         diagnostics.push(Diagnostic::note(span, message));
@@ -173,17 +227,27 @@ fn parse_rows(
     (rows, diagnostics)
 }
 
-/// `cluster_keys` is indexed by cluster ID. `measured_until` is the Unix time of the newest measurement.
-pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str], measured_until: Option<Duration>) -> String {
-    let measured_until = measured_until.and_then(|measured_until| {
-        Timestamp::from_second(i64::try_from(measured_until.as_secs()).ok()?).ok()
-    });
-    let mut text = measured_until
-        .map_or_else(String::new, |measured_until| format!("{DATE_COMMENT_PREFIX}{measured_until}\n"));
+/// Returns the comments that precede a learned table. The arguments are as in [`RttTableDate`], with the clusters' keys.
+pub fn format_date_comments(measured_until: Duration, stale_clusters: &[(&str, Duration)]) -> String {
+    let mut text = format!("{DATE_COMMENT_PREFIX}{}\n", to_timestamp(measured_until));
+    if !stale_clusters.is_empty() {
+        let entries: Vec<String> =
+            stale_clusters.iter().map(|(key, until)| format!("{key}={}", to_timestamp(*until))).collect();
+        text += &format!("{STALE_COMMENT_PREFIX}{}\n", entries.join(" "));
+    }
+    text
+}
 
+fn to_timestamp(unix_time: Duration) -> Timestamp {
+    Timestamp::UNIX_EPOCH.checked_add(Duration::from_secs(unix_time.as_secs())).unwrap_or(Timestamp::MAX)
+}
+
+/// `cluster_keys` is indexed by cluster ID.
+pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str]) -> String {
     let has_trouble = rows.iter().any(|row| row.trouble.is_some());
     let delay_header = if has_trouble { format!(",{DELAY_COLUMN}") } else { String::new() };
-    text += &format!("{},{NETWORKS_COLUMN},{ONLY_IN_COLUMN}{delay_header}\n", REQUIRED_COLUMNS.join(","));
+    let mut text =
+        format!("{},{NETWORKS_COLUMN},{ONLY_IN_COLUMN}{delay_header}\n", REQUIRED_COLUMNS.join(","));
 
     for RttRow { source, cluster, ms, trouble, networks, country_filter } in rows {
         let ms = trouble.map_or(*ms, |trouble| round_to_micros(ms + delay_ms(trouble)));
@@ -264,6 +328,9 @@ impl ColumnLayout {
 struct RttRowParser<'a> {
     header: ColumnLayout,
     clusters: &'a BTreeMap<&'a str, ClusterId>,
+    unknown_clusters: UnknownClusters,
+    /// The [retired](UnknownClusters::Retired) clusters so far.
+    retired_keys: BTreeSet<String>,
     diagnostics: CsvDiagnostics<'a>,
 }
 
@@ -320,6 +387,11 @@ impl RttRowParser<'_> {
         }
 
         let Some(to) = self.clusters.get(&*cluster.text).copied() else {
+            if self.unknown_clusters == UnknownClusters::Retired {
+                self.retired_keys.insert(cluster.text.to_string());
+                return None;
+            }
+
             let suggestion = closest_match(&cluster.text, self.clusters.keys().copied());
             self.skip_line(line, Some(cluster), || {
                 (
@@ -472,7 +544,7 @@ mod tests {
     fn parse_text(text: &str) -> (Vec<RttRow>, Vec<Diagnostic>) {
         let clusters = BTreeMap::from([("sin", ClusterId(0)), ("fra-2", ClusterId(1))]);
         let source = Arc::new(SourceFile { path: "rtt.csv".into(), text: text.into() });
-        super::parse_rows(&source, &clusters)
+        super::parse_rows(&source, &clusters, UnknownClusters::Invalid)
     }
 
     /// Formats each diagnostic together with the text that it points to.
@@ -539,7 +611,7 @@ mod tests {
     #[test]
     fn table_round_trips_and_only_in_requires_a_point() {
         let text = "from,cluster,ms,networks,only_in\n3.1;101.7,sin,8,41,MY\n3.1;101.7,sin,9,1,SG\nAS64500;3.1;101.7,fra-2,9.5,2,\n";
-        assert_eq!(format_rtt_table(&parse_text(text).0, &["sin", "fra-2"], None), text);
+        assert_eq!(format_rtt_table(&parse_text(text).0, &["sin", "fra-2"]), text);
         let (rows, diagnostics) =
             parse_text("from,cluster,ms,only_in\nSG,sin,1,MY\n1;1,sin,1,Mars\n1;1,sin,1,my\n");
         assert_eq!((rows.len(), rows[0].country_filter, diagnostics.len()), (1, Country::parse("MY"), 2));
@@ -553,7 +625,7 @@ mod tests {
         let slow = PathTrouble::Slow { added_ms: 80 };
         assert_eq!(parsed, [(12.3, Some(slow)), (12.3, Some(PathTrouble::Unreachable)), (2.0, None)]);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
-        assert_eq!(format_rtt_table(&rows, &["sin"], None), text);
+        assert_eq!(format_rtt_table(&rows, &["sin"]), text);
 
         let edited =
             "from,cluster,ms,recent_delay_ms\nMY,sin,12,Timeout\nID,sin,12,0\nSG,sin,12,13\nTH,sin,12,down\n";

@@ -34,6 +34,7 @@
 //! ```
 
 use std::collections::HashSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::clusters::ClustersConfig;
@@ -116,6 +117,8 @@ pub struct ValidatedConfig {
     pub spans: DefinitionSpans,
     pub effective_settings: EffectiveSettings,
     pub masked_names: MaskedNames,
+    /// The paths of the RTT tables.
+    pub rtt_tables: Vec<PathBuf>,
 }
 
 /// The source locations of services, rules, nodes and cluster coordinates.
@@ -267,6 +270,7 @@ pub(crate) fn validate_config(
         spans,
         effective_settings,
         masked_names,
+        rtt_tables: config.includes.rtt.into_keys().collect(),
     })
 }
 

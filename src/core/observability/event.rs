@@ -16,6 +16,7 @@ use crate::observability::alert::condition::git_sync::short_commit_id;
 use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
 use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
+use crate::observability::path_text::PathKey;
 
 /// The kind of an event and its details, as `/events` serializes them. Skipped fields only go into the message
 /// and the log line, so a deserialized payload cannot reproduce its message.
@@ -72,9 +73,20 @@ pub enum EventPayload {
     Failback { cluster: String, held_back: bool },
     /// A cluster started or stopped sending new clients elsewhere because of its load.
     Shedding(SheddingEvent),
+    /// An RTT table started or stopped reporting a network path as blocked or slow.
+    Path {
+        #[serde(flatten)]
+        key: PathKey,
+        ended: bool,
+        #[serde(skip)]
+        description: String,
+    },
     /// A new configuration became active.
     Reload {
         commit: Option<String>,
+        /// Present if the only change on disk was this RTT table.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        table: Option<String>,
         #[serde(rename = "gone")]
         removed_zones: Vec<String>,
         /// The reply to the operator.
@@ -238,6 +250,7 @@ impl EventPayload {
             EventPayload::Override { .. } => "override",
             EventPayload::Failback { .. } => "failback",
             EventPayload::Shedding(_) => "shedding",
+            EventPayload::Path { .. } => "path",
             EventPayload::Reload { .. } => "reload",
             EventPayload::Rejected { .. } => "refused",
             EventPayload::Commit { .. } => "commit",
@@ -349,6 +362,7 @@ impl EventPayload {
             }
             EventPayload::Certificate { target, .. } => format!("{target}: TLS certificate was renewed"),
             EventPayload::Reload { report: text, .. }
+            | EventPayload::Path { description: text, .. }
             | EventPayload::Alert { summary: text, .. }
             | EventPayload::Eviction { description: text, .. }
             | EventPayload::Drill { description: text, .. } => text.clone(),

@@ -10,7 +10,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::text::{format_count, join_truncated};
 use steerdns_core::steering::client_classes::RankedList;
 use steerdns_core::steering::node_assignment::NodeAssignment;
-use steerdns_core::steering::rules::{ClientMatch, Policy};
+use steerdns_core::steering::rules::{ClientMatch, Policy, RttRow, RttSource};
 use steerdns_core::steering::slots::NODE_SLOTS;
 use steerdns_core::steering::unused_rules::UnusedRuleReason;
 use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
@@ -23,6 +23,7 @@ use steerdns_core::topology::member_set::MemberSet;
 /// more `answers`.
 const MAX_WEIGHT_SUGGESTIONS: usize = 20;
 const MAX_LISTED_CODES: usize = 6;
+const ASN_DATABASE_HINT: &str = "add an ASN database, such as GeoLite2-ASN, to `[geoip] databases`";
 
 /// Warns about rules that match no client, node weights that are not followed, and services whose nodes are
 /// all forced down.
@@ -89,6 +90,27 @@ pub(super) fn note_unmatched_codes(
     }
 }
 
+/// Returns a note, at the first service that is affected, if an RTT table has rows for carriers but no client has an ASN.
+pub(super) fn note_unmatched_carrier_rows(
+    plan: &Plan,
+    spans: &DefinitionSpans,
+    table: &LocationTable,
+) -> Option<Diagnostic> {
+    if table.locations.iter().any(|location| location.asn.is_some()) {
+        return None;
+    }
+
+    let is_carrier_row = |row: &RttRow| matches!(row.source, RttSource::Asn(_) | RttSource::Carrier(..));
+    let has_carrier_rows: Vec<bool> =
+        plan.policies.iter().map(|policy| policy.rtt_rows.iter().any(is_carrier_row)).collect();
+    let mut services = plan.services.iter().zip(&spans.services);
+    let (_, span) = services.find(|(service, _)| has_carrier_rows[usize::from(service.policy.0)])?;
+
+    let message =
+        "the carriers in this service's RTT table match no clients because no GeoIP source has AS numbers";
+    Some(Diagnostic::note(span.clone(), message).with_hint(ASN_DATABASE_HINT))
+}
+
 /// Returns whether two rules have a subdivision in common that their file spells with a former code.
 fn may_differ_by_former_code(policy: &Policy, rule: u32, earlier: u32, span: &SourceSpan) -> bool {
     let own = &policy.rules[rule as usize].clients.subdivisions;
@@ -135,7 +157,7 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
                 _ if policy.rules[rule as usize].clients.prefixes == Some(Vec::new()) => continue,
                 UnusedRuleReason::NoAsnData => {
                     warning("this rule matches no clients because no GeoIP source has AS numbers")
-                        .with_hint("add an ASN database, such as GeoLite2-ASN, to `[geoip] databases`")
+                        .with_hint(ASN_DATABASE_HINT)
                 }
                 UnusedRuleReason::NoSubdivisionData => warning(
                     "this rule matches no clients because no GeoIP source has subdivision data",

@@ -40,7 +40,7 @@ use self::expectations::{ExpectationResults, check_expectations};
 use self::file_stamps::FileStamps;
 use self::geo_data::{GeoData, OpenDatabaseFn};
 use self::lint_location::GeolocationBasis;
-use self::lint_no_effect::{lint_ineffective_settings, note_unmatched_codes};
+use self::lint_no_effect::{lint_ineffective_settings, note_unmatched_carrier_rows, note_unmatched_codes};
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_table_paths};
 use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
@@ -99,6 +99,8 @@ pub struct LoadedConfig {
     pub unusable_files: Vec<FileFault>,
     /// Which of the operator's files were non-empty.
     pub emptiness: FileEmptiness,
+    /// The paths of the RTT tables.
+    pub rtt_tables: Vec<PathBuf>,
 }
 
 impl LoadedConfig {
@@ -230,8 +232,16 @@ impl<'a> ConfigLoader<'a> {
         (self.adjust)(&mut validated);
         // Only its digests are needed from here on.
         drop(std::mem::take(&mut validated.effective_settings));
-        let ValidatedConfig { server, mut parts, expectations, alerts, eviction_hooks, spans, .. } =
-            validated;
+        let ValidatedConfig {
+            server,
+            mut parts,
+            expectations,
+            alerts,
+            eviction_hooks,
+            spans,
+            rtt_tables,
+            ..
+        } = validated;
 
         parts.previous_orders = cache.map(|cache| cache.node_orders()).unwrap_or_default();
         let wanted = collect_map_specs(&parts);
@@ -353,6 +363,7 @@ impl<'a> ConfigLoader<'a> {
             let geoip_source =
                 if is_by_country { GeolocationBasis::Registries } else { GeolocationBasis::Databases };
             note_unmatched_codes(&plan, &spans, locations, &mut diagnostics);
+            diagnostics.extend(note_unmatched_carrier_rows(&plan, &spans, locations));
             cluster_countries::lint_countries(&plan, &spans, &geo_data, locations, &mut diagnostics);
             lint_location::lint_cluster_locations(
                 &plan.inventory,
@@ -412,6 +423,7 @@ impl<'a> ConfigLoader<'a> {
             cache_update,
             unusable_files: Vec::new(),
             emptiness,
+            rtt_tables,
         })
     }
 
@@ -530,7 +542,7 @@ impl ConfigLoader<'_> {
             errors.map(|diagnostic| Some(PathBuf::from(&**diagnostic.external_file.as_ref()?))).collect();
         if let (None, Some(broken)) = (&validated, broken) {
             let read_file = |path: &Path| match broken.iter().any(|broken| broken == path) {
-                true => Ok(rtt::format_rtt_table(&[], &[], None).into_bytes()),
+                true => Ok(rtt::format_rtt_table(&[], &[]).into_bytes()),
                 false => (self.file_system.read_file)(path),
             };
             let file_system = FileSystem { read_file: &read_file, list_dir: self.file_system.list_dir };

@@ -3,6 +3,7 @@
 //! The thread polls, because OS notifications (inotify) miss changes made by another machine on a network
 //! file system, as well as replaced symlinks within a path.
 
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -25,6 +26,8 @@ pub(crate) struct WatchedFiles {
     pub(crate) is_accepted: bool,
     /// The active steerdns.toml, which controls whether and when to reload.
     pub(crate) config: Arc<ServerConfig>,
+    /// The RTT tables of the last load, or `None` if it was rejected.
+    pub(crate) rtt_tables: Option<Vec<PathBuf>>,
 }
 
 /// Initially watches the files loaded at startup. Send those of each later load from disk through the
@@ -58,7 +61,7 @@ fn watch_files(
         };
         match next {
             Ok(newer) => {
-                watched = newer;
+                watched = WatchedFiles { rtt_tables: newer.rtt_tables.or(watched.rtt_tables), ..newer };
                 continue;
             }
             Err(std_mpsc::RecvTimeoutError::Disconnected) => return,
@@ -88,6 +91,9 @@ fn watch_files(
             continue;
         };
 
+        let has_only_tables = on_disk
+            .changed_paths(&watched.file_versions)
+            .all(|path| watched.rtt_tables.iter().flatten().any(|table| table == path));
         let path = path.display();
         tracing::info!(
             target: "steerdns::server::watching",
@@ -97,7 +103,7 @@ fn watch_files(
         // The reload logs its result and sends the files it saw through `loads`. If nothing arrives, either
         // the server is shutting down and `loads` closes, or the reload thread could not start and later
         // polls find the same change again.
-        let _ = audit_log.reload_and_record(requests, "files");
+        let _ = audit_log.reload_and_record(requests, has_only_tables.then(|| path.to_string()));
         debouncer = ChangeDebouncer::default();
     }
 }

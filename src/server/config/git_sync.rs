@@ -386,6 +386,7 @@ impl GitSync {
                 working_copy: Some(tree.clone()),
                 kind,
                 confirmation,
+                table: None,
                 reply,
             })
         };

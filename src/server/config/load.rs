@@ -1,5 +1,6 @@
 //! Loads the server's configuration and determines its git commit.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Sender;
@@ -20,7 +21,7 @@ use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::worktree;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::map_cache::MapCache;
-use steerdns_io::load::{ConfigLoader, TrackedLoad};
+use steerdns_io::load::{ConfigLoader, LoadedConfig, TrackedLoad};
 
 /// Loads the entire configuration. Repository files come from the given working copy, or else from the active
 /// one. `demo` supplies its own loader.
@@ -38,7 +39,7 @@ pub fn make_loader(config_path: PathBuf, early_plans: Option<Sender<(ServerConfi
         let early_plans = lock_ignore_poison(&early_plans).take_if(|_| tree.is_none());
         let send_early_plan = early_plans
             .map(|sender| move |config: &ServerConfig, plan: Plan| _ = sender.send((config.clone(), plan)));
-        let mut load_result = load_with_geoip_fallback(ConfigLoader {
+        let mut load_result = load_with_fallback(ConfigLoader {
             working_copy: tree,
             map_cache: Some(&map_cache),
             on_early_plan: send_early_plan.as_ref().map(|send| send as &dyn Fn(&ServerConfig, Plan)),
@@ -59,16 +60,55 @@ pub fn make_loader(config_path: PathBuf, early_plans: Option<Sender<(ServerConfi
     })
 }
 
-/// Loads the configuration. Falls back to the last good versions of unusable GeoIP files, so that a vendor's
-/// error does not block an operator's change.
-fn load_with_geoip_fallback(load: ConfigLoader<'_>) -> TrackedLoad {
-    let load_result = load.load_consistent();
+/// Loads the configuration. Falls back to the last good versions of unusable GeoIP files and RTT tables, so that neither a
+/// vendor's error nor the result of `steerdns learn` blocks an operator's change.
+fn load_with_fallback(load: ConfigLoader<'_>) -> TrackedLoad {
+    let mut load_result = load.load_consistent();
     let diagnostics =
-        load_result.result.as_ref().map_or_else(|diagnostics| diagnostics, |loaded| &loaded.diagnostics);
-    let retry = last_good::with_last_good_data(load, diagnostics, |load| load.load_consistent());
-    let Some(mut retry) = retry else { return load_result };
-    // If the configuration also fails with the last good versions, report the errors of the first attempt.
-    let Ok(loaded) = &mut retry.result else { return load_result };
+        load_result.result.as_ref().map_or_else(Vec::clone, |loaded| loaded.diagnostics.clone());
+    if let Some(retry) = load_with_last_good_files(load, &diagnostics) {
+        load_result = retry;
+    }
+
+    // A table is at fault only if the expectations pass without its change.
+    let Ok(loaded) = &load_result.result else { return load_result };
+    let suspects = suspect_learned_tables(loaded);
+    let mut selections: Vec<&[Diagnostic]> = suspects.chunks(1).collect();
+    if suspects.len() > 1 {
+        selections.push(&suspects);
+    }
+    for selection in selections {
+        if let Some(retry) = load_with_last_good_files(load, &[&diagnostics, selection].concat())
+            && retry.result.as_ref().is_ok_and(|loaded| loaded.expectations.failures.is_empty())
+        {
+            return retry;
+        }
+    }
+    load_result
+}
+
+/// If an expectation fails, returns an error for each learned RTT table outside the repository. Nobody reviews those.
+fn suspect_learned_tables(loaded: &LoadedConfig) -> Vec<Diagnostic> {
+    let Some(failure) = loaded.expectations.failures.first() else { return Vec::new() };
+
+    // A table in the repository is named by its relative path.
+    let dates = loaded.plan.policies.iter().filter_map(|policy| policy.rtt_date.as_ref());
+    let mut files: BTreeSet<&str> = dates.map(|date| &*date.file).collect();
+    files.retain(|file| loaded.rtt_tables.iter().any(|table| table == Path::new(file)));
+
+    let to_error = |file| {
+        let message = format!("`{file}` fails an expectation: {}", failure.message);
+        let hint =
+            "if the measurements are right, lower the expectation's `share` or allow the other cluster";
+        Diagnostic { message, ..failure.clone() }.with_hint(hint).with_external_file(file)
+    };
+    files.into_iter().map(to_error).collect()
+}
+
+/// Replaces the external files that `diagnostics` reports. Returns `None` if that is not possible, or does not help.
+fn load_with_last_good_files(load: ConfigLoader<'_>, diagnostics: &[Diagnostic]) -> Option<TrackedLoad> {
+    let mut retry = last_good::with_last_good_data(load, diagnostics, |load| load.load_consistent())?;
+    let loaded = retry.result.as_mut().ok()?;
     let faults: Vec<&Diagnostic> =
         diagnostics.iter().filter(|diagnostic| diagnostic.external_file.is_some()).collect();
     for diagnostic in faults {
@@ -81,7 +121,7 @@ fn load_with_geoip_fallback(load: ConfigLoader<'_>) -> TrackedLoad {
             reason: diagnostic.message.as_str().into(),
         });
     }
-    retry
+    Some(retry)
 }
 
 /// Returns the git commit that the configuration was loaded from: that of the synced repository, or else of

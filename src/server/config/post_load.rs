@@ -92,7 +92,7 @@ fn run_map_maintenance(
                  the file",
                 path.display()
             );
-            let _ = audit_log.reload_and_record(requests, "files");
+            let _ = audit_log.reload_and_record(requests, None);
         }
     }
 }

@@ -212,6 +212,7 @@ impl ConfigReloader {
                 file_versions: file_versions.clone(),
                 is_accepted,
                 config,
+                rtt_tables: loaded.as_ref().ok().map(|loaded| loaded.rtt_tables.clone()),
             });
         }
         if reload.working_copy.is_none()
@@ -263,7 +264,7 @@ impl ConfigReloader {
         reload: ReloadJob,
         publisher: &mut Publisher,
     ) {
-        let ReloadJob { confirmation, kind, reply, .. } = reload;
+        let ReloadJob { confirmation, kind, table, reply, .. } = reload;
         // The commit that an operator rolls back to is what later commits are compared with.
         let confirmation = match kind {
             ReloadKind::Rollback => OperatorConfirmation::Accepted,
@@ -297,9 +298,14 @@ impl ConfigReloader {
             Arc::make_mut(&mut loaded.plan.settings.access).requires_read_token = true;
             changes.remarks.push("the admin listener still requires a token at its old address".into());
         }
+        if let Some(fault) = loaded.unusable_files.iter().find(|fault| Some(&*fault.file) == table.as_deref())
+        {
+            changes.remarks.push(format!("kept the last known good version of {}", fault.file));
+        }
         let report = report_reload(
             &loaded,
             changes,
+            table,
             removed.as_ref(),
             stale_serials,
             &self.startup_config,
@@ -374,6 +380,7 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
 fn report_reload(
     loaded: &LoadedConfig,
     changes: ReloadChanges,
+    table: Option<String>,
     destructive: Option<&LargeRemoval>,
     stale_serials: &[Diagnostic],
     startup_config: &ServerConfig,
@@ -397,7 +404,9 @@ fn report_reload(
     let removed_zones = changes.removed_zones;
     let commit = loaded.plan.settings.commit.as_ref().map(|commit| commit.id.to_string());
     let report = reply.clone();
-    stats.events().publish(unix_now(), &EventPayload::Reload { commit, removed_zones, report, has_removals });
+    stats
+        .events()
+        .publish(unix_now(), &EventPayload::Reload { commit, table, removed_zones, report, has_removals });
 
     let (notes, warnings): (Vec<Diagnostic>, Vec<Diagnostic>) =
         diagnostics.into_iter().partition(|diagnostic| diagnostic.severity == Severity::Note);

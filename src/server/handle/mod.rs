@@ -68,7 +68,7 @@ impl ServerHandle {
             _ => self
                 .context
                 .requests
-                .call(|reply| PublisherRequest::reload_from_disk(confirmation, reply))
+                .call(|reply| PublisherRequest::reload_from_disk(confirmation, None, reply))
                 .await
                 .map_err(|failure| failure.error),
         };

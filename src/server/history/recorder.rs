@@ -1,5 +1,5 @@
-//! A thread that compares each snapshot with the previous one, and records outages and traffic moves in the
-//! history.
+//! A thread that compares each snapshot with the previous one, and records outages, traffic moves and troubled
+//! paths in the history.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -21,6 +21,7 @@ use steerdns_core::observability::history::entry::{
     CHECKPOINT_INTERVAL, HISTORY_HEARTBEAT_INTERVAL, HistoryEvent,
 };
 use steerdns_core::observability::history::outages::OutageTracker;
+use steerdns_core::observability::history::path_incidents::PathIncidentTracker;
 use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::traffic_shifts::{TrafficShiftChange, TrafficShiftTracker};
 use steerdns_io::clock::unix_now;
@@ -89,6 +90,7 @@ impl RecorderHandle {
             locator: MoveLocator::start(history, stats),
             outages: OutageTracker::default(),
             moves: TrafficShiftTracker::default(),
+            paths: PathIncidentTracker::default(),
             last_heartbeat: Instant::now(),
             last_checkpoint: (Instant::now(), HistoryCounters::default()),
         };
@@ -141,6 +143,7 @@ struct HistoryRecorder {
     locator: MoveLocator,
     outages: OutageTracker,
     moves: TrafficShiftTracker,
+    paths: PathIncidentTracker,
     /// When [`HistoryEvent::Alive`] was last written.
     last_heartbeat: Instant,
     /// When ongoing outages and moves were last recorded, and the history's counters right after that.
@@ -185,6 +188,13 @@ impl HistoryRecorder {
         let outages = self.outages.observe_snapshot(&snapshot, self.moves.fail_open_pools(), time);
         self.history.record_all(outages.into_iter().map(|outage| HistoryEvent::Outage(outage.into())));
         self.record_due_moves(time);
+
+        let changes = self.paths.observe_plan(&snapshot.plan, time.unix_ms);
+        self.history
+            .record_all(changes.incidents.into_iter().map(|incident| HistoryEvent::Path(incident.into())));
+        for event in &changes.events {
+            self.stats.events().publish(unix_now(), event);
+        }
     }
 
     /// Records the moves whose start, change or end is due at `now`, and queues a lookup of their clients'
@@ -212,7 +222,7 @@ impl HistoryRecorder {
         self.history.record_all(rate.map(|queries_per_s| HistoryEvent::Traffic { queries_per_s }));
     }
 
-    /// Writes a heartbeat when one is due. Also repeats all ongoing outages and moves if their entries are
+    /// Writes a heartbeat when one is due. Also repeats all ongoing outages, moves and paths if their entries are
     /// old or may have been lost.
     fn write_periodic_entries(&mut self, now: Instant) {
         if now >= self.last_heartbeat + HISTORY_HEARTBEAT_INTERVAL {
@@ -232,7 +242,10 @@ impl HistoryRecorder {
         let outages =
             self.outages.ongoing_outages().map(|outage| HistoryEvent::Outage(outage.clone().into()));
         let moves = self.moves.ongoing_shifts().map(|state| HistoryEvent::Move(state.clone().into()));
-        self.history.record_all([HistoryEvent::Checkpoint].into_iter().chain(moves).chain(outages));
+        let paths =
+            self.paths.ongoing_incidents().map(|incident| HistoryEvent::Path(incident.clone().into()));
+        self.history
+            .record_all([HistoryEvent::Checkpoint].into_iter().chain(moves).chain(paths).chain(outages));
         // If this checkpoint itself overflows the queue, the resulting gap must not trigger another one.
         let overflowed = u64::from(lock_ignore_poison(&self.history.queue).dropped.is_some());
         let counters = self.history.counters();

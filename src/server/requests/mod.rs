@@ -70,6 +70,8 @@ pub(crate) struct ReloadJob {
     pub(crate) kind: ReloadKind,
     /// The operator's decision about destructive changes.
     pub(crate) confirmation: OperatorConfirmation,
+    /// The RTT table whose change started this reload, if no other kind of file has changed.
+    pub(crate) table: Option<String>,
     pub(crate) reply: ReloadReplySender,
 }
 
@@ -118,12 +120,14 @@ pub(crate) enum ReloadKind {
 impl PublisherRequest {
     pub(crate) fn reload_from_disk(
         confirmation: OperatorConfirmation,
+        table: Option<String>,
         reply: ReloadReplySender,
     ) -> PublisherRequest {
         PublisherRequest::Reload(ReloadJob {
             working_copy: None,
             kind: ReloadKind::Normal,
             confirmation,
+            table,
             reply,
         })
     }

@@ -85,6 +85,7 @@ pub(super) fn restore_state(
         unusable_files: unusable,
         emptiness: non_empty_files,
         diagnostics,
+        rtt_tables,
         ..
     } = loaded;
     stats.metrics.register_plan(&mut plan);
@@ -108,7 +109,12 @@ pub(super) fn restore_state(
             commit: publisher.plan().settings.commit.clone(),
             unusable_sources: unusable,
         });
-    let watched_files = WatchedFiles { file_versions, is_accepted, config: Arc::clone(&config) };
+    let watched_files = WatchedFiles {
+        file_versions,
+        is_accepted,
+        config: Arc::clone(&config),
+        rtt_tables: Some(rtt_tables),
+    };
     let post_load_work = if is_accepted { post_load_work } else { None };
 
     Ok(RestoredState {

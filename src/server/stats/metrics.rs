@@ -8,6 +8,7 @@ use super::shared_state::BalanceStats;
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::impact::displaced::bypass::BypassedClusters;
+use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ZoneCounterId;
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
@@ -16,6 +17,7 @@ use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::condition::evaluate::DatabaseBuildDate;
+use steerdns_core::observability::path_text::TroubleKind;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_net::stream::ConnectionCounters;
@@ -68,6 +70,7 @@ impl ServerStats {
 
         write_verdict_metrics(&mut text, snapshot);
         self.write_rotation_metrics(&mut text, snapshot, now);
+        write_path_metrics(&mut text, &snapshot.plan);
         write_override_metrics(&mut text, snapshot);
         write_dynamic_record_metrics(&mut text, snapshot);
         write_failback_metrics(&mut text, snapshot);
@@ -343,4 +346,20 @@ fn write_certificate_metrics(text: &mut Exposition, snapshot: &Snapshot, now: In
 
 fn target_labels<'k>(key: &'k TargetKey, address: &'k str) -> [(&'static str, &'k str); 4] {
     [("cluster", &key.cluster), ("node", &key.node), ("address", address), ("check", &key.check)]
+}
+
+fn write_path_metrics(text: &mut Exposition, plan: &Plan) {
+    let help = "Number of network paths to a cluster that the RTT tables report as `blocked` or `slow`. A path starts at \
+                a carrier or a country.";
+    let mut family = text.family("steerdns_cluster_troubled_paths", MetricKind::Gauge, help);
+
+    let mut counts = vec![[0_u64; TroubleKind::ALL.len()]; plan.inventory.clusters.len()];
+    for path in &plan.troubled_paths {
+        counts[usize::from(path.cluster.0)][TroubleKind::from_trouble(path.trouble) as usize] += 1;
+    }
+    for (cluster, counts) in plan.inventory.clusters.iter().zip(counts) {
+        for (kind, count) in TroubleKind::ALL.into_iter().zip(counts) {
+            family.add_sample(&[("cluster", &cluster.key), ("kind", kind.name())], count);
+        }
+    }
 }

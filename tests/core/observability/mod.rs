@@ -6,6 +6,7 @@ mod explain_consistency;
 pub(crate) mod history;
 mod live_prediction;
 mod override_preview;
+mod path_incidents;
 mod prediction;
 mod report_figures;
 mod series;

@@ -28,7 +28,7 @@ const MAX_ENTRY_DELAY_MS: u64 = 60_000;
 /// Audited changes that are not listed: commits and drills have events of their own, and dynamic records change
 /// too often.
 const UNLISTED_CHANGES: [&str; 4] = ["commit", "drill", "update", "challenge"];
-/// The kinds of events that the timeline marks.
+/// The kinds of events that the timeline marks, except for the reloads of an RTT table.
 const MARKED_KINDS: [&str; 4] = ["reload", "commit", "override", "start"];
 
 /// Something that happened on the server, as the dashboard lists it.
@@ -60,6 +60,8 @@ pub enum ActivitySubject {
     Override(NodeSelector),
     /// The alert with this name fired or resolved for these nodes, which earlier releases did not store.
     Alert(String, Option<Vec<NodeSelector>>),
+    /// Only this RTT table was reloaded.
+    Table(String),
     /// A drill on these nodes started or ended.
     Drill(Vec<NodeSelector>),
 }
@@ -79,6 +81,8 @@ impl ActivitySubject {
             EventPayload::Failback { cluster, .. } | EventPayload::Eviction { cluster, .. } => {
                 ActivitySubject::Cluster(cluster)
             }
+            EventPayload::Path { key, .. } => ActivitySubject::Cluster(key.cluster),
+            EventPayload::Reload { table: Some(table), .. } => ActivitySubject::Table(table),
             EventPayload::Shedding(event) => ActivitySubject::Cluster(event.cluster),
             EventPayload::Inventory(change) => ActivitySubject::Cluster(change.cluster.to_string()),
             EventPayload::Certificate { target, .. } => ActivitySubject::Cluster(target.cluster),
@@ -270,9 +274,11 @@ impl ActivityIndex {
         };
         let subject = match change.what.as_str() {
             "override" => ActivitySubject::from_override_target(&details.target),
-            _ => ActivitySubject::Server,
+            _ => change
+                .reloaded_table()
+                .map_or(ActivitySubject::Server, |table| ActivitySubject::Table(table.into())),
         };
-        if subject != ActivitySubject::Server && details.verdict != "clear" {
+        if matches!(subject, ActivitySubject::Override(_)) && details.verdict != "clear" {
             self.remove_applied_override(ms, &subject);
         }
         self.add_event(ActivityEvent { ms, kind: change.what, message, subject });
@@ -296,7 +302,8 @@ impl ActivityIndex {
 
     fn add_event(&mut self, event: ActivityEvent) {
         let event = Arc::new(event);
-        if MARKED_KINDS.contains(&event.kind.as_str()) {
+        if MARKED_KINDS.contains(&event.kind.as_str()) && !matches!(event.subject, ActivitySubject::Table(_))
+        {
             push_bounded(&mut self.marks, Arc::clone(&event), MAX_EVENTS);
         }
         push_bounded(&mut self.events, event, MAX_EVENTS);

@@ -13,6 +13,7 @@ use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
 use crate::observability::legacy;
+use crate::observability::path_text::PathKey;
 
 /// How often a running server writes [`HistoryEvent::Alive`]. This is how precisely the log shows when a
 /// server was killed.
@@ -60,7 +61,7 @@ pub enum HistoryEvent {
     Alive,
     /// The server shut down cleanly.
     Stop,
-    /// All ongoing outages and traffic shifts follow this entry. Any other has ended.
+    /// All ongoing outages, traffic shifts and path incidents follow this entry. Any other has ended.
     #[serde(rename = "restating")]
     Checkpoint,
     /// Entries were dropped until now, because too many were waiting to be written.
@@ -80,6 +81,7 @@ pub enum HistoryEvent {
     Outage(Box<TargetOutage>),
     Move(Box<TrafficShiftState>),
     Countries(Box<TrafficShiftCountries>),
+    Path(Box<PathIncident>),
     /// The server's recent query rate, by which a report weights its shares of queries against those of other
     /// servers. Written once per minute while there are enough queries to estimate shares.
     Traffic {
@@ -116,6 +118,7 @@ impl HistoryEvent {
             | EventPayload::Service { .. }
             | EventPayload::Failback { .. }
             | EventPayload::Shedding(_)
+            | EventPayload::Path { .. }
             | EventPayload::Rejected { .. }
             | EventPayload::Commit { .. }
             | EventPayload::Inventory(_)
@@ -289,6 +292,24 @@ pub struct TrafficShiftCountries {
     pub countries: Vec<(String, f64)>,
 }
 
+/// A period in which the RTT tables reported a network path as blocked or slow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PathIncident {
+    #[serde(flatten)]
+    pub key: PathKey,
+    /// The clients at the start, such as `AS64500 in MY` or `part of MY`.
+    pub clients: String,
+    pub since_ms: u64,
+    /// If not, the server started at `since_ms` with a table that had the trouble.
+    #[serde(rename = "started")]
+    pub is_start_known: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
+}
+
+/// The parameter of an automatic reload, if only an RTT table has changed. Its value is the table's path.
+pub const TABLE_PARAMETER: &str = "table";
+
 /// A summary of an audit log entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AuditSummary {
@@ -361,6 +382,14 @@ impl AuditSummary {
     /// Returns the summary as earlier releases store it, which is also how reports show it.
     pub fn without_details(&self) -> AuditSummary {
         AuditSummary { details: None, ..self.clone() }
+    }
+
+    /// Returns the RTT table whose change was the only cause of this reload.
+    pub(super) fn reloaded_table(&self) -> Option<&str> {
+        if self.what != "reload" {
+            return None;
+        }
+        self.parameters.strip_prefix(TABLE_PARAMETER)?.strip_prefix('=')
     }
 
     pub(super) fn details(&self) -> ChangeDetails {

@@ -3,13 +3,13 @@
 //! ```text
 //! answer counts --> query_shares
 //!                        v
-//! snapshots --> outages, traffic_shifts --\
-//! events, changes, notifications ---------> entry: log lines --> server_log: one server's timeline for a period
+//! snapshots --> outages, traffic_shifts, path_incidents --\
+//! events, changes, notifications -------------------------> entry: log lines --> server_log: one server's timeline for a period
 //!     --> report: the merged timelines of a fleet, with their traffic_impact and summary
 //!     --> report_text --> document --> Markdown, HTML
 //! ```
 //!
-//! An entry about an outage or a traffic shift holds its complete state. The last entry therefore wins, and a
+//! An entry about an outage, a traffic shift or a path holds its complete state. The last entry therefore wins, and a
 //! lost or deleted entry does not corrupt the others.
 //!
 //! Low-priority threads compare the routing state before and after each change, and append the differences to
@@ -30,6 +30,7 @@ pub mod activity;
 pub mod document;
 pub mod entry;
 pub mod outages;
+pub mod path_incidents;
 pub mod period;
 mod query_shares;
 pub mod report;

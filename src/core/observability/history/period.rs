@@ -32,7 +32,7 @@ impl ReportPeriod {
     pub fn needs_entry(self, kind: &str, ms: u64) -> bool {
         let lookback_ms = match kind {
             "server" | "start" | "stop" | "dropped" => return true,
-            "outage" | "move" | "countries" | "restating" => {
+            "outage" | "move" | "countries" | "path" | "restating" => {
                 saturating_millis(CHECKPOINT_INTERVAL) + READ_MARGIN_MS
             }
             _ => READ_MARGIN_MS,

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::entry::{
-    AlertRecord, AuditSummary, DeliveryOutcome, DeliveryRecord, HistoryEvent, TargetOutage, TrafficShiftKey,
+    AlertRecord, AuditSummary, DeliveryOutcome, DeliveryRecord, HistoryEvent, PathIncident, TargetOutage,
+    TrafficShiftKey,
 };
 use super::outages::is_drill_cause;
 use super::period::{ReportPeriod, WallTime};
@@ -19,6 +20,7 @@ use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
 use crate::observability::legacy;
+use crate::observability::path_text::PathKey;
 
 /// Identical entries from different servers are treated as one event if they are within this many ms.
 const DEDUP_WINDOW_MS: u64 = 15_000;
@@ -37,6 +39,8 @@ pub struct IncidentReport {
     pub failures: Vec<NodeFailure>,
     /// The clients that did not get their preferred cluster.
     pub moves: Vec<TrafficShift>,
+    /// The network paths that RTT tables reported as blocked or slow.
+    pub paths: Vec<TroubledPathPeriod>,
     /// Changes made by operators or by the servers themselves.
     pub changes: Vec<MergedEntry<AuditSummary>>,
     pub events: Vec<MergedEntry<ReportEvent>>,
@@ -125,6 +129,22 @@ impl TrafficShift {
     pub(super) fn as_phased(&self) -> PhasedShift<'_> {
         (&self.key, self.phases.as_slice())
     }
+}
+
+/// A [`PathIncident`], merged across the servers.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct TroubledPathPeriod {
+    #[serde(flatten)]
+    pub key: PathKey,
+    pub clients: String,
+    /// It may be before the period.
+    pub since: WallTime,
+    /// Whether the trouble started at `since`. If not, that is the first time at which it is known.
+    pub started: bool,
+    pub until: WallTime,
+    /// Whether the trouble ended at `until`.
+    pub ended: bool,
+    pub servers: BTreeSet<String>,
 }
 
 /// An entry that one server logged, or that several servers logged identically.
@@ -218,6 +238,7 @@ impl IncidentReport {
             gaps,
             failures,
             moves,
+            paths: collect_troubled_paths(&timelines, period),
             changes: merge_entries(logs, period, |event| match event {
                 HistoryEvent::Change(change) if !is_replicated(change) => Some(change.without_details()),
                 _ => None,
@@ -266,6 +287,36 @@ fn weigh_servers(
         gaps: timeline.gaps.iter().map(|gap| (gap.since.0, gap.until.0)).collect(),
     });
     weights.collect()
+}
+
+/// The result is sorted by start time.
+fn collect_troubled_paths(
+    timelines: &[(&str, ServerTimeline<'_>)],
+    period: ReportPeriod,
+) -> Vec<TroubledPathPeriod> {
+    let mut by_path: BTreeMap<&PathKey, ServerObservations<'_, &PathIncident>> = BTreeMap::new();
+    for (server, timeline) in timelines {
+        for interval in timeline.paths.values().flatten() {
+            by_path.entry(&interval.value.key).or_default().push((interval.value.since_ms, server, interval));
+        }
+    }
+
+    let mut paths = Vec::new();
+    for episode in by_path.into_values().flat_map(split_into_episodes) {
+        let first = episode[0].2.value;
+        let (until, ended) = episode_end(&episode, period);
+        paths.push(TroubledPathPeriod {
+            key: first.key.clone(),
+            clients: first.clients.clone(),
+            since: WallTime(first.since_ms),
+            started: first.is_start_known,
+            until,
+            ended,
+            servers: episode_servers(&episode),
+        });
+    }
+    paths.sort_by_key(|path| path.since);
+    paths
 }
 
 /// What servers logged about one subject, as (start time, server name, interval).

@@ -1,6 +1,7 @@
 //! Turns an [`IncidentReport`] into the summary, chart and tables of a postmortem document.
 
 mod alerts;
+mod changes;
 mod chart;
 mod events;
 mod shifts;
@@ -10,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::document::{ReportDocument, ReportRow, ReportSection};
-use super::entry::{TrafficShiftKey, format_actor};
+use super::entry::TrafficShiftKey;
 use super::period::WallTime;
 use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::base::text::{format_count, format_time_span, join_truncated};
 use crate::observability::alert::text::message::format_rfc3339;
+use crate::observability::path_text::TroubleKind;
 use crate::observability::shares::ClusterShareBasis;
 
 /// The maximum number of rows in a table. Nobody reads more in a meeting, and the JSON output has them all.
@@ -33,8 +35,12 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
     // One paragraph replaces the empty sections. The summary covers those that are not in `activity`.
     let empty = activity.iter().filter(|section| section.rows.is_empty());
     let remarks = empty.flat_map(|section| section.remarks.clone()).collect();
-    let incident =
-        [builder.failures_section(), builder.traffic_shifts_section(), builder.traffic_timeline_section()];
+    let incident = [
+        builder.failures_section(),
+        builder.traffic_shifts_section(),
+        builder.traffic_timeline_section(),
+        builder.paths_section(),
+    ];
     let sections = incident.into_iter().chain(activity).chain([builder.gaps_section()]);
 
     // The summary is valid only outside the gaps.
@@ -154,24 +160,22 @@ impl ReportSectionBuilder<'_> {
         section
     }
 
-    fn changes_section(&self) -> ReportSection {
-        let rows = self.report.changes.iter().map(|entry| {
-            let change = &entry.content;
-            let outcome =
-                if change.done { change.outcome.clone() } else { format!("rejected: {}", change.outcome) };
+    fn paths_section(&self) -> ReportSection {
+        let rows = self.report.paths.iter().map(|path| {
             let cells = vec![
-                format_actor(&change.who, &change.from),
-                change.what.clone(),
-                change.parameters.clone(),
-                outcome,
+                path.clients.clone(),
+                path.key.cluster.clone(),
+                path.key.trouble.name().into(),
+                if path.ended { self.format_time(path.until) } else { "not recorded".into() },
+                format_interval_length(path.since, path.until, path.started && path.ended),
             ];
-            self.build_row(entry.at, cells, &entry.servers, false)
+            self.build_row(path.since, cells, &path.servers, path.key.trouble == TroubleKind::Blocked)
         });
         self.build_section(
-            "Changes",
-            &["User", "Action", "Parameters", "Result"],
+            "Network paths",
+            &["Clients", "Cluster", "Status", "End", "Duration"],
             rows.collect(),
-            "No changes were made.",
+            "",
         )
     }
 

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::entry::{
-    HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, TargetOutage, TrafficShiftKey, TrafficShiftState,
+    HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, PathIncident, TargetOutage, TrafficShiftKey,
+    TrafficShiftState,
 };
 use super::period::{ReportPeriod, WallTime, saturating_millis};
 use super::traffic_impact::ShiftPhase;
 use crate::authority::impact::displaced::DisplacementReason;
+use crate::observability::path_text::PathKey;
 
 /// How many consecutive [`HistoryEvent::Alive`] entries must be missing to count as a gap. A busy machine
 /// writes them late.
@@ -87,7 +89,7 @@ pub struct HistoryGap {
     pub why: String,
 }
 
-/// An outage or traffic shift, and how long the log shows it to have lasted.
+/// An outage, traffic shift or path incident, and how long the log shows it to have lasted.
 #[derive(Clone, Debug)]
 pub(super) struct LoggedInterval<T> {
     pub(super) value: T,
@@ -156,6 +158,8 @@ pub(super) struct ServerTimeline<'l> {
     pub(super) outages: BTreeMap<([&'l str; 4], u64), LoggedInterval<&'l TargetOutage>>,
     /// Keyed by traffic shift and its start time.
     pub(super) shifts: BTreeMap<(&'l TrafficShiftKey, u64), LoggedInterval<TrafficShiftSummary>>,
+    /// The incidents of each path, oldest first.
+    pub(super) paths: BTreeMap<&'l PathKey, Vec<LoggedInterval<&'l PathIncident>>>,
     pub(super) gaps: Vec<HistoryGap>,
     last_entry: Option<&'l HistoryEntry>,
 }
@@ -163,9 +167,9 @@ pub(super) struct ServerTimeline<'l> {
 impl<'l> ServerTimeline<'l> {
     /// Keeps only the intervals that overlap `period`.
     pub(super) fn from_log(log: &'l ServerLog, period: ReportPeriod) -> ServerTimeline<'l> {
-        let (outages, shifts, gaps) = Default::default();
+        let (outages, shifts, paths, gaps) = Default::default();
         let mut timeline =
-            ServerTimeline { server: &log.name, period, outages, shifts, gaps, last_entry: None };
+            ServerTimeline { server: &log.name, period, outages, shifts, paths, gaps, last_entry: None };
 
         for entry in &log.entries {
             // These do not prove that the server was running: a change may come from the audit log, and
@@ -198,6 +202,9 @@ impl<'l> ServerTimeline<'l> {
             period.overlaps(interval.value.failed_ms.unwrap_or(interval.value.down_ms), interval.until_ms)
         });
         timeline.shifts.retain(|(_, since_ms), interval| period.overlaps(*since_ms, interval.until_ms));
+        for intervals in timeline.paths.values_mut() {
+            intervals.retain(|interval| period.overlaps(interval.value.since_ms, interval.until_ms));
+        }
         timeline
     }
 
@@ -260,6 +267,7 @@ impl<'l> ServerTimeline<'l> {
                 );
             }
             HistoryEvent::Move(state) => self.apply_shift_state(state, entry.ms),
+            HistoryEvent::Path(incident) => self.apply_path_incident(incident, entry.ms),
             HistoryEvent::Countries(shift) => {
                 if let Some(interval) = self.shifts.get_mut(&(&shift.key, shift.since_ms)) {
                     interval.value.countries.insert(shift.at_ms, shift.countries.clone());
@@ -295,7 +303,21 @@ impl<'l> ServerTimeline<'l> {
         }
     }
 
-    /// Marks all ongoing outages and traffic shifts as known only up to Unix time `ms`, where the server's
+    /// An incident that a restarted server finds in its table continues the one from before the restart.
+    fn apply_path_incident(&mut self, incident: &'l PathIncident, ms: u64) {
+        let intervals = self.paths.entry(&incident.key).or_default();
+        let continued = intervals.pop_if(|last| {
+            !last.has_ended && (last.value.since_ms == incident.since_ms || !incident.is_start_known)
+        });
+        intervals.push(LoggedInterval {
+            value: continued.map_or(incident, |last| last.value),
+            until_ms: incident.until_ms.unwrap_or(ms),
+            has_ended: incident.until_ms.is_some(),
+            is_truncated: false,
+        });
+    }
+
+    /// Marks all ongoing intervals as known only up to Unix time `ms`, where the server's
     /// log breaks off. A later entry that mentions one of them resumes it.
     fn truncate_ongoing(&mut self, ms: u64) {
         /// Marks an unfinished interval as cut off at `ms`, unless it is already marked.
@@ -306,6 +328,7 @@ impl<'l> ServerTimeline<'l> {
         }
         self.outages.values_mut().for_each(|outage| truncate_interval(outage, ms));
         self.shifts.values_mut().for_each(|shift| truncate_interval(shift, ms));
+        self.paths.values_mut().flatten().for_each(|path| truncate_interval(path, ms));
     }
 
     /// Keeps only the part within the report's period.

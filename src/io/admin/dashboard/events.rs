@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::format::{date_part, json_str, render_message, time_part};
+use super::format::{date_part, format_count, json_str, render_message, time_part};
 use super::graphs::is_override_of;
 use super::{DashboardData, render_heading};
 use steerdns_core::observability::alert::text::message::{format_rfc3339, parse_rfc3339};
@@ -131,7 +131,7 @@ fn parse_event(event: &Value) -> ActivityEvent {
 fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
     match (&event.subject, cluster) {
         (ActivitySubject::Alert(name, _), _) if REDUNDANT_ALERTS.contains(&name.as_str()) => false,
-        (_, None) => true,
+        (_, None) | (ActivitySubject::Table(_), _) => true,
         (ActivitySubject::Cluster(name) | ActivitySubject::Health { cluster: name, .. }, Some(cluster)) => {
             **name == *cluster.cluster
         }
@@ -149,8 +149,8 @@ fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
     }
 }
 
-/// Groups `events` (newest first) so that similar health changes in one cluster share a row. Also returns
-/// whether there are more than `max_rows` rows.
+/// Groups `events` (newest first) so that similar health changes in one cluster share a row, as do successive
+/// reloads of RTT tables. Also returns whether there are more than `max_rows` rows.
 fn group_events<'e>(
     events: impl Iterator<Item = &'e ActivityEvent>,
     max_rows: usize,
@@ -158,6 +158,16 @@ fn group_events<'e>(
     let mut groups = Vec::<Vec<&ActivityEvent>>::new();
     let mut has_more = false;
     for event in events {
+        if let Some(last) = groups.last_mut()
+            && matches!(
+                (&last[0].subject, &event.subject),
+                (ActivitySubject::Table(_), ActivitySubject::Table(_))
+            )
+        {
+            last.push(event);
+            continue;
+        }
+
         let is_close = |first: &ActivityEvent| first.ms.abs_diff(event.ms) < GROUPING_WINDOW_MS;
         let age = groups
             .iter()
@@ -189,6 +199,14 @@ fn is_similar_health_change(one: &ActivityEvent, other: &ActivityEvent) -> bool 
 
 /// Describes one event, or several similar ones: `sin-1, sin-2 and sin-3 in sin are down: connect: refused`.
 fn describe_group(group: &[&ActivityEvent]) -> String {
+    if let (ActivitySubject::Table(table), [_, earlier @ ..]) = (&group[0].subject, group) {
+        let others = match earlier.len() {
+            0 => String::new(),
+            count => format!(" (and {})", format_count(count as u64, "earlier table", "earlier tables")),
+        };
+        return format!("RTT table `{table}`{others}: {}", group[0].message);
+    }
+
     let (ActivitySubject::Health { cluster, to, cause, .. }, 2..) = (&group[0].subject, group.len()) else {
         return group[0].message.clone();
     };

@@ -7,6 +7,7 @@ use steerdns_core::observability::alert::notification::AlertEvent;
 use steerdns_core::observability::event::{
     CommitAction, EventPayload, EventTarget, EvictionEventStep, RejectionOccasion,
 };
+use steerdns_core::observability::path_text::PathKey;
 
 pub(super) fn log_event(payload: &EventPayload) {
     let message = payload.summary();
@@ -51,6 +52,10 @@ pub(super) fn log_event(payload: &EventPayload) {
         }
         EventPayload::Shedding(SheddingEvent { cluster, is_shedding: shedding, load_percent }) => {
             tracing::info!(target: "steerdns::server::balancing", %cluster, shedding, load_percent, "{message}");
+        }
+        EventPayload::Path { key: PathKey { country, asn, cluster, trouble }, ended, .. } => {
+            let trouble = trouble.name();
+            tracing::info!(target: "steerdns::server::reloading", %cluster, %country, asn, trouble, ended, "{message}");
         }
         EventPayload::Reload { has_removals: true, .. } => {
             tracing::warn!(target: "steerdns::server::reloading", "{message}");

@@ -21,7 +21,7 @@ use super::{
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::after_cname::is_cname_target;
 use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::base::text::{format_and_more, format_and_others};
+use crate::base::text::{format_and_more, format_and_others, format_coarse_time_span};
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::DRILL_LAYER;
@@ -202,30 +202,42 @@ pub fn stale_database_conditions(
     stale.map(condition).collect()
 }
 
-/// Returns a condition for each RTT table whose newest measurement is older than `max_age`. Skips tables
-/// without a date.
+/// Returns a condition for each RTT table whose newest measurement is older than `max_age`, overall or for a cluster that
+/// `is_serving`. Skips tables without a date.
 pub fn stale_measurement_conditions(
     plan: &Plan,
+    is_serving: impl Fn(ClusterId) -> bool,
     max_age: Duration,
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
     let tables = plan.policies.iter().filter_map(|policy| policy.rtt_date.as_deref());
-    let stale = tables.filter(|table| unix_time.saturating_sub(table.measured_until) > max_age);
-    let stale: BTreeMap<&Arc<str>, &RttTableDate> = stale.map(|table| (&table.file, table)).collect();
-    let condition = |(file, table): (&Arc<str>, &RttTableDate)| {
-        AlertCondition::new(
-            AlertKey {
-                kind: AlertKind::MeasurementsTooOld,
-                labels: vec![(AlertLabel::File, Arc::clone(file))],
-            },
-            sanitize_line(&format!(
-                "RTT table {file} is out of date: the newest measurement is {} old",
-                table.format_age(unix_time)
-            )),
-            table.measured_until.saturating_add(max_age),
-        )
-    };
-    stale.into_iter().map(condition).collect()
+    let tables: BTreeMap<&Arc<str>, &RttTableDate> = tables.map(|table| (&table.file, table)).collect();
+
+    let mut conditions = Vec::new();
+    for (file, table) in tables {
+        let clusters = table.stale_clusters.iter().filter(|(id, _)| is_serving(*id));
+        let (cluster, measured_until) = match clusters.min_by_key(|(_, until)| *until) {
+            Some((id, until)) if unix_time.saturating_sub(table.measured_until) <= max_age => {
+                (format!(" of cluster {}", plan.inventory.cluster(*id).key), *until)
+            }
+            _ => (String::new(), table.measured_until),
+        };
+
+        let age = unix_time.saturating_sub(measured_until);
+        if age > max_age {
+            let labels = vec![(AlertLabel::File, Arc::clone(file))];
+            let summary = format!(
+                "RTT table {file} is out of date: the newest measurement{cluster} is {} old",
+                format_coarse_time_span(age)
+            );
+            conditions.push(AlertCondition::new(
+                AlertKey { kind: AlertKind::MeasurementsTooOld, labels },
+                sanitize_line(&summary),
+                measured_until.saturating_add(max_age),
+            ));
+        }
+    }
+    conditions
 }
 
 /// Returns `None` if `lag` is small enough that a failed node is still removed within one TTL.

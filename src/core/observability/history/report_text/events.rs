@@ -31,6 +31,10 @@ impl ReportSectionBuilder<'_> {
 fn group_events(events: &[MergedEntry<ReportEvent>]) -> Vec<EventGroup<'_>> {
     let (mut groups, mut latest): (Vec<EventGroup<'_>>, HashMap<&str, usize>) = Default::default();
     for entry in events {
+        // Paths have their own section.
+        if matches!(entry.content.payload, Some(EventPayload::Path { .. })) {
+            continue;
+        }
         if let Some(change) = inventory_change(&entry.content) {
             let is_recent = |index: &usize| {
                 entry.at.0.saturating_sub(groups[*index][0].at.0) <= INVENTORY_MERGE_WINDOW_MS

@@ -19,7 +19,7 @@ impl ReportSectionBuilder<'_> {
             ("Time", self.describe_time()),
             ("Time to detect", self.describe_detection()),
             ("Time to fail over", self.describe_failover()),
-            ("Traffic affected", self.describe_traffic()),
+            ("Traffic affected", self.describe_traffic() + &self.describe_paths()),
         ]
     }
 
@@ -97,7 +97,9 @@ impl ReportSectionBuilder<'_> {
     fn describe_time(&self) -> String {
         let summary = &self.report.summary;
         let Some((since, until)) = summary.since.zip(summary.until) else {
-            return "No incident was recorded in this period.".into();
+            let subject =
+                if self.report.paths.is_empty() { "incident" } else { "incident of a node or cluster" };
+            return format!("No {subject} was recorded in this period.");
         };
         let (drills, failures) = self.split_drills();
         let since = failures.first().filter(|_| !drills.is_empty()).map_or(since, |first| first.since);
@@ -157,10 +159,30 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
+    /// Returns a sentence with a leading space, or nothing. The history does not record whether a path's clients moved.
+    fn describe_paths(&self) -> String {
+        let paths: BTreeSet<_> = self
+            .report
+            .paths
+            .iter()
+            .map(|path| (&path.key.country, path.key.asn, &path.key.cluster))
+            .collect();
+        match paths.len() {
+            0 => String::new(),
+            count => format!(
+                " Clients may have been moved off {}.",
+                format_count(count, "blocked or slow network path")
+            ),
+        }
+    }
+
     fn describe_traffic(&self) -> String {
         let traffic = &self.report.summary.traffic;
         if traffic.timeline.is_empty() {
-            return "No clients were rerouted to another cluster.".into();
+            return match self.report.paths.is_empty() {
+                true => "No clients were rerouted to another cluster.".into(),
+                false => "No failure, override or load rerouted clients.".into(),
+            };
         }
         let mean = format_share(traffic.mean_share, traffic.basis);
         let duration = format_secs(traffic.duration_s);
