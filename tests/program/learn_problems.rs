@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::learn::{fixture_with_rtt_table, gzip, rtt_log_lines, run_learn};
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
-use crate::support::server_process::run_steerdns;
+use crate::support::server_process::{combined_output, run_steerdns};
 
 /// A fixture with correct logs in `sin.log` and `fra.log`.
 struct LearnFixture {
@@ -200,4 +200,21 @@ fn last_column_with_an_unknown_name_is_read_with_a_warning() {
         let warning = format!("the last column of `other.log`, `{column}`, is the RTT");
         assert_eq!(stderr.contains(&warning) && stderr.contains("--columns"), is_reported, "{stderr}");
     }
+}
+
+#[test]
+fn secrets_are_not_read() {
+    let LearnFixture { fixture, table, .. } = LearnFixture::new();
+    let secrets = "[alert.to.chat]\nkind = 'slack'\nurl = 'https://127.0.0.1:9/{{token}}'\ntoken_file = 'missing.token'\n\
+                   [cookies]\nsecret_file = 'missing.secret'\n";
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{secrets}"));
+
+    let output = run_steerdns(&["check"], &fixture.config_path());
+    assert!(
+        combined_output(&output).contains("missing.token` does not exist"),
+        "{}",
+        combined_output(&output)
+    );
+    let (code, learned, stderr) = run_learn(&fixture, &["sin.log", "fra.log"], b"");
+    assert_eq!((code, learned), (0, table), "{stderr}");
 }

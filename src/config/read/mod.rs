@@ -24,7 +24,7 @@ use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan, has_errors};
 use crate::document::{ParseStatus, SpannedValue};
 use crate::expect;
 use crate::schema;
-use crate::server::git::GitConfig;
+use crate::server::git::{CURRENT_LINK, GitConfig};
 use crate::server::{self, ServerConfig, alerts};
 use crate::tables::{csv, rtt};
 use crate::text::file_kind::FileKind;
@@ -60,6 +60,14 @@ pub enum WorkingCopy<'t> {
     Active(&'t dyn Fn(&GitConfig) -> Option<PathBuf>),
 }
 
+/// Whether to read the files with tokens, keys and certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SecretFiles {
+    Read,
+    /// For a command that does not use them, and may lack the permission. The result cannot be served.
+    Skip,
+}
+
 /// Reads and validates steerdns.toml at `config_path` and all files that it refers to. If it specifies a Git
 /// repository, those files are read from the checkout that `working_copy` provides.
 ///
@@ -70,7 +78,15 @@ pub fn read_config(
     fs: FileSystem<'_>,
     parse_zone: &ParseZoneFn<'_>,
 ) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
-    read_config_with_parsers(config_path, working_copy, fs, fs, &clusters::parse_clusters_config, parse_zone)
+    read_config_with_parsers(
+        config_path,
+        working_copy,
+        fs,
+        fs,
+        SecretFiles::Read,
+        &clusters::parse_clusters_config,
+        parse_zone,
+    )
 }
 
 /// Like [`read_config`], but takes a custom parser for clusters.toml, and reads files that are inspected only
@@ -80,6 +96,7 @@ pub fn read_config_with_parsers(
     working_copy: WorkingCopy<'_>,
     fs: FileSystem<'_>,
     lint_fs: FileSystem<'_>,
+    secret_files: SecretFiles,
     parse_clusters: &ParseClustersFn<'_>,
     parse_zone: &ParseZoneFn<'_>,
 ) -> (Option<ValidatedConfig>, Vec<Diagnostic>) {
@@ -88,6 +105,7 @@ pub fn read_config_with_parsers(
         checkout_dir: None,
         fs,
         lint_fs,
+        secret_files,
         parse_clusters,
         parse_zone,
         toml_sources: Vec::new(),
@@ -107,6 +125,7 @@ pub fn read_server_files(config_path: &Path, fs: FileSystem<'_>) -> (Option<Serv
         checkout_dir: None,
         fs,
         lint_fs: fs,
+        secret_files: SecretFiles::Read,
         parse_clusters: &clusters::parse_clusters_config,
         parse_zone,
         toml_sources: Vec::new(),
@@ -135,6 +154,7 @@ struct ConfigReader<'a> {
     checkout_dir: Option<PathBuf>,
     fs: FileSystem<'a>,
     lint_fs: FileSystem<'a>,
+    secret_files: SecretFiles,
     parse_clusters: &'a ParseClustersFn<'a>,
     parse_zone: &'a ParseZoneFn<'a>,
     toml_sources: Vec<(Option<Name>, Arc<SourceFile>)>,
@@ -168,9 +188,7 @@ impl ConfigReader<'_> {
             let Some(tree) = tree else {
                 // An error in steerdns.toml has already been reported, and may be the cause.
                 if !has_errors(&self.diagnostics) {
-                    let diagnostic =
-                        Diagnostic::error(git.span.clone(), "the Git repository has not been fetched yet");
-                    self.diagnostics.push(diagnostic.with_hint(NO_COMMIT_HINT));
+                    self.diagnostics.push(self.missing_checkout_error(git));
                 }
                 return None;
             };
@@ -206,6 +224,21 @@ impl ConfigReader<'_> {
         let zones = self.read_zones(&directory, &names, server.edition);
         let includes = self.read_referenced_files(&server, &clusters, &zones);
         Some(ParsedConfig { server, clusters, zones, includes })
+    }
+
+    fn missing_checkout_error(&self, git: &SpannedValue<GitConfig>) -> Diagnostic {
+        let checkout = git.value.directory.join(CURRENT_LINK);
+        match (self.lint_fs.list_dir)(&checkout) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Diagnostic {
+                span: Some(git.span.clone()),
+                ..self.unreadable_file_error(&checkout, &error)
+            }
+            .with_hint(
+                "run the command as the server's user, or use `--tree DIR` with a clone of the repository",
+            ),
+            _ => Diagnostic::error(git.span.clone(), "the Git repository has not been fetched yet")
+                .with_hint(NO_COMMIT_HINT),
+        }
     }
 
     fn read_zones(
@@ -357,6 +390,10 @@ impl ConfigReader<'_> {
                 .insert(path.value.clone(), networks::parse_prefix_file(&source, &mut self.diagnostics));
             self.diagnostics.extend(lint_missing_final_newline(&source));
             includes.table_summaries.insert(path.value.clone(), summarize_table(&source.text));
+        }
+
+        if self.secret_files == SecretFiles::Skip {
+            return includes;
         }
 
         let roots = file.checks.iter().filter_map(|check| check.roots.as_ref());

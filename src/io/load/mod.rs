@@ -44,7 +44,7 @@ use self::lint_no_effect::{lint_ineffective_settings, note_unmatched_carrier_row
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_table_paths};
 use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
-use steerdns_config::read::{FileSystem, NO_COMMIT_HINT, read_server_files};
+use steerdns_config::read::{FileSystem, NO_COMMIT_HINT, SecretFiles, read_server_files};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 use steerdns_config::tables::rtt;
@@ -148,6 +148,7 @@ pub struct ConfigLoader<'a> {
     /// Finds the active working copy.
     pub find_active_copy: &'a dyn Fn(&GitConfig) -> Option<PathBuf>,
     pub file_system: FileSystem<'a>,
+    pub secret_files: SecretFiles,
     /// Opens the GeoIP databases, if they are on the local disk. With `None`, each is read into memory in full
     /// from `file_system`.
     pub open_database: Option<OpenDatabaseFn<'a>>,
@@ -209,6 +210,7 @@ impl<'a> ConfigLoader<'a> {
             working_copy: None,
             find_active_copy,
             file_system,
+            secret_files: SecretFiles::Read,
             open_database: None,
             map_cache: None,
             earlier_load: None,
@@ -535,7 +537,8 @@ pub struct LoadedTopology {
 impl ConfigLoader<'_> {
     /// Loads what a command needs to generate an RTT table. RTT tables may be missing or invalid, because a
     /// new one is about to be written: a redirection such as `>geoip/rtt.csv` has already truncated it.
-    pub fn load_topology(self) -> Result<LoadedTopology, Vec<Diagnostic>> {
+    pub fn load_topology(mut self) -> Result<LoadedTopology, Vec<Diagnostic>> {
+        self.secret_files = SecretFiles::Skip;
         let (mut validated, mut diagnostics) = self.read_and_link();
         let errors = diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
         let broken: Option<Vec<PathBuf>> =

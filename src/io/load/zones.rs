@@ -52,6 +52,7 @@ impl ConfigLoader<'_> {
             tree,
             self.file_system,
             untracked_fs,
+            self.secret_files,
             &parse_clusters,
             &read_zone,
         );

@@ -597,3 +597,22 @@ proptest! {
         prop_assert!(render_diagnostics(&[Diagnostic::error(span, "odd")], DiagnosticFormat::Full).starts_with("error: odd"));
     }
 }
+
+#[test]
+fn unreadable_checkout_is_not_reported_as_missing() {
+    for (kind, expected) in [
+        (io::ErrorKind::PermissionDenied, "permission denied"),
+        (io::ErrorKind::NotFound, "not been fetched"),
+    ] {
+        let file =
+            |_: &Path| Ok(b"listen = ['127.0.0.1:5300']\n[git]\nrepository = '/srv/zones.git'\n".to_vec());
+        let file_system = FileSystem { read_file: &file, list_dir: &|_| Err(kind.into()) };
+        let (_, diagnostics) = read_config(
+            Path::new("steerdns.toml"),
+            WorkingCopy::Active(&|_| None),
+            file_system,
+            &parse_zone_stub,
+        );
+        assert!(diagnostics.len() == 1 && diagnostics[0].message.contains(expected), "{diagnostics:?}");
+    }
+}
