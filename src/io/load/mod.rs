@@ -22,12 +22,13 @@ mod lint_location;
 mod lint_no_effect;
 pub mod lint_permissions;
 pub mod map_cache;
+mod maps;
 mod parse_cache;
 mod request_tables;
 mod zones;
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,6 +43,7 @@ use self::geo_data::{GeoData, OpenDatabaseFn};
 use self::lint_location::GeolocationBasis;
 use self::lint_no_effect::{lint_ineffective_settings, note_unmatched_carrier_rows, note_unmatched_codes};
 use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_table_paths};
+use self::maps::{LoadedMaps, MapLoader};
 use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
 use steerdns_config::read::{FileSystem, NO_COMMIT_HINT, SecretFiles, read_server_files};
@@ -58,7 +60,6 @@ use steerdns_core::observability::alert::condition::evaluate::DatabaseBuildDate;
 use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
 use steerdns_core::observability::eviction::hook::EvictionHook;
-use steerdns_core::steering::address_weights::LocatedRangesCache;
 use steerdns_core::steering::compile::PolicyMap;
 use steerdns_core::steering::map_sharing::PolicyMapInput;
 use steerdns_core::steering::rules::Policy;
@@ -222,7 +223,7 @@ impl<'a> ConfigLoader<'a> {
 
     /// Reads and compiles the configuration. The error holds all errors and warnings.
     pub fn load(self) -> Result<LoadedConfig, Vec<Diagnostic>> {
-        let ConfigLoader { file_system, open_database, map_cache: cache, .. } = self;
+        let ConfigLoader { file_system, map_cache: cache, .. } = self;
         let started_at = Instant::now();
         let ((validated, mut diagnostics), emptiness) =
             FileEmptiness::record_reads(file_system, |recording_fs| {
@@ -267,86 +268,18 @@ impl<'a> ConfigLoader<'a> {
             geo_data.geofeeds.iter().flat_map(|feed| &feed.special_prefixes).copied().collect();
         cluster_countries::assign_countries(&mut parts.inventory, &geo_data);
 
-        let from_cache = cache.and_then(|cache| {
-            let databases = cache.unchanged_databases(
-                &server.state,
-                &server.geoip.databases,
-                self.assume_databases_unchanged,
-            )?;
-            let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
-            let tables =
-                cache.find_request_tables(request_table_paths(&server.state, fingerprint, databases.len()));
-            if tables.is_none() && !self.assume_databases_unchanged {
-                return None;
-            }
-            geo_data.request_tables = tables;
-
-            let mut cached_maps = cache.find_maps(&server.state, fingerprint);
-            // The location table is large, so it is read only if a map is missing or an expectation refers to
-            // locations.
-            let locations = OnceCell::new();
-            let compile_start = Instant::now();
-            let read_locations =
-                || (map_cache::read_cached_locations(&server.state, fingerprint), compile_start.elapsed());
-            let ranges = LocatedRangesCache::default();
-            let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
-                cached_maps.remove(&fingerprint).map(Into::into).or_else(|| {
-                    Some(spec.compile_shareable(locations.get_or_init(read_locations).0.as_ref()?, &ranges))
-                })
-            };
-            let maps = build_maps(&wanted, &parts, fingerprint, get_or_compile)?;
-
-            if needs_locations {
-                locations.get_or_init(read_locations).0.as_ref()?;
-            }
-            let compile_start =
-                compile_start + locations.get().map_or(Duration::ZERO, |(_, elapsed)| *elapsed);
-            let locations = if needs_locations {
-                locations.into_inner().and_then(|(locations, _)| locations)
-            } else {
-                None
-            };
-            Some((databases, (maps, locations, compile_start)))
-        });
-
+        let map_loader =
+            MapLoader { loader: self, server: &server, specs: &wanted, parts: &parts, needs_locations };
+        let from_cache = map_loader.load_from_cache(&mut geo_data);
         let is_cached = from_cache.is_some();
-        let needs_verification = is_cached && !self.assume_databases_unchanged;
-        let (databases, cached_maps) = from_cache.unzip();
-        let databases = databases.unwrap_or_else(|| {
-            geo_data.read_databases(&server.geoip, file_system, open_database, &mut diagnostics)
-        });
-        if has_errors(&diagnostics) {
+        let loaded_maps =
+            from_cache.or_else(|| map_loader.load_from_databases(&mut geo_data, &mut diagnostics));
+        let (Some(loaded_maps), false) = (loaded_maps, has_errors(&diagnostics)) else {
             return Err(diagnostics);
-        }
-
+        };
+        let LoadedMaps { maps, databases, geo_fingerprint: fingerprint, mut locations, compile_start } =
+            loaded_maps;
         geo_data.database_files.clone_from(&databases);
-        let fingerprint = map_cache::geo_fingerprint(&databases, &geo_data);
-        // `compile_start` is when compilation started.
-        let (maps, mut locations, compile_start) = cached_maps.unwrap_or_else(|| {
-            let (locations, mut cached_maps) = match (cache, self.earlier_load) {
-                (Some(cache), _) => {
-                    (geo_data.take_location_table(), cache.find_maps(&server.state, fingerprint))
-                }
-                (None, Some(earlier)) if earlier.geo_fingerprint == fingerprint => {
-                    (earlier.locations.clone(), map_cache::shareable_maps(&earlier.plan.maps))
-                }
-                (None, _) => (geo_data.build_location_table(), HashMap::new()),
-            };
-            let compile_start = Instant::now();
-            let ranges = LocatedRangesCache::default();
-            let get_or_compile = |fingerprint, spec: PolicyMapInput<'_>| {
-                Some(
-                    cached_maps
-                        .remove(&fingerprint)
-                        .map_or_else(|| spec.compile_shareable(&locations, &ranges), Into::into),
-                )
-            };
-            (
-                build_maps(&wanted, &parts, fingerprint, get_or_compile).unwrap_or_default(),
-                Some(locations),
-                compile_start,
-            )
-        });
 
         let mut plan = unmapped.map(|plan| plan.with_maps(maps)).map_err(|too_large| {
             diagnostics.push(Diagnostic::global_error(too_large.to_string()));
@@ -405,7 +338,7 @@ impl<'a> ConfigLoader<'a> {
                 geo_fingerprint: fingerprint,
                 locations: shared_locations,
                 request_tables: geo_data.request_tables.clone(),
-                needs_verification,
+                needs_verification: is_cached && !self.assume_databases_unchanged,
             }
         });
 
