@@ -5,6 +5,7 @@ use crate::config::short_ttl::init_files;
 use crate::support::sim_server::MemoryFiles;
 use std::path::PathBuf;
 use std::time::Duration;
+use steerdns_config::diagnostic::render::{DiagnosticFormat, render_diagnostics};
 use steerdns_core::health::check::{CheckKind, HealthCheck, PUBLISH_INTERVAL, PUBLISH_TIMEOUT};
 use steerdns_core::health::detection_bound::{DetectionBound, SHORT_TTL};
 use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
@@ -12,6 +13,7 @@ use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
 /// These guides start from other files. `tests/program` follows the routing guide, and `documentation` applies the
 /// checks for media servers.
 const PAGES_WITH_OWN_SETUP: [&str; 2] = ["routing.md", "media-servers.md"];
+const RTT_TABLE: &str = "from,cluster,ms\nSG,sin,10\n";
 
 fn key_of(line: &str) -> Option<&str> {
     line.split_once('=').and_then(|(path, _)| path.split(['.', ' ']).next()).filter(|key| *key != "#")
@@ -32,11 +34,14 @@ fn top_level_keys(text: &str) -> &str {
     &text[..text.len() - split_tables(text).iter().map(|(_, table)| table.len()).sum::<usize>()]
 }
 
-/// Edits the tables that `file` already has, and appends the others.
+/// Edits the tables that `file` already has, and appends the others. Deletes a table that a comment says is replaced.
 fn apply(file: &str, recipe: &str) -> String {
     let mut added = split_tables(recipe);
     let mut result = set_keys(top_level_keys(file), top_level_keys(recipe));
     for (header, table) in split_tables(file) {
+        if recipe.contains(&format!("# replaces [{header}]")) {
+            continue;
+        }
         let index = added.iter().position(|(other, _)| *other == header && !header.starts_with('['));
         result +=
             &set_keys(table, index.map_or("", |index| added.remove(index).1.split_once('\n').unwrap().1));
@@ -53,7 +58,7 @@ fn add_referenced_files(files: &mut MemoryFiles, path: &str, recipe: &str) {
                 files.insert(name, &"0123456789abcdef".repeat(4))
             }
             Some((_, "env")) => files.insert(name, "SECRET=0123456789abcdef"),
-            Some((path, "csv")) if path.ends_with("/rtt") => files.insert(name, "from,cluster,ms\n"),
+            Some((path, "csv")) if path.ends_with("/rtt") => files.insert(name, RTT_TABLE),
             _ => {}
         }
     }
@@ -63,7 +68,20 @@ fn add_referenced_files(files: &mut MemoryFiles, path: &str, recipe: &str) {
     }
 }
 
-/// The recipes under one heading are applied together.
+/// Returns the errors and warnings about `files`, except those about the certificates and databases that the reader supplies.
+fn find_problems(files: &MemoryFiles) -> Vec<String> {
+    let report = match files.load() {
+        Ok(loaded) => render_diagnostics(&loaded.diagnostics, DiagnosticFormat::Short),
+        Err(report) => report,
+    };
+    let problems = report.lines().filter(|line| line.contains("error:") || line.contains("warning:"));
+    problems
+        .filter(|line| !line.contains("cannot read") && !line.contains("no GeoIP source has AS numbers"))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// The recipes under one heading are applied together. A warning fails `check --strict`, and often means that a recipe has no effect.
 #[test]
 fn recipes_load_on_top_of_the_files_from_init() {
     let (mut section_count, mut failures) = (0, Vec::new());
@@ -83,16 +101,20 @@ fn recipes_load_on_top_of_the_files_from_init() {
                     add_referenced_files(&mut files, path, &recipe);
                 }
             }
-            // The reader supplies the certificates and databases that a recipe names.
-            let is_missing = |line: &str| line.contains("cannot read");
-            let errors = files.load().err().unwrap_or_default();
-            let errors = errors.lines().filter(|line| line.contains("error:") && !is_missing(line));
-            failures.extend(errors.map(|error| format!("{location}: {error}")));
+            failures.extend(find_problems(&files).iter().map(|problem| format!("{location}: {problem}")));
             section_count += 1;
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(section_count > 40, "{section_count}");
+}
+
+#[test]
+fn recipe_that_no_service_uses_is_a_problem() {
+    let mut files = init_files("http");
+    files.append("zones/clusters.toml", "[[policy.everywhere.rule]]\nprefer = [\"fra\"]\n");
+    let problems = find_problems(&files);
+    assert!(problems.iter().any(|problem| problem.contains("`everywhere`")), "{problems:?}");
 }
 
 /// Media servers' own counters omit HLS, advance in coarse steps or freeze.
