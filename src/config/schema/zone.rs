@@ -344,8 +344,7 @@ static SERVICE: TableSchema = TableSchema {
          the best node from each of the nearest clusters, and the `answers` setting is ignored. The \
          nearest cluster is listed first, but only HTTPDNS clients can rely on the order, because \
          resolvers shuffle records. For example, with a value of 2, up to half of a resolver's clients \
-         connect to the second-nearest cluster. Over IPv6, all clients of a carrier may do so if the clusters \
-         are in different address blocks.",
+         connect to the second-nearest cluster. For IPv6, see [Routing](routing.md#node-weights-and-round-robin).",
         ),
         optional_key(
             "all_down",
