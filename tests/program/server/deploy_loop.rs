@@ -100,6 +100,22 @@ impl Site {
         (output, fs::read_to_string(self.fixture.path("restarted")).unwrap())
     }
 
+    /// Runs only the loop's guard, with `format` as the default output format.
+    fn has_override(&self, node: &str, format: &str) -> bool {
+        let guard = MANUAL.lines().find(|line| line.starts_with("has_override()")).unwrap();
+        let script = format!(
+            "steerdns() {{ \"$BINARY\" \"$@\" --config ns1/steerdns.toml; }}\n{guard}\nhas_override {node}"
+        );
+        let output = Command::new("sh")
+            .args(["-c", script.as_str()])
+            .env("BINARY", env!("CARGO_BIN_EXE_steerdns"))
+            .env("STEERDNS_FORMAT", format)
+            .current_dir(self.fixture.path(""))
+            .output()
+            .unwrap();
+        output.status.success()
+    }
+
     fn assert_answers(&self, expected: &[&str]) {
         for server in &self.servers {
             assert_eq!(resolve_play(server, SINGAPORE), expected);
@@ -156,6 +172,12 @@ fn loop_stops_at_a_colleagues_override_and_at_a_release_that_fails_late() {
     assert_eq!((output.status.code(), &*restarted), (Some(1), ""), "{output:?}");
     assert!(stdout_text(&output).contains("corrupt video"), "{output:?}");
     assert!(server.cli_stdout(&["overrides"]).contains("corrupt video"));
+    for format in ["text", "json"] {
+        for node in ["sin-1", "sin/sin-1", "192.0.2.1"] {
+            assert!(site.has_override(node, format), "{node}, {format}");
+        }
+        assert!(!site.has_override("192.0.2.2", format), "{format}");
+    }
     server.cli_stdout(&["clear", "sin-1"]);
 
     let tomorrow = format_rfc3339(Duration::from_secs(unix_now().as_secs() + 86_400));
