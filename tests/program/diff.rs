@@ -380,6 +380,34 @@ fn review_follows_the_cname_of_a_renamed_service() {
 }
 
 #[test]
+fn every_format_says_when_the_load_of_a_removed_service_is_dropped() {
+    let repo = platform_repo(
+        "check.web.kind = 'http'\npolicy.p = {}\npolicy.small.clusters = ['fra']\n\
+         cluster.jkt = { place = 'Jakarta', capacity = 100, node.a = ['192.0.2.1'] }\n\
+         cluster.fra = { place = 'Frankfurt', capacity = 100, node.a = ['192.0.2.2'] }\n",
+    );
+    let note = "the overload checks omit the load of play.live.example.com., because";
+
+    for (policy, is_dropped) in [("p", false), ("small", true)] {
+        let services = format!("service.watch = {{ check = 'web', policy = '{policy}' }}\n");
+        fs::write(repo.path().join(SERVICES_FILE), services).unwrap();
+        for format in ["text", "markdown", "json"] {
+            let output = run_diff(repo.path(), &["--fail-if-broken", "--format", format]);
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(1), "{stderr}");
+            assert!(
+                stderr.contains("is no longer served") && !stderr.contains("of its capacity"),
+                "{stderr}"
+            );
+
+            let report = if format == "json" { stderr } else { stdout };
+            assert_eq!(report.contains(note), is_dropped, "{policy}, {format}: {report}");
+        }
+    }
+}
+
+#[test]
 fn review_passes_the_return_of_a_drained_node() {
     let drain = ", override = { verdict = 'drain', why = 'repair' }";
     let repo = platform_repo(&format!(

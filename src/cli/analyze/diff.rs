@@ -27,8 +27,11 @@ use steerdns_config::validate::{MaskedNames, ValidatedConfig};
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::route_succession::find_dropped_services;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::effective_settings::EffectiveSettings;
+use steerdns_core::base::markdown::escape_sentence;
+use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::health::check::leaf_checks;
@@ -40,6 +43,9 @@ use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::disk::local_file_system;
 use steerdns_io::load::{ConfigLoader, EarlierLoad, LoadedConfig};
 use steerdns_io::state;
+
+/// Maximum number of services that the note on dropped load names. The rest are only counted.
+const DROPPED_LISTED_MAX: usize = 5;
 
 /// Show how a configuration change affects clients.
 ///
@@ -168,6 +174,7 @@ impl DiffArgs {
                 print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
             }
         };
+        print_dropped_load(&old.plan, &new.plan, self.format);
 
         let reasons = self.threshold_violations(&change);
         for reason in &reasons {
@@ -389,6 +396,25 @@ impl DiffArgs {
             failed_expectations,
             expectations: expectations.into_inner(),
         })
+    }
+}
+
+/// Prints which services' load is missing from the overload checks of `new`, if any.
+fn print_dropped_load(old: &Plan, new: &Plan, format: ImpactFormat) {
+    let services = find_dropped_services(old, new);
+    if services.is_empty() {
+        return;
+    }
+
+    let note = format!(
+        "the overload checks omit the load of {}, because no service takes over those clients; if they will use \
+         another service, add a CNAME to that service",
+        join_truncated(services, DROPPED_LISTED_MAX)
+    );
+    match format {
+        ImpactFormat::Text => _ = print_stdout(format!("\nnote: {note}\n")),
+        ImpactFormat::Markdown => _ = print_stdout(format!("\n**Note:** {}\n", escape_sentence(&note))),
+        ImpactFormat::Json => eprintln!("steerdns: {note}"),
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn escape_markup(text: &str) -> String {
 /// Escapes a sentence for a comment on a Git host. Values in backticks become code spans; nothing else
 /// becomes markup, a user mention or a GitLab quick action (`/close`). The result is safe at the start of a
 /// line and in a table cell.
-pub(crate) fn escape_sentence(text: &str) -> String {
+pub fn escape_sentence(text: &str) -> String {
     let escape_prose = |text: &str| escape_markup(text).replace('@', AT_WITHOUT_MENTION);
     let parts: Vec<&str> = text.split('`').collect();
     // A `|` ends a table cell even inside a code span.

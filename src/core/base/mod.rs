@@ -7,7 +7,7 @@ pub mod edition;
 pub mod io_error;
 pub(crate) mod ip;
 pub mod lock;
-pub(crate) mod markdown;
+pub mod markdown;
 pub mod metrics;
 pub(crate) mod parallel;
 pub mod processes;

@@ -49,7 +49,7 @@ mod map_overlay;
 mod percentiles;
 pub mod removals;
 pub mod report;
-mod route_succession;
+pub mod route_succession;
 mod rtt_sample;
 pub(crate) mod shared_addresses;
 pub(crate) mod text;

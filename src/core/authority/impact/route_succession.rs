@@ -1,16 +1,13 @@
 //! Decides which route of a new plan continues each route of the old one. Moves and loads are both derived from that.
+//!
+//! Load follows the query, through its own name, a CNAME or a wildcard, or else goes to an added service that ranks the
+//! clusters alike. Otherwise it is [dropped](find_dropped_services).
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::authority::plan::{Plan, RouteAnswer, RouteRole, RoutingMap, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::topology::cluster::IpFamily;
-use crate::topology::succession::all_addresses;
-
-/// An added service with a smaller fraction of a removed one's `demand` probably has other clients, as ingest does next to
-/// playback.
-const MIN_DEMAND_AFTER_RENAME: f64 = 0.25;
 
 pub(super) struct RoutePair<'p> {
     /// The name that clients query.
@@ -42,6 +39,15 @@ impl Continuation {
     }
 }
 
+/// Returns the services whose load no route of `new_plan` takes over, in at least one address family.
+pub fn find_dropped_services<'p>(old_plan: &'p Plan, new_plan: &'p Plan) -> BTreeSet<&'p Name> {
+    let mut routes = steered_routes(old_plan);
+    for pair in pair_routes(old_plan, new_plan, &[]).iter().filter(|pair| pair.continuation.is_complete()) {
+        routes.remove(&(pair.name.clone(), pair.old.family as u8));
+    }
+    routes.into_values().filter(|route| route.is_steering()).map(|route| old_plan.route_name(route)).collect()
+}
+
 /// `aliases` are the owners of the old plan's CNAME records. They only add pairs that are not [complete](Continuation::is_complete).
 pub(super) fn pair_routes<'p>(
     old_plan: &'p Plan,
@@ -50,9 +56,9 @@ pub(super) fn pair_routes<'p>(
 ) -> Vec<RoutePair<'p>> {
     let before = RouteIndex::new(old_plan);
     let after = RouteIndex::new(new_plan);
+    let added = after.find_added(&before);
 
     let mut pairs = Vec::new();
-    let mut removed = Vec::new();
     for &old in before.routes.values() {
         let name = old_plan.route_name(old);
         let mut successors = after.find_own(name);
@@ -65,19 +71,13 @@ pub(super) fn pair_routes<'p>(
         }
 
         let [v4, v6] = successors;
-        match (successors[old.family as usize], v4.or(v6)) {
-            (Some(new), _) => pairs.push(RoutePair { name, old, new, continuation: Continuation::SameQuery }),
-            (None, Some(new)) => {
-                pairs.push(RoutePair { name, old, new, continuation: Continuation::Substitute });
-            }
-            (None, None) if old.is_steering() => removed.push(old),
-            (None, None) => {}
+        if let Some(new) = successors[old.family as usize] {
+            pairs.push(RoutePair { name, old, new, continuation: Continuation::SameQuery });
+        } else if let Some(new) = v4.or(v6).or_else(|| find_twin((old_plan, old), (new_plan, &added[..]))) {
+            pairs.push(RoutePair { name, old, new, continuation: Continuation::Substitute });
         }
         pairs.extend(pair_added_ipv6(name, (&before, old), (&after, successors)));
     }
-
-    let substitutes = find_substitutes(&removed, &pairs, old_plan, new_plan);
-    pairs.extend(substitutes);
 
     let services = after.routes.values().filter(|route| route.is_steering());
     let mut names: BTreeSet<&Name> = services.map(|route| new_plan.route_name(route)).collect();
@@ -144,6 +144,17 @@ impl<'p> RouteIndex<'p> {
         IpFamily::ALL.map(|family| self.routes.get(&(name.clone(), family as u8)).copied())
     }
 
+    /// Returns the routes of the services that `before` lacks, one for each map and family.
+    fn find_added(&self, before: &RouteIndex<'_>) -> Vec<&'p ServiceRoute> {
+        let mut added = BTreeMap::new();
+        for ((name, family), &route) in &self.routes {
+            if route.is_steering() && before.find_own(name).iter().all(Option::is_none) {
+                added.entry((route.map, *family)).or_insert(route);
+            }
+        }
+        added.into_values().collect()
+    }
+
     /// Follows CNAMEs and wildcards.
     fn resolve(&self, name: &Name) -> Option<&'p ServiceRoute> {
         let plan = self.plan;
@@ -163,110 +174,21 @@ impl<'p> RouteIndex<'p> {
     }
 }
 
-/// A service whose name is gone was probably renamed, so it passes to the most similar added service. Without any, it passes
-/// to one with the same map, or else to one that had the same map before the change. No existing service inherits from a name
-/// that now leads elsewhere, such as to a CDN.
-fn find_substitutes<'p>(
-    removed: &[&'p ServiceRoute],
-    pairs: &[RoutePair<'p>],
-    old_plan: &'p Plan,
-    new_plan: &'p Plan,
-) -> Vec<RoutePair<'p>> {
-    let continued: HashSet<_> = pairs.iter().map(|pair| pair.new.service.0).collect();
-    let mut seen = HashSet::new();
-    let mut candidates = Vec::new();
-    for new in new_plan.routes.iter().filter(|route| route.is_steering()) {
-        let is_added = !continued.contains(&new.service.0);
-        let added_demand = is_added.then(|| get_demand(new_plan, new).to_bits());
-        if seen.insert((new.map, new.family, added_demand)) {
-            let has_twin = removed.iter().any(|&old| are_twins((old_plan, old), (new_plan, new)));
-            candidates.push((new, is_added, has_twin));
-        }
-    }
-
-    let survivors = find_largest_survivors(pairs, old_plan);
-    let node_addresses = all_addresses(&new_plan.inventory);
-
-    let mut substitutes = Vec::new();
-    for &old in removed {
-        let name = old_plan.route_name(old);
-        let leads_elsewhere = new_plan.leads_to_other_hosts(name, &node_addresses);
-        let min_demand = MIN_DEMAND_AFTER_RENAME * get_demand(old_plan, old);
-        let old_keys = collect_cluster_keys(old_plan, old);
-        let mut ranked = Vec::new();
-        for &(new, is_added, has_twin) in &candidates {
-            let is_twin = are_twins((old_plan, old), (new_plan, new));
-            if !is_added && (!is_twin || leads_elsewhere) {
-                continue;
-            }
-
-            let new_keys = collect_cluster_keys(new_plan, new);
-            let shared_count = old_keys.intersection(&new_keys).count();
-            let distance = (Reverse(shared_count), old_keys.len().abs_diff(new_keys.len()));
-            let is_likely_rename =
-                is_added && (is_twin || shared_count > 0) && get_demand(new_plan, new) >= min_demand;
-            // The twin of another removed service probably continues that one.
-            let rank = (!is_likely_rename, !is_added, !is_twin, has_twin, distance, new.family != old.family);
-            ranked.push((rank, new));
-        }
-
-        let mut heir = ranked.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, new)| new);
-        if heir.is_none() && !leads_elsewhere {
-            heir = follow_former_twin(old, &survivors, old_plan, new_plan);
-        }
-        if let Some(new) = heir {
-            substitutes.push(RoutePair { name, old, new, continuation: Continuation::Substitute });
-        }
-    }
-    substitutes
-}
-
-/// Returns one continued service for each combination of old map, new map and family, the largest `demand` first.
-fn find_largest_survivors<'a, 'p>(pairs: &'a [RoutePair<'p>], old_plan: &Plan) -> Vec<&'a RoutePair<'p>> {
-    let mut survivors: Vec<_> =
-        pairs.iter().filter(|pair| pair.old.is_steering() && pair.continuation.is_complete()).collect();
-    survivors.sort_by(|a, b| get_demand(old_plan, b.old).total_cmp(&get_demand(old_plan, a.old)));
-
-    let mut seen = HashSet::new();
-    survivors.retain(|pair| seen.insert((pair.old.map, pair.new.map, pair.new.family)));
-    survivors
-}
-
-/// Returns the new route of a service that [ranked clusters like](are_twins) `removed` in the old plan. The new plan cannot show
-/// that after an edit of a rule or a geofeed, which changes the map's fingerprint. Skips services with less `demand`, such as
-/// ingest next to playback, because they probably have other clients.
-fn follow_former_twin<'p>(
-    removed: &ServiceRoute,
-    survivors: &[&RoutePair<'p>],
-    old_plan: &Plan,
-    new_plan: &Plan,
+/// Returns an added route that ranks the clusters like `old`, in the same family if possible.
+fn find_twin<'p>(
+    (old_plan, old): (&Plan, &ServiceRoute),
+    (new_plan, added): (&Plan, &[&'p ServiceRoute]),
 ) -> Option<&'p ServiceRoute> {
-    let demand = get_demand(old_plan, removed);
-    let large_enough = survivors.iter().take_while(|pair| get_demand(old_plan, pair.old) >= demand);
-    let twins = large_enough.filter(|pair| are_twins((old_plan, removed), (old_plan, pair.old)));
-
-    let policy = &old_plan.map(removed.map).policy;
-    twins
-        .map(|pair| pair.new)
-        .min_by_key(|new| (new_plan.map(new.map).policy != *policy, new.family != removed.family))
-}
-
-fn get_demand(plan: &Plan, route: &ServiceRoute) -> f64 {
-    plan.service(route.service).demand
-}
-
-fn collect_cluster_keys<'p>(plan: &'p Plan, route: &ServiceRoute) -> BTreeSet<&'p str> {
-    plan.map(route.map).candidates.iter().map(|id| &*plan.inventory.cluster(*id).key).collect()
-}
-
-/// Returns whether the routes rank the same clusters alike. A map with only one cluster has no fingerprint.
-fn are_twins((old_plan, old): (&Plan, &ServiceRoute), (new_plan, new): (&Plan, &ServiceRoute)) -> bool {
     let old_map = old_plan.map(old.map);
-    let new_map = new_plan.map(new.map);
-    match (&old_map.candidates[..], &new_map.candidates[..]) {
-        ([a], [b]) => old_plan.inventory.cluster(*a).key == new_plan.inventory.cluster(*b).key,
-        _ => is_same_map(old_map, new_map),
-    }
+    let twins = added.iter().copied().filter(|new| {
+        let new_map = new_plan.map(new.map);
+        match (&old_map.candidates[..], &new_map.candidates[..]) {
+            // A map with only one cluster has no fingerprint.
+            ([a], [b]) => old_plan.inventory.cluster(*a).key == new_plan.inventory.cluster(*b).key,
+            _ => is_same_map(old_map, new_map),
+        }
+    });
+    twins.min_by_key(|new| new.family != old.family)
 }
 
 /// Returns the routes that choose a cluster, by service name or backup name, and family.

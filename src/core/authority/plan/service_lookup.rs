@@ -1,15 +1,10 @@
 //! Finds how a name is steered, directly or through CNAMEs.
 
-use std::collections::HashSet;
-use std::net::IpAddr;
-
 use super::services::{MultiClusterAnswer, OwnerKind, ServiceAlias};
 use super::{ComputedAnswer, Plan, ServiceRoute};
-use crate::dns::dynamic::rrset_write::parse_address;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::rcode;
-use crate::dns::wire::records::read_records;
 use crate::dns::zone::lookup::{AliasEnd, LookupResult};
 use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
@@ -84,45 +79,6 @@ impl Plan {
         let zone = self.dynamic_zone_for_lookup(lookup)?;
         let service = self.dynamic_config(zone).map_or(0, |config| config.find_service_index(name));
         self.dynamic_route(zone, service, family)
-    }
-
-    /// Returns whether the records of `name`, which has no route, send its clients to hosts other than `node_addresses`.
-    /// A wildcard does not count, because it also answers for a name that is no longer used.
-    pub(crate) fn leads_to_other_hosts(&self, name: &Name, node_addresses: &HashSet<IpAddr>) -> bool {
-        if !self.zones.has_exact_name(&QueryName::from_wire(name.as_wire())) {
-            return false;
-        }
-        let mut addresses =
-            IpFamily::ALL.into_iter().flat_map(|family| self.find_static_addresses(name, family));
-        if addresses.any(|address| node_addresses.contains(&address)) {
-            return false;
-        }
-
-        IpFamily::ALL.into_iter().any(|family| match self.lookup_addresses(name, family) {
-            LookupResult::Alias(_) => true,
-            LookupResult::Template(template) => {
-                let header = self.zones.template(template).header();
-                header.rcode() != rcode::NXDOMAIN && (!header.is_authoritative() || header.answer_count() > 0)
-            }
-            LookupResult::OutOfZone
-            | LookupResult::Binding(_)
-            | LookupResult::Steered(_)
-            | LookupResult::Dname(_) => false,
-        })
-    }
-
-    /// Follows CNAMEs. `name` must exist, because the compression pointers of a wildcard's answer are for another name.
-    fn find_static_addresses(&self, name: &Name, family: IpFamily) -> Vec<IpAddr> {
-        let LookupResult::Template(id) = self.lookup_addresses(name, family) else { return Vec::new() };
-        let template = self.zones.template(id);
-
-        // A plan keeps static records only as the bodies of responses, so add a header and a question.
-        let header = [0, 0, 1, template.header().answer_count(), 0, 0].map(u16::to_be_bytes);
-        let body = self.zones.templates().body(template);
-        let message = [header.as_flattened(), name.as_wire(), &[0; 4], body].concat();
-
-        let records = read_records(&message).into_iter().flatten().flatten();
-        records.filter_map(|record| parse_address(record.rtype, record.rdata)).collect()
     }
 
     /// Like `lookup_route`, but the error explains why `name` is not steered. An error is slow, because it searches all

@@ -92,11 +92,10 @@ fn predict_loads(old: &Platform, new: &Platform) -> Vec<f64> {
 
 #[test]
 fn commit_changes_the_loads_only_by_moving_clients() {
-    let edits: [fn(&mut Platform); 8] = [
+    let edits: [fn(&mut Platform); 7] = [
         |platform| platform.has_ipv6 = !platform.has_ipv6,
         |platform| platform.services.push(("api", "")),
         |platform| platform.services.push(("api", "demand = 50\nipv6 = 'off'")),
-        |platform| platform.services.truncate(1),
         |platform| platform.services[0].0 = "watch",
         |platform| platform.services[0].1 = "backup = 'play-backup'",
         |platform| platform.services[0].1 = "demand = 0.01",
@@ -118,14 +117,9 @@ fn commit_changes_the_loads_only_by_moving_clients() {
         // A lower `demand` does not hide that Frankfurt gets everyone.
         let mut new = old.clone();
         new.policy = "rule = [{ from.country = ['SG'], prefer = ['fra'] }]";
-        new.services[0] = ("watch", "demand = 0.01");
+        new.services[0].1 = "demand = 0.01";
         let loads = predict_loads(&old, &new);
         assert_near(loads[0], 0.0);
-        assert_near(loads[1], expected[0] + expected[1]);
-
-        // Nor does the removal of a service.
-        new.services = vec![("play", "")];
-        let loads = predict_loads(&old, &new);
         assert_near(loads[1], expected[0] + expected[1]);
     }
 }

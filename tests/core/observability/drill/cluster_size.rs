@@ -13,6 +13,7 @@ use crate::support::sim_server::SimServer;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::route_succession::find_dropped_services;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
@@ -211,101 +212,48 @@ fn aaaa_records_behind_the_cname_of_a_cdn_service_move_the_same_clients() {
 }
 
 #[test]
-fn renamed_services_pass_their_loads_to_those_with_the_same_clusters() {
-    let locations = geofeed_locations();
-    let ams = "[cluster.ams]\nplace = [52.37, 4.9]\ncapacity = 100\nnode = { a = ['192.0.2.31'] }\n\
-               [cluster.nrt]\nplace = [35.77, 140.39]\ncapacity = 100\nnode = { a = ['192.0.2.41'] }\n";
-    let clusters = two_sites_toml([100, 100], "", ams);
-    let build_snapshot = |services: [(&str, &str); 2]| {
-        let tables =
-            services.map(|(name, keys)| format!("[service.{name}]\ncheck = 'edge'\nclusters = {keys}\n"));
-        Snapshot::all_up(small_plan(&clusters, &tables.concat()))
-    };
-    let old = build_snapshot([("asia", "['sin']"), ("europe", "['fra']")]);
-    let new = build_snapshot([("a", "['fra', 'ams']"), ("b", "['sin', 'nrt']")]);
-
-    let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
-    let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
-    assert_near(loads[FRA] + loads[2], baseline.cluster_loads(&old)[FRA]);
-}
-
-#[test]
-fn load_of_a_removed_service_stays_only_if_another_can_take_its_clients() {
+fn load_of_a_removed_service_follows_the_query_or_a_rename_or_is_reported_as_dropped() {
     let locations = geofeed_locations();
     let clusters = two_sites_toml([100, 100], "", "");
-    let moved_fra = clusters.replace("50.11", "50.2");
-    let play = "[service.play]\ncheck = 'edge'\n";
-
-    // The keys of the removed service, the records that replace it, the new clusters, whether its load stays, and the
-    // fraction of sin's total load that remains.
-    for (keys, records, new_clusters, is_inherited, kept_at_sin) in [
-        ("", "", &clusters, true, 1.0),
-        ("", "", &moved_fra, true, 1.0),
-        ("", "watch TXT retired", &moved_fra, true, 1.0),
-        ("", "* A 198.51.100.1", &clusters, true, 1.0),
-        ("", "* CNAME www.example.com.", &clusters, true, 1.0),
-        ("", "watch A 192.0.2.21", &clusters, true, 1.0),
-        ("", "watch CNAME pool\npool A 192.0.2.21\npool A 198.51.100.1", &clusters, true, 1.0),
-        ("", "watch CNAME pool\npool A 198.51.100.1", &clusters, false, 0.5),
-        ("clusters = ['fra']", "", &moved_fra, false, 1.0),
-        ("demand = 9", "", &moved_fra, false, 0.1),
-        ("", "watch CNAME live.cdn.example.net.", &clusters, false, 0.5),
-        ("", "watch CNAME live.cdn.example.net.", &moved_fra, false, 0.5),
-        ("", "watch A 198.51.100.1", &moved_fra, false, 0.5),
-        ("", "watch NS ns.example.net.", &moved_fra, false, 0.5),
-    ] {
-        let services = format!("{play}[service.watch]\ncheck = 'edge'\n{keys}\n");
-        let old = Snapshot::all_up(small_plan(&clusters, &services));
-        let new = Snapshot::all_up(small_plan_with_records(new_clusters, play, &format!("{records}\n")));
-        let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
-        let old_loads = baseline.cluster_loads(&old);
-        let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
-
-        assert_near(new_loads[SIN], old_loads[SIN] * kept_at_sin);
-        let is_kept_at_fra = new_loads[FRA] > old_loads[FRA] - 1e-6;
-        assert_eq!(is_kept_at_fra, is_inherited, "{keys}{records}: {old_loads:?} -> {new_loads:?}");
-    }
-}
-
-#[test]
-fn load_of_a_renamed_service_does_not_pass_to_a_small_added_one() {
-    let locations = geofeed_locations();
-    let clusters = two_sites_toml([100, 100], "", "");
-    let old = Snapshot::all_up(small_plan(&clusters, "[service.play]\ncheck = 'edge'\n"));
+    let play = "service.play.check = 'edge'\n";
+    let old = Snapshot::all_up(small_plan(&clusters, &format!("{play}service.watch.check = 'edge'\n")));
     let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
 
-    for (api_keys, watch_keys, kept_at_sin) in [
-        ("demand = 0.05", "clusters = ['fra']", 0.0),
-        ("demand = 0.05\nclusters = ['fra']", "", 1.0),
-        ("clusters = ['fra']", "demand = 0.5", 1.0),
-        ("clusters = ['fra']", "demand = 10", 1.0),
+    let alike = "service.tv.check = 'edge'\n";
+    let only_fra = "service.tv = { check = 'edge', clusters = ['fra'] }\n";
+    let wildcard = "service.'*' = { check = 'edge', clusters = ['fra'] }\n";
+    let both = format!("{only_fra}service.video.check = 'edge'\n");
+    // The services and records that replace `watch`, the loads, and whether its load is dropped.
+    for (added, records, expected, is_dropped) in [
+        ("", "watch CNAME play", [60.0, 60.0], false),
+        (only_fra, "watch CNAME tv", [30.0, 90.0], false),
+        (wildcard, "", [30.0, 90.0], false),
+        (both.as_str(), "watch CNAME tv", [30.0, 90.0], false),
+        (alike, "", [60.0, 60.0], false),
+        (both.as_str(), "", [60.0, 60.0], false),
+        ("", "", [30.0, 30.0], true),
+        (only_fra, "", [30.0, 30.0], true),
+        ("", "watch CNAME live.cdn.example.net.", [30.0, 30.0], true),
+        ("", "watch A 192.0.2.21", [30.0, 30.0], true),
     ] {
-        let services = format!(
-            "[service.api]\ncheck = 'edge'\n{api_keys}\n[service.watch]\ncheck = 'edge'\n{watch_keys}\n"
-        );
-        let new = Snapshot::all_up(small_plan(&clusters, &services));
+        let plan = small_plan_with_records(&clusters, &format!("{play}{added}"), &format!("{records}\n"));
+        let new = Snapshot::all_up(plan);
 
         let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
-        assert_near(loads[SIN], baseline.cluster_loads(&old)[SIN] * kept_at_sin);
+        assert_near(loads[SIN], expected[SIN]);
+        assert_near(loads[FRA], expected[FRA]);
+
+        let dropped = find_dropped_services(&old.plan, &new.plan);
+        assert_eq!(dropped.len(), usize::from(is_dropped), "{added}{records}: {dropped:?}");
     }
 }
 
 #[test]
-fn load_of_a_removed_service_does_not_follow_a_small_one_whatever_its_name() {
-    let locations = geofeed_locations();
-    let clusters = two_sites_toml([100, 100], "", "");
-    for small in ["a", "publishing"] {
-        let play = "[service.play]\ncheck = 'edge'\n";
-        let ingest = format!("[service.{small}]\ncheck = 'edge'\ndemand = 0.01\n");
-        let old = format!("{play}{ingest}[service.watch]\ncheck = 'edge'\n");
-        let new = format!("{play}{ingest}clusters = ['fra']\n");
-        let old = Snapshot::all_up(small_plan(&clusters, &old));
-        let new = Snapshot::all_up(small_plan(&clusters.replace("50.11", "50.2"), &new));
-
-        let baseline = ImpactBaseline::new(&old, &locations, &DemandModel::ClusterSize, PEAK);
-        let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
-        assert_near(loads[SIN], baseline.cluster_loads(&old)[SIN] * 2.0 / 2.01);
-    }
+fn removed_backup_name_or_address_family_drops_no_load() {
+    let clusters = two_sites_toml([100, 100], "", "").replace(".2.21'", ".2.21', '2001:db8::21'");
+    let old = small_plan(&clusters, &(SERVICES.replace("off", "far") + "backup = 'play-backup'\n"));
+    let new = small_plan(&clusters, SERVICES);
+    assert!(find_dropped_services(&old, &new).is_empty());
 }
 
 #[test]
@@ -319,22 +267,14 @@ fn renamed_services_keep_their_own_loads_in_any_order() {
     let loads = baseline.cluster_loads(&old);
 
     for (publish, watch) in [("a", "b"), ("b", "a")] {
-        for (keys, is_moved) in [("", false), ("clusters = ['sin']", true)] {
-            let mut services = [
-                format!("[service.{publish}]\n{ingest}\n"),
-                format!("[service.{watch}]\ncheck = 'edge'\n{keys}\n"),
-            ];
-            services.sort();
-            let new = Snapshot::all_up(small_plan(&clusters, &services.concat()));
-            let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        let mut services =
+            [format!("[service.{publish}]\n{ingest}\n"), format!("[service.{watch}]\ncheck = 'edge'\n")];
+        services.sort();
+        let new = Snapshot::all_up(small_plan(&clusters, &services.concat()));
 
-            assert_near(new_loads[SIN] + new_loads[FRA], loads[SIN] + loads[FRA]);
-            if is_moved {
-                assert!(new_loads[SIN] > 100.0 && new_loads[FRA] > 0.0, "{new_loads:?}");
-            } else {
-                assert_near(new_loads[SIN], loads[SIN]);
-            }
-        }
+        let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        assert_near(new_loads[SIN], loads[SIN]);
+        assert_near(new_loads[FRA], loads[FRA]);
     }
 }
 
