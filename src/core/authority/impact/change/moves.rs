@@ -14,9 +14,7 @@ use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
 use crate::authority::impact::route_succession::{
     Continuation, RoutePair, is_same_map, pair_routes, steered_routes,
 };
-use crate::authority::plan::ChoiceKey;
-use crate::authority::plan::RouteRole;
-use crate::authority::plan::{RoutingMap, ServiceRoute};
+use crate::authority::plan::{ChoiceKey, RouteRole, RoutingMap, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 use crate::steering::address_weights::{count_clients, located_ranges};
@@ -50,99 +48,80 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
 
         let assignments = [assigner.assign_lists(0, old), assigner.assign_lists(1, new)];
         let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
-        let services = groups
-            .entry(MoveGroupKey {
-                maps: [old.map, new.map],
-                assignments,
-                spread,
-                continuation,
-                // A service that becomes a backup name does move its clients.
-                role: if old.is_steering() { old.role } else { new.role },
-            })
-            .or_insert((new, BTreeMap::new()));
-        services.1.entry(name.to_string()).or_default().push(new.rtype_name());
+        // A service that becomes a backup name does move its clients.
+        let role = if old.is_steering() { old.role } else { new.role };
+        let key = MoveGroupKey { maps: [old.map, new.map], assignments, spread, continuation, role };
+        let (_, services) = groups.entry(key).or_insert((new, BTreeMap::new()));
+        services.entry(name.to_string()).or_default().push(new.rtype_name());
     }
 
-    let moves = groups.into_iter().flat_map(
-        |(
-            MoveGroupKey {
-                maps,
-                assignments: [old_assignments, new_assignments],
-                spread,
-                continuation,
-                role,
-            },
-            (route, services),
-        )| {
-            let route = &ServiceRoute { role, ..*route };
-            let [old, new] =
-                [(before, maps[0]), (after, maps[1])].map(|(side, map)| side.snapshot.plan.map(map));
-            if old_assignments == new_assignments && is_same_map(old, new) {
-                return Vec::new(); // The maps are equal, and so are the choices.
-            }
-            let cluster_shares = assigner.cluster_shares(old, &old_assignments);
-            let mut path_costs = [(before, old), (after, new)].map(|(side, map)| side.path_costs(map));
-            let mut sweep = MapSweep {
-                old_assignments: &old_assignments,
-                new_assignments: &new_assignments,
-                path_costs: &path_costs,
-                locations: after.locations,
-                old_list_shares: vec![ClientShare::default(); old_assignments.len()],
-                flows: BTreeMap::new(),
-            };
-            for (family, ranges) in IpFamily::ALL.into_iter().zip(&ranges) {
-                let maps = [&old.policy_map, &new.policy_map];
-                for_each_overlap(family, maps, ranges, |lists, range, fraction| {
-                    // Scale the share down by scaling the total up.
-                    sweep.compare_answers(family, lists, range, totals[family as usize] / fraction);
-                });
-            }
-            let MapSweep { mut flows, old_list_shares, .. } = sweep;
-            if continuation == Continuation::AddedIpv6BehindCname {
-                flows.retain(|(from, _), _| assigner.lacks_ipv6(*from));
-            }
-            if matches!(continuation, Continuation::AddedIpv6 | Continuation::AddedIpv6BehindCname) {
-                // Clients without a healthy IPv6 node keep using IPv4.
-                flows.retain(|(_, to), _| matches!(to, ClientAssignment::Healthy(_)));
-            }
-            if flows.is_empty() {
-                return Vec::new();
-            }
-            let because = describe_rtt_change([(before, old), (after, new)]);
-            let list_shares: Vec<f64> =
-                old_list_shares.iter().map(|share| share.combined_share(has_clients)).collect();
-            let size_factors = compute_size_factors(
-                &old.policy_map,
-                &find_homes(&old_assignments),
-                &list_shares,
-                &before.snapshot.plan.inventory,
-            );
-            let summary = ServiceMoves {
-                shares_before: cluster_shares,
-                because,
-                spread_answers: (spread.before.max(spread.after) > 1).then_some(spread),
-                ..summarize_flows(
-                    flows,
-                    &mut path_costs,
-                    (after, route),
-                    &assigner,
-                    &size_factors,
-                    has_clients,
-                )
-            };
+    let mut moves = Vec::new();
+    for (key, (route, services)) in groups {
+        let MoveGroupKey {
+            maps,
+            assignments: [old_assignments, new_assignments],
+            spread,
+            continuation,
+            role,
+        } = key;
+        let old = before.snapshot.plan.map(maps[0]);
+        let new = after.snapshot.plan.map(maps[1]);
+        if old_assignments == new_assignments && is_same_map(old, new) {
+            continue;
+        }
 
-            // Most services have both types; those with only one are reported separately.
-            let mut by_types: BTreeMap<Vec<&'static str>, Vec<String>> = BTreeMap::new();
-            for (name, types) in services {
-                by_types.entry(types).or_default().push(name);
-            }
-            by_types
-                .into_iter()
-                .map(|(types, services)| ServiceMoves { services, types, ..summary.clone() })
-                .collect()
-        },
-    );
-    moves.collect()
+        let mut path_costs = [before.path_costs(old), after.path_costs(new)];
+        let mut sweep = MapSweep {
+            old_assignments: &old_assignments,
+            new_assignments: &new_assignments,
+            path_costs: &path_costs,
+            locations: after.locations,
+            old_list_shares: vec![ClientShare::default(); old_assignments.len()],
+            flows: BTreeMap::new(),
+        };
+        for (family, ranges) in IpFamily::ALL.into_iter().zip(&ranges) {
+            let maps = [&old.policy_map, &new.policy_map];
+            for_each_overlap(family, maps, ranges, |lists, range, fraction| {
+                // Scale the share down by scaling the total up.
+                sweep.compare_answers(family, lists, range, totals[family as usize] / fraction);
+            });
+        }
+
+        let MapSweep { mut flows, old_list_shares, .. } = sweep;
+        if continuation == Continuation::AddedIpv6BehindCname {
+            flows.retain(|(from, _), _| assigner.lacks_ipv6(*from));
+        }
+        if matches!(continuation, Continuation::AddedIpv6 | Continuation::AddedIpv6BehindCname) {
+            // Clients without a healthy IPv6 node keep using IPv4.
+            flows.retain(|(_, to), _| matches!(to, ClientAssignment::Healthy(_)));
+        }
+        if flows.is_empty() {
+            continue;
+        }
+
+        let list_shares: Vec<f64> =
+            old_list_shares.iter().map(|share| share.combined_share(has_clients)).collect();
+        let homes = find_homes(&old_assignments);
+        let size_factors =
+            compute_size_factors(&old.policy_map, &homes, &list_shares, &before.snapshot.plan.inventory);
+        let route = &ServiceRoute { role, ..*route };
+        let summary = ServiceMoves {
+            shares_before: assigner.cluster_shares(old, &old_assignments),
+            because: describe_rtt_change([(before, old), (after, new)]),
+            spread_answers: (spread.before.max(spread.after) > 1).then_some(spread),
+            ..summarize_flows(flows, &mut path_costs, (after, route), &assigner, &size_factors, has_clients)
+        };
+
+        // Most services have both types; those with only one are reported separately.
+        let mut by_types: BTreeMap<Vec<&'static str>, Vec<String>> = BTreeMap::new();
+        for (name, types) in services {
+            by_types.entry(types).or_default().push(name);
+        }
+        for (types, services) in by_types {
+            moves.push(ServiceMoves { services, types, ..summary.clone() });
+        }
+    }
+    moves
 }
 
 /// `answers` must be those of the old plan, whose cluster IDs equal the shared indexes.
@@ -191,8 +170,7 @@ impl DiffSide<'_> {
     }
 
     fn path_costs<'m>(&'m self, map: &'m RoutingMap) -> PathCosts<'m> {
-        let plan = &*self.snapshot.plan;
-        PathCosts::new(self.policy(map), &map.candidates, &plan.inventory)
+        PathCosts::new(self.policy(map), &map.candidates, &self.snapshot.plan.inventory)
     }
 }
 
@@ -353,10 +331,8 @@ impl MapSweep<'_> {
         *self.old_list_shares[from as usize].family_mut(family) +=
             count_clients(family, range.0, range.1) / total;
 
-        let old_answers = self.old_assignments;
-        let new_answers = self.new_assignments;
-        let old = &old_answers[from as usize];
-        let new = &new_answers[to as usize];
+        let old = &self.old_assignments[from as usize];
+        let new = &self.new_assignments[to as usize];
         if old != new {
             for (key, fraction) in old.moves_to(new) {
                 self.add_range(family, key, from, range, total / fraction);
