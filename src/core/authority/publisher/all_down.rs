@@ -156,7 +156,7 @@ impl Publisher {
     /// only without peers, because their votes otherwise settle it.
     pub(super) fn isolated_families(&self) -> [bool; 2] {
         let has_no_peers = self.fleet.quorum.peers.is_empty();
-        self.isolation.map(|isolation| {
+        self.isolation.levels.map(|isolation| {
             isolation == IsolationLevel::Confirmed || isolation == IsolationLevel::Suspected && has_no_peers
         })
     }

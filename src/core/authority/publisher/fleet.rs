@@ -220,7 +220,7 @@ impl Publisher {
             self.health.expire_startup_grace(id, now);
             let own = self.health.local_vote(id);
             // An isolated vantage point abstains.
-            let observation = if self.isolated_since.is_some() { VoteStatus::Abstain } else { own.status };
+            let observation = if self.isolation.since.is_some() { VoteStatus::Abstain } else { own.status };
 
             let votes = || ballots.iter().map(|(region, ballot, _)| (*region, ballot[position]));
             let observations = votes()

@@ -176,7 +176,7 @@ impl Publisher {
                 scheduled_overrides: self.overrides.scheduled_overrides().next().is_some(),
                 warming_up: self.warmup_deadline.is_some(),
                 recovering: !self.recovery_deadlines.is_empty(),
-                frozen_health: self.isolated_since.is_some(),
+                frozen_health: self.isolation.since.is_some(),
             },
         }
     }
@@ -195,7 +195,7 @@ impl Publisher {
             publisher.health.import_health(&state.targets, &publisher.plan.settings.vantages, now);
         publisher.has_imported_health = true;
         publisher.warmup_deadline = None;
-        publisher.isolation = state
+        publisher.isolation.levels = state
             .isolated
             .map(|is_isolated| if is_isolated { IsolationLevel::Confirmed } else { IsolationLevel::None });
         for entry in state.overrides.iter().filter_map(|entry| entry.to_runtime(now)) {

@@ -47,16 +47,16 @@ impl Publisher {
             }
         }
 
-        if self.isolated_since.is_some() != report.isolated_since.is_some() {
+        if self.isolation.since.is_some() != report.isolated_since.is_some() {
             self.dirty.extend(self.plan.inventory.ids());
         }
-        if self.isolated_since.is_some() && report.isolated_since.is_none() {
-            self.isolation_ended_at = Some(now);
+        if self.isolation.since.is_some() && report.isolated_since.is_none() {
+            self.isolation.ended_at = Some(now);
         }
-        self.needs_publish |= self.isolation != report.isolation;
-        self.isolated_since = report.isolated_since;
-        self.connectivity_loss = report.connectivity_loss;
-        self.isolation = report.isolation;
+        self.needs_publish |= self.isolation.levels != report.isolation;
+        self.isolation.since = report.isolated_since;
+        self.isolation.connectivity_loss = report.connectivity_loss;
+        self.isolation.levels = report.isolation;
 
         self.changes.verdicts.extend(report.verdict_changes);
         self.changes.isolation.extend(report.isolation_events);
