@@ -1,5 +1,5 @@
-//! Exchanges alert delivery state with servers that run the previous release, which use one ID for each alert
-//! and receiver.
+//! Exchanges alert delivery state with servers that use the old format, which has one ID for each alert and
+//! receiver. The last release with that format is build 04c673e of 0.1.0.
 //!
 //! This file can be deleted once no fleet has such servers.
 
@@ -19,13 +19,12 @@ const INCIDENTS_KEY: &str = "incidents";
 /// The maximum number of alerts in the value of [`DELIVERED_KEY`], and in that of [`INCIDENTS_KEY`].
 const MAX_PUBLISHED_ALERTS: usize = 400;
 
-/// Returns the previous release's ID: a digest of the notifier's name, the alert's key and the event.
+/// Returns the old format's ID: a digest of the notifier's name, the alert's key and the event.
 fn legacy_alert_id(notifier: &str, alert: &Alert, event: Option<AlertEvent>) -> u64 {
     stable_digest([format!("{notifier} {event:?} {}", alert.identity.digest_text()).as_bytes()])
 }
 
-/// Returns the gossip values that inform servers of the previous release which alerts this server has
-/// delivered.
+/// Returns the gossip values that list, in the old format, the alerts that this server has delivered.
 pub(super) fn legacy_gossip_values(
     sent: &VecDeque<SentNotification>,
     now: Instant,
@@ -53,7 +52,7 @@ pub(super) fn legacy_gossip_values(
     ])
 }
 
-/// The alerts that servers of the previous release have delivered, and their incidents.
+/// The alerts that servers with the old format have delivered, and their incidents.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct LegacyDeliveries {
     delivered_ids: BTreeSet<u64>,

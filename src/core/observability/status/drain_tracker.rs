@@ -84,7 +84,7 @@ struct DrainHistory {
 
 /// The current state of an override's nodes.
 #[derive(Default)]
-struct NodeSurvey {
+struct DrainedNodes {
     /// The longest TTL of the nodes' services.
     max_ttl: Duration,
     browser_cache_time: Duration,
@@ -148,25 +148,25 @@ impl DrainTracker {
                 continue;
             }
 
-            let mut survey = NodeSurvey::default();
+            let mut drained = DrainedNodes::default();
             for (id, nodes) in by_address.get_or_init(|| NodesByAddress::new(inventory)).find_nodes(runtime) {
-                survey.add_cluster(inputs, runtime, id, &nodes, &last_resorts);
+                drained.add_cluster(inputs, runtime, id, &nodes, &last_resorts);
             }
             if is_active {
-                history.max_ttl = history.max_ttl.max(survey.max_ttl);
-                history.browser_cache_time = history.browser_cache_time.max(survey.browser_cache_time);
+                history.max_ttl = history.max_ttl.max(drained.max_ttl);
+                history.browser_cache_time = history.browser_cache_time.max(drained.browser_cache_time);
             } else {
-                history.max_ttl = survey.max_ttl;
-                history.browser_cache_time = survey.browser_cache_time;
-                survey.in_rotation.clear();
+                history.max_ttl = drained.max_ttl;
+                history.browser_cache_time = drained.browser_cache_time;
+                drained.in_rotation.clear();
             }
 
             let pending_servers = (inputs.pending_servers)(runtime);
-            let is_served = !survey.in_rotation.is_empty() || !pending_servers.is_empty();
+            let is_served = !drained.in_rotation.is_empty() || !pending_servers.is_empty();
             if std::mem::replace(&mut history.was_served, is_served) || is_served {
                 history.served_until = now;
             }
-            all_progress.push(Some(build_progress(inputs, runtime, &history, survey, pending_servers)));
+            all_progress.push(Some(build_progress(inputs, runtime, &history, drained, pending_servers)));
             self.histories.insert(key, history);
         }
         all_progress
@@ -178,19 +178,19 @@ fn build_progress(
     DrainInputs { snapshot, now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
     history: &DrainHistory,
-    survey: NodeSurvey,
+    drained: DrainedNodes,
     pending_servers: Vec<Arc<str>>,
 ) -> DrainProgress {
     let removed_at = history.served_until.max(runtime.start_time());
-    let steering_time = survey.steering.map_or(Duration::ZERO, |(_, length)| length);
-    let steering_end = survey.steering.map_or(removed_at, |(start, length)| start + length);
+    let steering_time = drained.steering.map_or(Duration::ZERO, |(_, length)| length);
+    let steering_end = drained.steering.map_or(removed_at, |(start, length)| start + length);
     let expiry = steering_end.max(removed_at + history.max_ttl);
     let remaining = expiry.saturating_duration_since(now);
     let unix_expiry =
         (unix_now + remaining).saturating_sub(now.saturating_duration_since(expiry) + CLOCK_READ_SKEW);
     // Clients can connect until caches expire, so only a count that was read after that proves anything.
-    let is_idle = survey.clients.unwrap_or(0) == 0 && survey.uncounted.is_empty() && !history.was_served;
-    let is_idle_after = |expiry: Instant| is_idle && now >= expiry + survey.max_count_age;
+    let is_idle = drained.clients.unwrap_or(0) == 0 && drained.uncounted.is_empty() && !history.was_served;
+    let is_idle_after = |expiry: Instant| is_idle && now >= expiry + drained.max_count_age;
     let browser_expiry =
         (!history.browser_cache_time.is_zero()).then(|| removed_at + history.browser_cache_time);
     let awaited_browser_expiry =
@@ -202,11 +202,11 @@ fn build_progress(
         content_steering: steering_time > history.max_ttl,
         caches_expire: format_rfc3339(Duration::from_secs(ceil_secs(unix_expiry))),
         caches_expire_in_s: ceil_secs(remaining),
-        in_rotation: survey.in_rotation,
-        unpaired: survey.unpaired,
+        in_rotation: drained.in_rotation,
+        unpaired: drained.unpaired,
         pending_servers,
-        clients: survey.clients,
-        uncounted: survey.uncounted,
+        clients: drained.clients,
+        uncounted: drained.uncounted,
         browser_caches_expire_in_s: browser_expiry
             .map_or(0, |end| ceil_secs(end.saturating_duration_since(now))),
         safe_except_for_browsers,
@@ -214,7 +214,7 @@ fn build_progress(
     }
 }
 
-impl NodeSurvey {
+impl DrainedNodes {
     /// Adds the nodes of cluster `id` with these indexes. `last_resorts` caches the result of
     /// [`find_last_resort_clusters`].
     fn add_cluster(
