@@ -236,38 +236,9 @@ pub(crate) fn prepare_change(
             });
             // `drain --wait` of earlier releases reads the prefix `TARGET (` and the start time.
             let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
-            let simulate =
-                |kind| publisher.simulate_override(&RuntimeOverride { kind, ..entry.clone() }, entry.since);
-            let snapshots = entry.kind.is_withdrawal().then(|| {
-                Box::new([publisher.simulate_failure(|_| false, entry.since), simulate(entry.kind)])
-            });
-            let (warnings, removes_last_node) = snapshots
-                .as_deref()
-                .map(|[before, after]| match entry.kind {
-                    // Drained nodes remain a last resort, which must not hide that a service has no others.
-                    OverrideKind::Drain => {
-                        describe_shortfalls(publisher, &entry, [before, &simulate(OverrideKind::Down)])
-                    }
-                    _ => describe_shortfalls(publisher, &entry, [before, after]),
-                })
-                .unwrap_or_else(|| {
-                    let before = publisher.simulate_failure(|_| false, entry.since);
-                    (unfit_nodes::describe_unfit_nodes(&before, &entry), false)
-                });
             let predecessor = describe_predecessor(overrides, &entry);
-            let change = OverrideChange::Set(entry);
-            Ok((
-                change.clone(),
-                OverrideEffect {
-                    summary,
-                    predecessor,
-                    snapshots,
-                    warnings,
-                    removes_last_node,
-                    write: None,
-                    change,
-                },
-            ))
+            let effect = OverrideEffect { summary, predecessor, ..predict_effect(publisher, entry) };
+            Ok((effect.change.clone(), effect))
         }
         OverrideChange::Clear(raw_target, scope) => {
             let overrides = publisher.overrides();
@@ -343,6 +314,31 @@ pub(crate) fn prepare_change(
                 ))),
             }
         }
+    }
+}
+
+/// Returns the snapshots and warnings for `entry`. The caller fills in the summary and the predecessor.
+fn predict_effect(publisher: &Publisher, entry: RuntimeOverride) -> OverrideEffect {
+    let before = publisher.simulate_failure(|_| false, entry.since);
+    if !entry.kind.is_withdrawal() {
+        let warnings = unfit_nodes::describe_unfit_nodes(&before, &entry);
+        return OverrideEffect { warnings, ..OverrideEffect::from_fleet_change(OverrideChange::Set(entry)) };
+    }
+
+    let after = publisher.simulate_override(&entry, entry.since);
+    let (warnings, removes_last_node) = if entry.kind == OverrideKind::Drain {
+        // Drained nodes remain a last resort, which must not hide that a service has no others.
+        let down = RuntimeOverride { kind: OverrideKind::Down, ..entry.clone() };
+        describe_shortfalls(publisher, &entry, [&before, &publisher.simulate_override(&down, entry.since)])
+    } else {
+        describe_shortfalls(publisher, &entry, [&before, &after])
+    };
+
+    OverrideEffect {
+        snapshots: Some(Box::new([before, after])),
+        warnings,
+        removes_last_node,
+        ..OverrideEffect::from_fleet_change(OverrideChange::Set(entry))
     }
 }
 
