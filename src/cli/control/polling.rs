@@ -18,7 +18,7 @@ const RECONNECT_PERIOD: Duration = Duration::from_secs(30);
 /// Requests each of `paths`, and passes all entries of the replies to `find_remaining`, which returns a line for each thing
 /// that is still awaited. Repeats that until nothing remains or `deadline` has passed, and returns the last lines.
 ///
-/// Fails if `find_remaining` does, or if the server stays unreachable.
+/// Fails if `find_remaining` does, if a reply is invalid, or if the server stays unreachable.
 pub(super) fn poll_server<T: DeserializeOwned>(
     server: &ControlClient,
     deadline: Option<Instant>,
@@ -28,9 +28,13 @@ pub(super) fn poll_server<T: DeserializeOwned>(
     let socket = server.socket_path()?;
     let mut last_reply = Instant::now();
     loop {
-        let remaining = match block_on(fetch_entries(&socket, paths()))? {
-            Ok(entries) => {
+        let remaining = match block_on(fetch_replies(&socket, paths()))? {
+            Ok(replies) => {
                 last_reply = Instant::now();
+                let mut entries = Vec::new();
+                for reply in replies {
+                    entries.extend(parse_reply::<Vec<T>>(&reply)?);
+                }
                 find_remaining(entries)?
             }
             // A node that has left its inventory is unknown to the server, until it returns.
@@ -48,19 +52,16 @@ pub(super) fn poll_server<T: DeserializeOwned>(
     }
 }
 
-async fn fetch_entries<T: DeserializeOwned>(
-    socket: &Path,
-    paths: Vec<String>,
-) -> Result<Vec<T>, ControlError> {
-    let mut entries = Vec::new();
+async fn fetch_replies(socket: &Path, paths: Vec<String>) -> Result<Vec<String>, ControlError> {
+    let mut replies = Vec::new();
     for path in paths {
         let request = request_text(socket, "GET", &path, String::new());
         let Ok(reply) = tokio::time::timeout(REQUEST_TIMEOUT, request).await else {
             return Err(ControlError::Unreachable("the server is not responding".into()));
         };
-        entries.extend(parse_reply::<Vec<T>>(&reply?).map_err(ControlError::Unreachable)?);
+        replies.push(reply?);
     }
-    Ok(entries)
+    Ok(replies)
 }
 
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {

@@ -7,7 +7,6 @@ use super::counters::ReloadStats;
 use super::shared_state::BalanceStats;
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
-use steerdns_core::authority::impact::displaced::bypass::BypassedClusters;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::zones::ZoneCounterId;
 use steerdns_core::authority::rerank::reports::NodeReports;
@@ -119,8 +118,7 @@ impl ServerStats {
                     that is down for only some of its services or addresses counts half. Nodes that are still \
                     booting are not counted. Absent for an unused cluster, and until the first probes finish.";
         let mut ratios = text.family("steerdns_cluster_in_rotation_ratio", MetricKind::Gauge, help);
-        for cluster in self.cluster_statuses(snapshot, &self.cluster_shares(), &BypassedClusters::new(), now)
-        {
+        for cluster in self.cluster_statuses(snapshot, &self.cluster_shares(), now) {
             if let Some(ratio) = cluster.rotation_ratio() {
                 ratios.add_sample(&[("cluster", &cluster.cluster)], ratio);
             }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
-use steerdns_core::authority::impact::displaced::bypass::BypassedClusters;
 use steerdns_core::authority::impact::last_resort::LastResortMembers;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
@@ -54,6 +53,11 @@ impl ServerStats {
         };
         let overview = self.state.alerts.summarize_problems(snapshot, now, self.to_unix_time(now));
 
+        let mut clusters = self.cluster_statuses(snapshot, &shares, now);
+        for (id, bypass) in served.bypassed_clusters() {
+            clusters[usize::from(id.0)].bypass = Some(bypass.clone());
+        }
+
         ServerStatus {
             summary: overview.one_line_summary(),
             server: std::str::from_utf8(&plan.settings.nsid)
@@ -93,7 +97,7 @@ impl ServerStats {
                 .map(|encrypted| encrypted.player_status(self.to_unix_time(now).as_secs())),
             zones: zone_statuses(snapshot),
             services: service_statuses(snapshot),
-            clusters: self.cluster_statuses(snapshot, &shares, served.bypassed_clusters(), now),
+            clusters,
             capacity_short: snapshot.rank_adjustments.shortage,
             overrides: self.override_statuses(snapshot, now),
             restart_required: self.state.listeners.pending_restart(),
@@ -105,12 +109,11 @@ impl ServerStats {
     }
 
     /// Omits the load balancer's results if they were computed for a configuration other than the one in
-    /// `snapshot`.
+    /// `snapshot`. Leaves `bypass` unset, because finding it is slow.
     pub(super) fn cluster_statuses(
         &self,
         snapshot: &Snapshot,
         shares: &ClusterShares,
-        bypassed: &BypassedClusters,
         now: Instant,
     ) -> Vec<status::ClusterStatus> {
         let balance = lock_ignore_poison(&self.state.balance).clone();
@@ -139,7 +142,7 @@ impl ServerStats {
                     .map(|since| now.saturating_duration_since(since).as_secs()),
                 partly_held_back: is_partly_held_back(snapshot, index),
                 client_limit: pools.client_limit(),
-                bypass: bypassed.get(&ClusterId(index as u16)).cloned(),
+                bypass: None,
                 path_trouble: describe_paths_to_cluster(&snapshot.plan, ClusterId(index as u16)),
                 paths: balance
                     .and_then(|balance| balance.paths.get(index))
