@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use steerdns_core::fleet::local::handover::MAX_HANDOVER_MS;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::read_journal;
 
@@ -254,8 +255,8 @@ fn a_confirmed_name_is_answered_throughout_a_handover_that_waits_for_a_slow_writ
 
     let _new_process = thread::scope(|scope| {
         let handover = scope.spawn(|| replace(&ns2));
-        // The announcement of a handover expires after 15 s.
-        thread::sleep(Duration::from_secs(17));
+        // An announcement that preceded the write would have expired by then.
+        thread::sleep(Duration::from_millis(MAX_HANDOVER_MS) + Duration::from_secs(2));
         drop(blocked);
         update_during_handover(handover, &ns2, &ns1, "name")
     });

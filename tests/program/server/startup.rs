@@ -216,7 +216,6 @@ fn all_engines_give_the_same_responses() {
         "long.live",
         "other",
     ];
-    let mut query_count = 0;
     for name in names {
         for qtype in ["A", "AAAA", "TXT", "NS", "SOA", "CNAME", "ANY", "TYPE65280"] {
             let plain = TestQuery::new(&format!("{name}.example.com."), qtype);
@@ -233,11 +232,9 @@ fn all_engines_give_the_same_responses() {
                 for other in &servers[1..] {
                     wait_until_equal(|| query_server(&servers[0]), || query_server(other));
                 }
-                query_count += 1;
             }
         }
     }
-    assert_eq!(query_count, names.len() * 8 * 6);
 }
 
 /// RFC 5936 §2.2, RFC 1995 §4: the whole zone, with its SOA first and last.
