@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use steerdns_config::text::duration;
-use steerdns_core::base::time::duration_to_millis;
-use steerdns_core::observability::alert::text::message::{
-    format_date, format_rfc3339, humanize_rfc3339, parse_rfc3339,
-};
+use steerdns_core::base::time::{duration_to_millis, format_date, format_display_time, parse_rfc3339};
 use steerdns_core::observability::history::period::ReportPeriod;
 
 const DAY_MS: u64 = 86_400_000;
@@ -48,7 +45,7 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
         }
     };
 
-    let format_time = |ms: u64| humanize_rfc3339(&format_rfc3339(Duration::from_secs(ms / 1000)));
+    let format_time = |ms: u64| format_display_time(Duration::from_secs(ms / 1000));
     if since_ms >= now_ms {
         return Err(format!(
             "--since ({}) is in the future; the current time is {}",

@@ -10,7 +10,7 @@ use crate::cli::support::output::OutputFormat;
 use crate::cli::{ConfigArgs, print_stdout, report_failure};
 use steerdns_config::text::wording::format_value;
 use steerdns_core::base::text::format_count;
-use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_io::clock::unix_now;
 use steerdns_server::backup;
 

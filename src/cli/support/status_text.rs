@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use crate::cli::support::table::format_age;
 use steerdns_core::base::text::{format_count, format_time_span};
+use steerdns_core::base::time::humanize_rfc3339;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
-use steerdns_core::observability::alert::text::message::humanize_rfc3339;
 use steerdns_core::observability::status::{
     ClusterStatus, InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus,
     format_client_count,

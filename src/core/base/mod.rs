@@ -1,6 +1,6 @@
 //! General utilities that do not depend on DNS: parallel execution, certificate fields and expiry, editions,
 //! I/O error messages, IP addresses, locks, Markdown escaping, metrics, child processes,
-//! TLS clients, percent-encoding and the redaction of passwords in URLs.
+//! TLS clients, time formats, percent-encoding and the redaction of passwords in URLs.
 
 pub mod cert_expiry;
 pub mod edition;

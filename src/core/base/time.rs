@@ -1,6 +1,8 @@
-//! Time as an argument, for code that reads no clock.
+//! Time as an argument, for code that reads no clock, and its text formats.
 
 use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
 
 /// One moment on both of a server's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,4 +40,62 @@ impl CurrentTime {
 /// Converts to whole milliseconds, the unit of state files and fleet messages. Saturates on overflow.
 pub fn duration_to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Formats a Unix time as RFC 3339, in UTC with milliseconds. All results have the same length, so they sort
+/// correctly as text.
+pub fn format_rfc3339(unix_time: Duration) -> String {
+    format!("{:.3}", to_timestamp(unix_time))
+}
+
+/// Parses the output of [`format_rfc3339`] into a Unix time.
+pub fn parse_rfc3339(text: &str) -> Option<Duration> {
+    let time: Timestamp = text.parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok().map(Duration::from_millis)
+}
+
+/// Reformats the output of [`format_rfc3339`] for display: `2027-01-10 02:00 UTC`. Seconds are omitted if
+/// they are zero.
+pub fn humanize_rfc3339(rfc3339: &str) -> String {
+    let time = rfc3339.trim_end_matches('Z');
+    let time = time.strip_suffix(".000").unwrap_or(time);
+    format!("{} UTC", time.strip_suffix(":00").unwrap_or(time).replacen('T', " ", 1))
+}
+
+/// Formats a Unix time as [`humanize_rfc3339`] does.
+pub fn format_display_time(unix_time: Duration) -> String {
+    humanize_rfc3339(&format_rfc3339(unix_time))
+}
+
+/// Formats the UTC date of a Unix time, such as `2027-01-10`.
+pub fn format_date(unix_time: Duration) -> String {
+    let rfc3339 = to_timestamp(unix_time).to_string();
+    rfc3339.split('T').next().unwrap_or_default().to_owned()
+}
+
+/// Converts a Unix time to a timestamp with millisecond precision, saturating at the maximum.
+fn to_timestamp(unix_time: Duration) -> Timestamp {
+    let ms = i64::try_from(unix_time.as_millis()).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    ms.unwrap_or(Timestamp::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1_795_000_000);
+
+    #[test]
+    fn timestamps_sort_as_text() {
+        let timestamps = [0, 7, 120, 1000].map(|ms| format_rfc3339(NOW + Duration::from_millis(ms)));
+        let expected =
+            ["40.000", "40.007", "40.120", "41.000"].map(|seconds| format!("2026-11-18T11:06:{seconds}Z"));
+        assert_eq!(timestamps, expected);
+        let readable = [0, 20_000, 20_007].map(|ms| format_display_time(NOW - Duration::from_millis(ms)));
+        assert_eq!(
+            readable,
+            ["2026-11-18 11:06:40 UTC", "2026-11-18 11:06:20 UTC", "2026-11-18 11:06:19.993 UTC"]
+        );
+        assert_eq!(humanize_rfc3339("2026-11-18T11:00:00.000Z"), "2026-11-18 11:00 UTC");
+    }
 }

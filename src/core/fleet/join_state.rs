@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::base::time::format_rfc3339;
 use crate::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use crate::observability::alert::text::message::format_rfc3339;
 
 /// Whether this server is a member of a fleet. Joining needs credentials, but no peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

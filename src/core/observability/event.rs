@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::authority::publisher::changes::MembershipEvent;
 use crate::authority::rerank::shedding::SheddingEvent;
+use crate::base::time::format_display_time;
 use crate::health::isolation_detector::TargetFraction;
 use crate::health::overrides::OverrideStage;
 use crate::health::target::ProbeSpec;
 use crate::observability::alert::condition::git_sync::short_commit_id;
 use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
-use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
 use crate::observability::path_text::PathKey;
 
 /// The kind of an event and its details, as `/events` serializes them. Skipped fields only go into the message
@@ -306,7 +306,7 @@ impl EventPayload {
                     }
                 };
                 let start = if *stage == OverrideStage::Scheduled { *start } else { None };
-                let start = start.map(|start| format!(" at {}", humanize_rfc3339(&format_rfc3339(start))));
+                let start = start.map(|start| format!(" at {}", format_display_time(start)));
                 format!("override {action}: {target} {verdict}{}", start.unwrap_or_default())
             }
             EventPayload::Failback { cluster, held_back: true } => format!(

@@ -3,11 +3,11 @@
 //! The texts here belong to those releases, and must not follow a rewording.
 
 use crate::authority::publisher::changes::MembershipEvent;
+use crate::base::time::humanize_rfc3339;
 use crate::dns::wire::digest::stable_digest;
 use crate::health::overrides::OverrideStage;
 use crate::observability::alert::legacy::DRILL_PREFIX;
 use crate::observability::alert::subject::AlertSubject;
-use crate::observability::alert::text::message::humanize_rfc3339;
 use crate::observability::event::EventPayload;
 
 /// Parses the message of a history entry about an override or an inventory. Other kinds yield `None`.

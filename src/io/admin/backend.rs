@@ -17,7 +17,7 @@ use super::token_auth::TokenAuthenticator;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::base::metrics::Exposition;
-use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
 use steerdns_core::observability::history::activity::ActivityIndex;
 use steerdns_core::observability::history::entry::HistoryPage;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use steerdns_core::base::lock::lock_ignore_poison;
-use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::observability::event::EventPayload;
 
 /// The maximum total size of buffered events: about 6,000 verdict changes.

@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{FORMAT_VERSION, check_version, read_json, write_json};
-use steerdns_core::base::time::duration_to_millis;
+use steerdns_core::base::time::{duration_to_millis, parse_rfc3339};
 use steerdns_core::observability::alert::condition::git_sync::{CommitPin, GitSyncState};
-use steerdns_core::observability::alert::text::message::parse_rfc3339;
 use steerdns_core::observability::legacy;
 
 pub const COMMITS_FILE: &str = "commits.json";

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use crate::context::ServerContext;
 use crate::overrides::sanitize_line;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::observability::alert::condition::withdrawal::Withdrawal;
-use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::WithdrawalRequest;

@@ -9,13 +9,13 @@ use serde_json::Value;
 use super::{Fleet, HeartbeatCache};
 use steerdns_core::base::metrics::{self, Exposition};
 use steerdns_core::base::text::format_count;
+use steerdns_core::base::time::format_date;
 use steerdns_core::fleet::local::consistency::{
     RecordDigests, SummaryInputs, config_digest, rule_networks_digest,
 };
 use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use steerdns_core::observability::alert::text::message::format_date;
 use steerdns_io::fleet::credentials::{FleetCredentials, RENEWAL_WINDOW};
 
 /// How long a certificate's renewal may be overdue before it is reported.

@@ -6,8 +6,8 @@ use crate::handle::ServerHandle;
 use crate::requests::PublisherRequest;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::time::humanize_rfc3339;
 use steerdns_core::health::overrides::{ClearScope, OverrideChange, RuntimeOverride};
-use steerdns_core::observability::alert::text::message::humanize_rfc3339;
 use steerdns_core::observability::status::{DrainInputs, DrainProgress, OverrideStatus};
 use steerdns_io::clock::{read_clocks, unix_now};
 

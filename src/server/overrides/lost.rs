@@ -119,12 +119,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use steerdns_core::base::time::format_rfc3339;
 
     #[test]
     fn restore_commands_are_reconstructed_from_the_audit_log() {
         let entry = |time: u64, target: &str, verdict: &str, length: &str, outcome: &str| {
-            let time =
-                steerdns_core::observability::alert::text::message::format_rfc3339(Duration::from_secs(time));
+            let time = format_rfc3339(Duration::from_secs(time));
             let request = json!({ "target": target, "verdict": verdict, "why": "ana's disk", "who": "ana", "for": length });
             json!({ "at": time, "what": "override", "asked": request, "done": true, "outcome": outcome })
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use steerdns_core::observability::alert::text::message::{format_date, format_rfc3339, humanize_rfc3339};
+use steerdns_core::base::time::{format_date, format_display_time};
 
 /// How far in the future an override may start.
 const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);
@@ -23,7 +23,7 @@ pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String>
     match Duration::from_millis(unix_ms).checked_sub(now) {
         None => Err(format!(
             "`{text}` is in the past (the current time is {}): {example}",
-            humanize_rfc3339(&format_rfc3339(now))
+            format_display_time(now)
         )),
         Some(ahead) if ahead > MAX_SCHEDULE_AHEAD => {
             Err(format!("`{text}` is more than a year in the future: {example}"))
@@ -34,7 +34,7 @@ pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String>
 
 /// Formats a time such as `2027-01-10 02:00 UTC`.
 pub(super) fn format_start_time(unix_ms: u64) -> String {
-    humanize_rfc3339(&format_rfc3339(Duration::from_millis(unix_ms)))
+    format_display_time(Duration::from_millis(unix_ms))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::health::certificate::CertificateExpiry;
 use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
 use steerdns_core::health::probe_lag::LAG_ALERT_THRESHOLD;
@@ -22,7 +23,6 @@ use steerdns_core::observability::alert::display_state::{DisplayState, collect_n
 use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::notification::Alert;
 use steerdns_core::observability::alert::summary::ActiveProblem;
-use steerdns_core::observability::alert::text::message::format_rfc3339;
 use steerdns_core::observability::path_text::describe_paths_to_cluster;
 use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};

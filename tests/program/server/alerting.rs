@@ -2,7 +2,7 @@
 //! receiver fails.
 
 use serde_json::{Value, json};
-use steerdns_core::observability::alert::text::message::parse_rfc3339;
+use steerdns_core::base::time::parse_rfc3339;
 
 use crate::support::fixture::{SERVER_TOML, ServerFixture, fetch_status};
 use crate::support::mock_smtp::MockSmtpServer;

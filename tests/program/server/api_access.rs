@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_io::clock::unix_now;
 
 use super::api::{OPERATOR_TOKEN, admin_request, fixture_with_tokens};

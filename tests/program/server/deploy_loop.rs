@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_io::clock::unix_now;
 use tokio::runtime::Runtime;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns_core::observability::alert::text::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::base::time::{format_rfc3339, parse_rfc3339};
 use steerdns_io::clock::unix_now;
 
 use crate::support::fixture::{

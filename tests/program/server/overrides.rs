@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use steerdns_core::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
+use steerdns_core::base::time::{format_display_time, format_rfc3339};
 use steerdns_io::clock::unix_now;
 
 use crate::support::fixture::{
@@ -310,7 +310,7 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
         )
     };
     let later = from_now(86_400 + 5400);
-    let formatted = humanize_rfc3339(&format_rfc3339(later));
+    let formatted = format_display_time(later);
     assert_eq!(
         without_cache_time(&drain("sin", later)),
         format!(
@@ -327,7 +327,7 @@ fn a_scheduled_override_is_listed_starts_on_time_and_can_be_canceled() {
     let override_messages: Vec<_> =
         messages.iter().filter(|message| message.starts_with("override ")).collect();
     let scheduled = |target: &str, start_time| {
-        format!("override scheduled: {target} drain at {}", humanize_rfc3339(&format_rfc3339(start_time)))
+        format!("override scheduled: {target} drain at {}", format_display_time(start_time))
     };
     let expected =
         [scheduled("sin", later), scheduled("sin/sin-1", soon), "override applied: sin/sin-1 drain".into()];

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use steerdns_core::observability::alert::text::message::format_date;
+use steerdns_core::base::time::format_date;
 use steerdns_io::admin::control::{CallError, call_server, socket_path};
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{AUDIT_FILE, OVERRIDES_FILE};

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::outbound::{CommandIssuer, DIRECT_SEND_MAX_AGE, override_command};
 use super::{COMMAND_PREFIX, FleetAction, LocalMember};
 use crate::authority::snapshot::Snapshot;
-use crate::base::time::{CurrentTime, duration_to_millis};
+use crate::base::time::{CurrentTime, duration_to_millis, format_display_time};
 use crate::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
 use crate::dns::wire::name::Name;
 use crate::fleet::command_store::MergeOutcome;
@@ -17,7 +17,6 @@ use crate::fleet::signing::{MemberSigner, MemberVerifier};
 use crate::health::overrides::{
     ClearScope, Coverage, FleetStamp, NodeSelector, OverrideChange, RuntimeOverride, ScheduledStart,
 };
-use crate::observability::alert::text::message::{format_rfc3339, humanize_rfc3339};
 use crate::topology::cluster::OverrideKind;
 
 /// How many ended commands one call stores. Each costs two signature checks, while the votes wait for the member.
@@ -407,7 +406,7 @@ fn format_command(envelope: &CommandEnvelope) -> String {
         FleetCommand::Scheduled { target, verdict, from_ms, .. } => {
             format!(
                 "`{verdict} {target}` scheduled for {}",
-                humanize_rfc3339(&format_rfc3339(Duration::from_millis(*from_ms)))
+                format_display_time(Duration::from_millis(*from_ms))
             )
         }
         FleetCommand::AcmeChallenge { name, until_ms, .. } => {

@@ -15,10 +15,10 @@ use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSev
 use super::display_state::{ClusterNodeStates, DisplayState, collect_node_states};
 use super::manager::{AlertStage, AlertStages};
 use super::notification::Alert;
-use super::text::message::format_rfc3339;
 use super::text::outage::{AlertText, OUTAGE_KINDS, OutageReload, merge_alerts};
 use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
+use crate::base::time::format_rfc3339;
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::{IpFamily, OverrideKind};
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::entry::CHECKPOINT_INTERVAL;
-use crate::observability::alert::text::message::format_rfc3339;
+use crate::base::time::format_rfc3339;
 
 /// How far beyond a period entries are read, in ms. Some entries are written shortly after the event that
 /// they record, and the next entry shows that the server was still running.

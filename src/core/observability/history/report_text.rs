@@ -17,7 +17,7 @@ use super::report::{IncidentReport, NodeFailure};
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::base::text::{format_count, format_time_span, join_truncated};
-use crate::observability::alert::text::message::format_rfc3339;
+use crate::base::time::format_rfc3339;
 use crate::observability::path_text::TroubleKind;
 use crate::observability::shares::ClusterShareBasis;
 

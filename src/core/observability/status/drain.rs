@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::text::join_truncated;
-use crate::observability::alert::text::message::humanize_rfc3339;
+use crate::base::time::humanize_rfc3339;
 
 /// The maximum number of nodes or nameservers that a description names.
 const MAX_LISTED_NAMES: usize = 3;

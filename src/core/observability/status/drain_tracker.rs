@@ -13,9 +13,9 @@ use crate::authority::impact::last_resort::find_last_resort_clusters;
 use crate::authority::impact::shared_addresses::NodesByAddress;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::base::edition::Edition;
+use crate::base::time::format_rfc3339;
 use crate::health::overrides::RuntimeOverride;
 use crate::health::verdict::Verdict;
-use crate::observability::alert::text::message::format_rfc3339;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
 

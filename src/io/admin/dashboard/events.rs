@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::format::{date_part, format_count, json_str, render_message, time_part};
 use super::graphs::is_override_of;
 use super::{DashboardData, render_heading};
-use steerdns_core::observability::alert::text::message::{format_rfc3339, parse_rfc3339};
+use steerdns_core::base::time::{format_rfc3339, parse_rfc3339};
 use steerdns_core::observability::event::EventPayload;
 use steerdns_core::observability::history::activity::{ActivityEvent, ActivitySubject};
 use steerdns_core::observability::history::period::saturating_millis;

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::format::{format_duration, render_command, render_message};
 use super::list::{ListPage, OptionalColumn};
 use super::{DashboardData, actions, render_heading};
-use steerdns_core::observability::alert::text::message::humanize_rfc3339;
+use steerdns_core::base::time::humanize_rfc3339;
 use steerdns_core::observability::status::{ClusterStatus, OverrideStatus};
 
 /// The number of overrides on one page.

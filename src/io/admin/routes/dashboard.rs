@@ -22,7 +22,7 @@ use crate::admin::problem::ApiError;
 use crate::admin::requests::MapRequest;
 use crate::clock::unix_now;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
-use steerdns_core::observability::alert::text::message::format_rfc3339;
+use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::observability::explain::AnswerExplanation;
 
 /// `disk_permits` limits how many requests read the disk concurrently.

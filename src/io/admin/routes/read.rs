@@ -24,7 +24,7 @@ use crate::admin::problem::ApiError;
 use crate::admin::requests::{HistoryRequest, RecordQuery};
 use crate::admin::responses::DrillStatus;
 use steerdns_core::base::metrics::Exposition;
-use steerdns_core::observability::alert::text::message::parse_rfc3339;
+use steerdns_core::base::time::parse_rfc3339;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::period::{ReportPeriod, saturating_millis};
 use steerdns_core::observability::status::node_survey::PendingNode;

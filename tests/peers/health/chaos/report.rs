@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use steerdns_core::observability::alert::text::message::parse_rfc3339;
+use steerdns_core::base::time::parse_rfc3339;
 
 use super::backends::{CLUSTERS, NODES, NodeState, ViewerService};
 use super::ground_truth::{TimeInterval, collect_intervals};

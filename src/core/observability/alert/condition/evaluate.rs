@@ -22,10 +22,10 @@ use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::after_cname::is_cname_target;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::text::{format_and_more, format_and_others, format_coarse_time_span};
+use crate::base::time::format_date;
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::DRILL_LAYER;
-use crate::observability::alert::text::message::format_date;
 use crate::observability::alert::text::outage::{
     DRILL_PREFIX, OutageEffect, OutageFacts, OutageReload, OutageState,
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{AlertCondition, AlertKind, sanitize_line};
-use crate::observability::alert::text::message::parse_rfc3339;
+use crate::base::time::parse_rfc3339;
 
 /// How long a nameserver can be withdrawn without an alert. Most maintenance ends sooner.
 const MAINTENANCE_WINDOW: Duration = Duration::from_secs(4 * 3600);
@@ -30,7 +30,7 @@ pub fn long_withdrawal_condition(withdrawal: &Withdrawal, now: Duration) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observability::alert::text::message::format_rfc3339;
+    use crate::base::time::format_rfc3339;
 
     #[test]
     fn withdrawal_is_reported_only_after_the_maintenance_window() {
