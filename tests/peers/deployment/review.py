@@ -225,6 +225,13 @@ class GitHostTests:
         self.assertRegex(self.comment_body(), rf"(?s)commit {self.head} failed.*limit of 5\.0%.*\| fra \| sin \|")
         self.assertEqual([posted["body"] for posted in self.api.comments[:-1]], [f"{COMMENT_MARKER}\nmine"] * 200)
 
+    def test_the_comment_shows_the_notes_of_check(self) -> None:
+        nodes = 'node = { akl-1 = ["192.0.2.31", "2001:db8::31"], akl-2 = ["192.0.2.32"] }\n'
+        change = {CLUSTERS: "[cluster.akl]\nplace = [-36.85, 174.76]\ncapacity = 90\n" + nodes, SERVICES: 'ipv6 = "far"\n'}
+        run = self.review(PullRequest(change, labels=[LABEL]))
+        self.assertTrue(run.passed, run.log)
+        self.assertRegex(self.comment_body(), r"with these notes:\n\n    note: .*IPv6")
+
     def test_a_move_that_is_large_only_by_address_fails(self) -> None:
         run = self.review(PullRequest(rule(["SG", "ID", "TH"], "fra")))
         self.assertFalse(run.passed, run.log)
