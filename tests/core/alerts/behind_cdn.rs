@@ -203,12 +203,12 @@ fn ipv6_has_no_outage_of_its_own_while_the_cdn_serves_everyone() {
 
         let mut sim = start_server(cdn, Nodes::Configured, "");
         let before = sim.snapshot.clone();
-        OWN_CLUSTERS.into_iter().for_each(|cluster| _ = sim.apply_override("down", cluster, None).unwrap());
+        OWN_CLUSTERS.into_iter().for_each(|cluster| sim.apply_override("down", cluster, None).unwrap());
         assert!(find_routes_losing_answers(&before, &sim.snapshot).is_empty(), "{cdn:?}");
     }
 
     let mut sim = start_server(Cdn::Listed, Nodes::Configured, "");
-    OWN_CLUSTERS.into_iter().for_each(|cluster| _ = sim.apply_override("drain", cluster, None).unwrap());
+    OWN_CLUSTERS.into_iter().for_each(|cluster| sim.apply_override("drain", cluster, None).unwrap());
     assert_eq!(find_last_resort_clusters(&sim.snapshot), BTreeSet::new());
     assert_eq!(summarize(&sim).problems, []);
 }
