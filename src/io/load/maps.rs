@@ -67,6 +67,7 @@ impl MapLoader<'_> {
             table.get_or_init(read_table).0.as_ref()?;
         }
 
+        geo_data.database_files.clone_from(&databases);
         let (locations, read_time) = table.into_inner().unwrap_or((None, Duration::ZERO));
         compile_start += read_time;
         let locations = if self.needs_locations { locations } else { None };
@@ -85,6 +86,7 @@ impl MapLoader<'_> {
             return None;
         }
 
+        geo_data.database_files.clone_from(&databases);
         let geo_fingerprint = map_cache::geo_fingerprint(&databases, geo_data);
         let (locations, cached_maps) = match (cache, earlier_load) {
             (Some(cache), _) => {

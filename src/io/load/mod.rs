@@ -279,7 +279,6 @@ impl<'a> ConfigLoader<'a> {
         };
         let LoadedMaps { maps, databases, geo_fingerprint: fingerprint, mut locations, compile_start } =
             loaded_maps;
-        geo_data.database_files.clone_from(&databases);
 
         let mut plan = unmapped.map(|plan| plan.with_maps(maps)).map_err(|too_large| {
             diagnostics.push(Diagnostic::global_error(too_large.to_string()));
