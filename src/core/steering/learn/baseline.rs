@@ -26,7 +26,11 @@ pub(super) struct RttBaseline {
     pub(super) default_correction: RttCorrection,
     /// What each carrier's median network adds to the regional correction. Unlike `corrections`, this includes the last mile.
     carrier_medians: RttCorrections,
+    slow_hours: SlowHours,
 }
+
+/// The hours of the day in which a carrier's path to a cluster was slower than in most hours.
+type SlowHours = BTreeSet<(ClusterId, NetworkGroup, u8)>;
 
 impl RttBaseline {
     /// Returns the residual of a typical network of the region's carrier and grid cell.
@@ -35,13 +39,17 @@ impl RttBaseline {
         let carrier = self.carrier_medians.carrier_correction(region, cluster).unwrap_or_default();
         regional.ms + carrier.ms
     }
+
+    pub(super) fn is_slow_hour(&self, region: NetworkRegion, cluster: ClusterId, hour: u8) -> bool {
+        self.slow_hours.contains(&(cluster, region.carrier_group(), hour))
+    }
 }
 
 /// Computes how many ms to add to the distance estimate for each cluster, for every measured country, grid
 /// cell and carrier. Frees `residuals.residuals`.
 pub(super) fn compute_baseline(residuals: &mut RttResiduals) -> RttBaseline {
     let mut all = std::mem::take(&mut residuals.residuals);
-    subtract_slow_hours(&mut all, residuals);
+    let slow_hours = subtract_slow_hours(&mut all, residuals);
 
     let region = |residual: &RttResidual| residuals.region(residual.network);
     let correction_for = |group: &[RttResidual], prior: f32| RttCorrection {
@@ -92,15 +100,17 @@ pub(super) fn compute_baseline(residuals: &mut RttResiduals) -> RttBaseline {
         countries,
         default_correction: RttCorrection { ms: residuals.last_mile_ms, networks: 0 },
         carrier_medians,
+        slow_hours,
     }
 }
 
-/// Lowers the residuals from those hours of the day in which a carrier's path was slower than in most hours.
-fn subtract_slow_hours(all: &mut [RttResidual], residuals: &RttResiduals) {
+/// Finds the slow hours, and lowers their residuals to those of the other hours.
+fn subtract_slow_hours(all: &mut [RttResidual], residuals: &RttResiduals) -> SlowHours {
     let path_of =
         |residual: &RttResidual| (residual.cluster, residuals.region(residual.network).carrier_group());
     all.sort_unstable_by_key(|residual| (path_of(residual), residual.hour));
 
+    let mut slow_hours = SlowHours::new();
     for path in all.chunk_by_mut(|a, b| path_of(a) == path_of(b)) {
         let hour_medians: Vec<f32> = path.chunk_by(|a, b| a.hour == b.hour).map(median_ms).collect();
         let usual_ms = median(hour_medians.iter().copied());
@@ -109,9 +119,12 @@ fn subtract_slow_hours(all: &mut [RttResidual], residuals: &RttResiduals) {
             let delay_ms = hour_ms - usual_ms;
             if hour.len() >= MIN_NETWORKS && delay_ms >= PATH_CHANGE_MS as f32 {
                 hour.iter_mut().for_each(|residual| residual.ms -= delay_ms);
+                let (cluster, carrier) = path_of(&hour[0]);
+                slow_hours.insert((cluster, carrier, hour[0].hour));
             }
         }
     }
+    slow_hours
 }
 
 fn median_ms(residuals: &[RttResidual]) -> f32 {

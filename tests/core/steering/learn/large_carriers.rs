@@ -16,6 +16,7 @@ const ONSET: u32 = 3 * DAY_SECS + 12 * HOUR_SECS;
 struct Connection {
     city: usize,
     carrier: u32,
+    network: usize,
     is_ipv6: bool,
     cluster: usize,
     second: u32,
@@ -37,6 +38,8 @@ enum Outcome {
     /// The viewer's IPv6 attempt fails, and it connects over IPv4.
     Fallback,
     Timeout,
+    /// The connection is not made, or not logged.
+    Nothing,
 }
 
 fn delay_if(is_slow: bool) -> Outcome {
@@ -77,6 +80,10 @@ impl Audience {
         end: u32,
         connect: impl Fn(Connection) -> Outcome,
     ) -> (Vec<[&'static str; 4]>, Vec<String>) {
+        route_and_describe(self.collect_samples(end, connect), &build_large_location_table())
+    }
+
+    fn collect_samples(&self, end: u32, connect: impl Fn(Connection) -> Outcome) -> SampleCollector {
         let mut samples = SampleCollector::new(5 * MINUTE_SECS);
         let mut rng = SeededRng::new(self.seed);
         for (period, views_per_hour) in &self.periods {
@@ -87,7 +94,7 @@ impl Audience {
                 }
             }
         }
-        route_and_describe(samples, &build_large_location_table())
+        samples
     }
 
     /// One connection in 50 times out on any path.
@@ -112,11 +119,13 @@ impl Audience {
             let usual_ms = estimated_rtt_ms(city, cluster) + (5 + network % 9) as f64 + queue_ms;
             let micros = |delay_ms: f64| ((usual_ms + delay_ms) * 1000.0) as u32;
 
-            let connection = Connection { city, carrier: CARRIERS[carrier_index], is_ipv6, cluster, second };
+            let connection =
+                Connection { city, carrier: CARRIERS[carrier_index], network, is_ipv6, cluster, second };
             match if rng.next_bool(2) { Outcome::Timeout } else { connect(connection) } {
                 Outcome::Success(ms) => samples.add_sample(address, id, micros(ms), Some(time)),
                 Outcome::Fallback => samples.add_sample(ipv4, id, micros(0.0), Some(time)),
                 Outcome::Timeout => samples.add_timeout(address, id, time + 5),
+                Outcome::Nothing => {}
             }
         }
     }
@@ -261,4 +270,46 @@ fn slow_cluster_of_a_dominant_market_moves_nobody() {
         let result = audience.learn_at(end, |to| delay_if(to.is_to_singapore_during(ONSET..u32::MAX)));
         assert_eq!(result, (NEAREST.into(), vec![]), "after {minutes} minutes");
     }
+}
+
+#[test]
+fn mobile_networks_that_send_most_views_for_a_while_are_no_detour() {
+    let periods = vec![(ONSET - DAY_SECS..ONSET, 600), (ONSET..ONSET + HOUR_SECS, 12_000)];
+    let audience = Audience { periods, networks: [100; 4], ..Audience::new() };
+
+    // With access logs alone, nothing shows that they are as slow to other clusters.
+    let result = audience.learn_at(ONSET + 900, |to| match to.network {
+        _ if to.cluster != SIN => Outcome::Nothing,
+        _ if !to.is_of_one_carrier() => Outcome::Success(0.0),
+        ..40 => Outcome::Success(35.0),
+        50.. if to.second >= ONSET => Outcome::Nothing,
+        _ => Outcome::Success(0.0),
+    });
+    assert_eq!(result, (NEAREST.into(), vec![]));
+}
+
+#[test]
+fn congested_carrier_does_not_mark_its_area_as_slow() {
+    for seed in 0..6 {
+        let audience = Audience { jitter_ms: 8.0, seed, ..Audience::new() };
+        let result = audience.learn_at(ONSET + 900, |to| match to.is_of_one_carrier() {
+            true => delay_if(to.second >= ONSET),
+            false if to.city == MALAYSIA && to.network % 20 != 0 => Outcome::Nothing,
+            false => Outcome::Success(0.0),
+        });
+        assert_eq!(result, (NEAREST.into(), vec![]), "seed {seed}");
+    }
+}
+
+#[test]
+fn without_asns_the_only_carrier_with_ipv6_does_not_move_its_country() {
+    let samples = Audience::new().collect_samples(ONSET + 900, |to| match to.is_of_one_carrier() {
+        true => timeout_if(to.is_to_singapore_during(ONSET..u32::MAX)),
+        false if to.city == MALAYSIA && to.is_ipv6 => Outcome::Nothing,
+        false => Outcome::Success(0.0),
+    });
+
+    let mut without_asns = build_large_location_table();
+    without_asns.locations.iter_mut().for_each(|location| location.asn = None);
+    assert_eq!(route_and_describe(samples, &without_asns), (NEAREST.into(), vec![]));
 }
