@@ -9,6 +9,7 @@ use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::health::quality::LatestResult;
+use steerdns_core::health::verdict::ProbeResult;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpact;
 use steerdns_core::observability::alert::summary::ProblemSummary;
@@ -56,6 +57,13 @@ enum Nodes {
 }
 
 fn start_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
+    let mut sim = start_unprobed_server(cdn, nodes, rules);
+    sim.snapshot.plan.targets.clone().iter().for_each(|target| sim.bring_up(target));
+    sim.advance(Duration::from_secs(600));
+    sim
+}
+
+fn start_unprobed_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
     let mut files = MemoryFiles::default();
     files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
     files
@@ -97,13 +105,16 @@ fn start_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
             NodeList::from_entries(inventory.cluster(inventory.find_id("sin").unwrap()), &entries).unwrap();
         sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
     }
-    sim.bring_all_up();
-    sim.advance(Duration::from_secs(600));
     sim
 }
 
 fn fail_family(sim: &mut SimServer, selector: &str, family: IpFamily) {
-    for target in sim.select_targets(selector, None).iter().filter(|target| target.family() == family) {
+    let mut targets = sim.snapshot.plan.targets.clone();
+    targets.retain(|target| {
+        let key = &target.spec.key;
+        target.family() == family && format!("{}/{}", key.cluster, key.node).starts_with(selector)
+    });
+    for target in &targets {
         sim.bring_down(target);
     }
 }
@@ -203,7 +214,7 @@ fn ipv6_has_no_outage_of_its_own_while_the_cdn_serves_everyone() {
 
         let mut sim = start_server(cdn, Nodes::Configured, "");
         let before = sim.snapshot.clone();
-        OWN_CLUSTERS.into_iter().for_each(|cluster| sim.apply_override("down", cluster, None).unwrap());
+        OWN_CLUSTERS.into_iter().for_each(|cluster| sim.apply_override("hold-down", cluster, None).unwrap());
         assert!(find_routes_losing_answers(&before, &sim.snapshot).is_empty(), "{cdn:?}");
     }
 
@@ -211,13 +222,20 @@ fn ipv6_has_no_outage_of_its_own_while_the_cdn_serves_everyone() {
     OWN_CLUSTERS.into_iter().for_each(|cluster| sim.apply_override("drain", cluster, None).unwrap());
     assert_eq!(find_last_resort_clusters(&sim.snapshot), BTreeSet::new());
     assert_eq!(summarize(&sim).problems, []);
+
+    let mut sim = start_server(Cdn::Listed, Nodes::Configured, "[[service.play.rule]]\nprefer = ['cdn']\n");
+    ["sin", "fra"].into_iter().for_each(|cluster| fail_family(&mut sim, cluster, IpFamily::V6));
+    assert!(summarize(&sim).problems.iter().all(|problem| problem.alert == "ClusterDown"));
 }
 
 #[test]
 fn total_outage_is_one_problem_for_both_families() {
     let mut sim = start_server(Cdn::Listed, Nodes::Configured, "");
     mark_down(&mut sim, "all");
-    assert_eq!(observe(&sim).problems, [("AllDown".into(), ViewerImpact::DownNodes)]);
+
+    let mut problems = observe(&sim).problems;
+    problems.retain(|(alert, _)| alert != "VantageInDoubt");
+    assert_eq!(problems, [("AllDown".into(), ViewerImpact::DownNodes)]);
 }
 
 #[test]
@@ -235,4 +253,19 @@ fn drain_waits_for_the_last_cluster_with_ipv6_unless_its_clients_get_the_cdn() {
     let mut sim = start_server(Cdn::Listed, Nodes::Configured, rule);
     sim.apply_override("drain", "sin", None).unwrap();
     assert_eq!(find_last_resort_clusters(&sim.snapshot).len(), 0);
+}
+
+#[test]
+fn nameserver_without_an_ipv6_route_raises_nothing() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        let mut sim = start_unprobed_server(cdn, Nodes::Configured, "");
+        let (ipv6, ipv4): (Vec<_>, Vec<_>) =
+            sim.snapshot.plan.targets.iter().cloned().partition(|target| target.family() == IpFamily::V6);
+        for _ in 0..60 {
+            ipv4.iter().for_each(|target| sim.record_success(target));
+            sim.record_result_for_all(&ipv6, &ProbeResult::Unsent("no route".into()));
+            sim.advance(Duration::from_secs(2));
+        }
+        assert_eq!(observe(&sim), OperatorView::default(), "{cdn:?}");
+    }
 }

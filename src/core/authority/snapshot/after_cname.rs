@@ -19,7 +19,7 @@ impl<'s> ServiceView<'s> {
         lists.iter().zip(0..).filter(move |(list, _)| self.has_clients(list))
     }
 
-    pub(crate) fn has_clients(self, list: &RankedList) -> bool {
+    fn has_clients(self, list: &RankedList) -> bool {
         let plan = &*self.snapshot.plan;
         let (RouteRole::AfterCname, Some(cname)) = (self.route.role, self.route.other_family) else {
             return true;
@@ -28,29 +28,24 @@ impl<'s> ServiceView<'s> {
         let cname = plan.route(cname);
         let allowed = plan.allowed_clusters(cname, list, &list.clusters).iter().copied();
         let clusters = allowed.chain(cname.all_down.fallback_cluster());
-        leads_to_own_nodes(plan, &self.snapshot.pools, clusters, cname.kind)
+        let mut targets =
+            clusters.filter(|id| is_cname_target(&self.snapshot.pools, *id, cname.kind)).peekable();
+        // If no cluster is usable, our own nodes are the last resort.
+        targets.peek().is_none() || targets.any(|id| !plan.inventory.cluster(id).is_external())
     }
 }
 
-/// Like [`ServiceView::has_clients`], for all clients of the group. Ignores rules and fallbacks.
+/// Returns whether the CNAME sends any clients to our own nodes, which are also the last resort. Ignores fallbacks and load.
 pub(crate) fn group_has_clients(plan: &Plan, group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
     let Some(cname) = plan.cname_group(group) else { return true };
-    leads_to_own_nodes(plan, pools, cname.candidates.iter().copied(), cname.kind)
+    plan.map(cname.map).policy_map.lists.iter().any(|list| {
+        let target = list.clusters.iter().find(|id| is_cname_target(pools, **id, cname.kind));
+        target.is_none_or(|id| !plan.inventory.cluster(*id).is_external())
+    })
 }
 
 /// Returns whether a CNAME sends the clients of cluster `id` there. `kind` is the CNAME's kind of pool.
 pub(crate) fn is_cname_target(pools: &[Arc<ClusterPools>], id: ClusterId, kind: u16) -> bool {
     let pool = pools[id].pool(kind).pool;
     pool.status == PoolStatus::Up && pool.open_slots != 0
-}
-
-/// If no cluster is usable, our own nodes are the last resort.
-fn leads_to_own_nodes(
-    plan: &Plan,
-    pools: &[Arc<ClusterPools>],
-    clusters: impl Iterator<Item = ClusterId>,
-    kind: u16,
-) -> bool {
-    let mut targets = clusters.filter(|id| is_cname_target(pools, *id, kind)).peekable();
-    targets.peek().is_none() || targets.any(|id| !plan.inventory.cluster(id).is_external())
 }
