@@ -277,6 +277,7 @@ impl ClusterStatus {
         }
 
         let counts = self.count_nodes();
+        let are_all_healthy = counts.in_rotation == counts.total && self.count_partly_down_nodes() == 0;
         for reason in &bypass.reasons {
             let cause = match reason {
                 DisplacementReason::Short => "below min_nodes",
@@ -285,7 +286,7 @@ impl ClusterStatus {
                 DisplacementReason::Waiting => "waiting for other clusters to recover",
                 DisplacementReason::Quality => "degraded network path",
                 // The states of the nodes are the vote of the whole fleet.
-                DisplacementReason::Down if counts.in_rotation > 0 && counts.other_states.is_empty() => {
+                DisplacementReason::Down if counts.in_rotation > 0 && are_all_healthy => {
                     "unreachable from their probe region"
                 }
                 DisplacementReason::Down if counts.in_rotation > 0 => {
@@ -332,6 +333,10 @@ impl ClusterStatus {
         NodeStateCounts { in_rotation, total: nodes.len(), other_states: other_states.join(", ") }
     }
 
+    fn count_partly_down_nodes(&self) -> usize {
+        self.nodes.iter().filter(|node| node.state == DisplayState::PartlyDown).count()
+    }
+
     /// Returns the fraction of the nodes that are [in rotation](NodeStateCounts::in_rotation), not counting those
     /// without a health status yet. A partially down node counts half. Returns `None` if the cluster is unused, or has not been probed yet.
     pub fn rotation_ratio(&self) -> Option<f64> {
@@ -342,7 +347,7 @@ impl ClusterStatus {
         let uncounted = [DisplayState::Starting, DisplayState::Unknown, DisplayState::Unused];
         let total = self.nodes.iter().filter(|node| !uncounted.contains(&node.state)).count();
         let in_rotation = self.count_nodes().in_rotation;
-        let partly_down = self.nodes.iter().filter(|node| node.state == DisplayState::PartlyDown).count();
-        Some((in_rotation as f64 - 0.5 * partly_down.min(in_rotation) as f64) / total.max(1) as f64)
+        let partly_down = self.count_partly_down_nodes().min(in_rotation);
+        Some((in_rotation as f64 - 0.5 * partly_down as f64) / total.max(1) as f64)
     }
 }

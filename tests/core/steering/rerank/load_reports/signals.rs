@@ -128,7 +128,9 @@ fn history_has_the_start_and_peak_of_a_surge_but_few_entries_for_steady_shedding
 fn history_has_the_shedding_of_a_market_with_few_addresses_but_many_queries() {
     for (queries_per_s, is_recorded) in [(1000, true), (0, false)] {
         let mut files = config_with_check(LOAD_CHECKS, "");
-        files.insert("geoip/own.csv", "0.0.0.0/1,DE,,,\n128.0.0.0/1,DE,,,\n16.0.0.0/12,SG,,,\n");
+        let germany = ["0.0.0.0/2", "64.0.0.0/2", "128.0.0.0/2", "192.0.0.0/2", "2000::/3"]
+            .map(|prefix| format!("{prefix},DE,,,\n"));
+        files.insert("geoip/own.csv", &(germany.concat() + "16.0.0.0/12,SG,,,\n"));
         let mut server = ReportingServer::start(&files);
         let plan = Arc::clone(&server.sim.snapshot.plan);
         let counter = |key: &str| plan.counter_ids[usize::from(plan.inventory.find_id(key).unwrap().0)];
