@@ -13,7 +13,7 @@ use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::health::certificate::CertificateExpiry;
-use steerdns_core::health::overrides::{NodeSelector, RuntimeOverride};
+use steerdns_core::health::overrides::{EffectiveOverride, NodeSelector, RuntimeOverride};
 use steerdns_core::health::probe_lag::LAG_ALERT_THRESHOLD;
 use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::condition::git_sync::GitSyncState;
@@ -193,7 +193,11 @@ impl ServerStats {
         let mismatches = self.state.segment_mismatches(snapshot, now);
         let loads = self.state.load_reports();
         let reports = NodeReports::new(snapshot, &loads, now);
-        target_statuses(snapshot, &mismatches, &reports, selector, now)
+        let mut statuses = target_statuses(snapshot, &mismatches, &reports, selector, now);
+        if let Some(selector) = selector {
+            statuses.extend(unprobed_override_statuses(snapshot, selector));
+        }
+        statuses
     }
 
     /// Lists scheduled overrides last, and leaves the drain progress unset.
@@ -232,6 +236,37 @@ pub fn target_statuses(
         })
     });
     selected.collect()
+}
+
+/// Returns a row for each selected node that has an override, but no targets because no service uses its cluster. The
+/// manual's deploy loop looks for overrides in these rows.
+fn unprobed_override_statuses(snapshot: &Snapshot, selector: &NodeSelector) -> Vec<status::TargetStatus> {
+    let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+    let mut statuses = Vec::new();
+    for (cluster, pools) in clusters.filter(|(_, pools)| pools.targets.is_empty()) {
+        for (node, effective) in cluster.nodes.iter().zip(&pools.overrides) {
+            if let Some(effective) = effective
+                && selector.matches_node(cluster, node)
+            {
+                statuses.push(status::TargetStatus {
+                    cluster: Arc::clone(&cluster.key),
+                    region: Some(cluster.region.clone()),
+                    node: Arc::clone(&node.key),
+                    address: node.addresses.first().map(|address| address.ip.to_string()).unwrap_or_default(),
+                    active_override: Some(node_override_status(effective)),
+                    ..status::TargetStatus::default()
+                });
+            }
+        }
+    }
+    statuses
+}
+
+fn node_override_status(effective: &EffectiveOverride) -> status::NodeOverrideStatus {
+    status::NodeOverrideStatus {
+        verdict: effective.kind.keyword().into(),
+        why: Arc::clone(&effective.reason),
+    }
 }
 
 /// `cluster` is the cluster's index.
@@ -303,10 +338,7 @@ fn target_status(
         fleet: Some(state.health.summarize(now)),
         local: state.local.summarize(now),
         counts_as: state.effective_verdict.into(),
-        active_override: effective.and_then(Option::as_ref).map(|node_override| status::NodeOverrideStatus {
-            verdict: node_override.kind.keyword().into(),
-            why: Arc::clone(&node_override.reason),
-        }),
+        active_override: effective.and_then(Option::as_ref).map(node_override_status),
         certificate_days_left: state
             .health
             .certificate

@@ -40,6 +40,7 @@ impl Site {
             clusters +=
                 &format!("node.{node} = {{ addresses = ['192.0.2.{number}'], probe = ['{address}'] }}\n");
         }
+        clusters += "[cluster.spare]\nplace = 'fra'\nnode.spare-1 = ['192.0.2.99']\n";
 
         let addresses = [free_port(), free_port()];
         for (name, address) in ["ns1", "ns2"].into_iter().zip(addresses) {
@@ -54,7 +55,7 @@ impl Site {
             fixture.write_file(&format!("{name}/zones/live.example.com.zone"), ZONE_TEXT);
             fixture.write_file(
                 &format!("{name}/zones/live.example.com.toml"),
-                "[service.play]\ncheck = 'edge'\nttl = '1s'\ndetect_within = '5m'\n",
+                "[service.play]\nclusters = ['sin']\ncheck = 'edge'\nttl = '1s'\ndetect_within = '5m'\n",
             );
         }
 
@@ -179,6 +180,11 @@ fn loop_stops_at_a_colleagues_override_and_at_a_release_that_fails_late() {
         assert!(!site.has_override("192.0.2.2", format), "{format}");
     }
     server.cli_stdout(&["clear", "sin-1"]);
+
+    assert!(!site.has_override("spare-1", "text"));
+    server.cli_stdout(&["down", "spare-1", "--reason", "not launched"]);
+    assert!(site.has_override("192.0.2.99", "text"), "no service uses this node");
+    server.cli_stdout(&["clear", "spare-1"]);
 
     let tomorrow = format_rfc3339(Duration::from_secs(unix_now().as_secs() + 86_400));
     server.cli_stdout(&["drain", "sin-1", "--at", &tomorrow, "--reason", "power work"]);
