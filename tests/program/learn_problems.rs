@@ -218,3 +218,18 @@ fn secrets_are_not_read() {
     let (code, learned, stderr) = run_learn(&fixture, &["sin.log", "fra.log"], b"");
     assert_eq!((code, learned), (0, table), "{stderr}");
 }
+
+#[test]
+fn log_without_a_usable_line_is_a_warning_but_an_empty_log_is_not() {
+    let LearnFixture { fixture, fra_log, .. } = LearnFixture::new();
+    for (log, is_warning) in [(&*fra_log.replace(",fra,", ",ams,"), true), ("GET / 200\n", true), ("", false)]
+    {
+        fixture.write_file("other.log", log);
+        let (code, _, stderr) = run_learn(&fixture, &["sin.log", "fra.log", "other.log"], b"");
+        assert_eq!(
+            (code, stderr.contains("warning: `other.log` has no usable line")),
+            (0, is_warning),
+            "{stderr}"
+        );
+    }
+}

@@ -116,6 +116,12 @@ impl SkipCounts {
 }
 
 impl SkippedLines {
+    /// `log` is the log's index on the command line.
+    pub(super) fn total_for_log(&self, log: usize) -> u64 {
+        let all = self.by_reason.values().chain(self.by_unknown_cluster.values());
+        all.filter_map(|counts| counts.by_log.get(&log)).sum()
+    }
+
     pub(super) fn count(
         &mut self,
         reason: SkipReason,
