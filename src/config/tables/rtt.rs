@@ -27,7 +27,7 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use jiff::Timestamp;
 
-use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, Severity, SourceFile, SourceSpan, has_errors};
 use crate::document::SpannedValue;
 use crate::tables::csv::{CsvDiagnostics, CsvField, CsvLine, SEPARATORS, data_lines};
 use crate::text::file_kind::explain_parse_failure;
@@ -59,6 +59,8 @@ pub const ROWS_MAX: usize = 1_000_000;
 /// The start of the comment that dates the newest measurement.
 const DATE_COMMENT_PREFIX: &str = "# measured until ";
 const STALE_COMMENT_PREFIX: &str = "# stale clusters: ";
+/// Marks a table without rows as intended. `steerdns-rtt --empty` writes it.
+const EMPTY_COMMENT: &str = "# intentionally empty";
 /// How many unknown clusters the note on a learned table names.
 const NAMED_CLUSTERS_MAX: usize = 5;
 /// How many lines are searched for these comments.
@@ -84,6 +86,9 @@ pub(crate) fn parse_rtt_table(
     if rows.is_empty() && unknown_clusters == UnknownClusters::Retired {
         // A table without any known cluster belongs to another configuration.
         (rows, diagnostics) = parse_rows(source, clusters, UnknownClusters::Invalid);
+    }
+    if rows.is_empty() && !has_errors(&diagnostics) && find_comment(&source.text, EMPTY_COMMENT).is_some() {
+        diagnostics.clear();
     }
     (ParsedRttTable { rows, date: date.map(Arc::new) }, diagnostics)
 }

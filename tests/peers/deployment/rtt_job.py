@@ -182,7 +182,7 @@ class RttJob(unittest.TestCase):
         self.assert_countries({"MY", "DE", "FR"})
 
         self.assertEqual(self.run_job(0, "--empty"), "")
-        self.assertEqual([table.read_text() for table in self.tables], ["from,cluster,ms\n"] * 2)
+        self.assertEqual([table.read_text() for table in self.tables], ["# intentionally empty\nfrom,cluster,ms\n"] * 2)
 
     def test_failing_hosts_are_named_and_a_removed_node_loses_its_copies(self) -> None:
         self.run_job(0)

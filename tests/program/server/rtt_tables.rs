@@ -77,14 +77,14 @@ fn learned_table_that_fails_an_expectation_blocks_no_other_change() {
     assert_eq!(fetch_status(&server)["unusable"], Value::Array(Vec::new()));
 }
 
-/// Returns six hours of samples. Singapore's clients also measure Frankfurt if `has_script`.
+/// Returns six hours of samples. Singapore's clients also measure Frankfurt if `has_script`, or else after they have left.
 fn build_log(has_script: bool, sin_silent_secs: u64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let mut log = String::new();
     for (age, network) in (0..6 * 3600).step_by(60).zip((0..200).cycle()) {
         let time = now - age;
         _ = writeln!(log, "{time},11.16.{network}.7,fra,12000");
-        if has_script {
+        if has_script || age < sin_silent_secs {
             _ = writeln!(log, "{time},11.0.{network}.7,fra,160000");
         }
         if age >= sin_silent_secs {
@@ -138,7 +138,10 @@ fn check_notes_carriers_without_as_numbers_and_retired_clusters_but_rejects_a_ty
     assert!(is_ok, "{output}");
     assert_eq!([output.matches("AS numbers").count(), output.matches("`bkk`").count()], [1, 1], "{output}");
 
-    for (comment, rows) in [("", &*format!("{USUAL_ROWS}SG,sinn,9,,,\n")), (LEARNED, &retired)] {
+    write_table(&fixture, "# intentionally empty\n", "");
+    assert!(check_strictly(&fixture).0);
+
+    for (comment, rows) in [("", ""), ("", &*format!("{USUAL_ROWS}SG,sinn,9,,,\n")), (LEARNED, &retired)] {
         write_table(&fixture, comment, rows);
         assert!(!check_strictly(&fixture).0, "{comment}{rows}");
     }

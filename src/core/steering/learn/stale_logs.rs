@@ -2,7 +2,7 @@
 //!
 //! This needs the player script, which measures every cluster. With access logs alone, a standby has no samples for days.
 
-use super::samples::{CollectedSamples, SampleResult};
+use super::samples::{CollectedSamples, SampleResult, TimedSample};
 use crate::topology::cluster::ClusterId;
 
 /// A log counts as stopped if its newest sample is this many `--recent` windows older than that of another.
@@ -10,6 +10,8 @@ const SILENT_WINDOWS: u32 = 3;
 /// The other clusters must also have logged this many samples in that time, multiplied by the number of clusters. The
 /// script would then have sent about ten to this one.
 const MISSED_SAMPLES_MIN: usize = 20;
+/// With the script, at least a quarter of the samples are the second of such a [pair](uses_player_script) while all logs work.
+const PAIRED_FRACTION_MIN: f64 = 0.1;
 
 /// Returns each such cluster with the Unix time of its newest sample.
 pub(super) fn find_stale_clusters(samples: &CollectedSamples) -> Vec<(ClusterId, u32)> {
@@ -26,13 +28,19 @@ pub(super) fn find_stale_clusters(samples: &CollectedSamples) -> Vec<(ClusterId,
         end.saturating_sub(*newest) > SILENT_WINDOWS * samples.window_secs && later.count() >= missed_min
     });
 
-    if !clusters.is_empty() && uses_player_script(samples) { clusters } else { Vec::new() }
+    if !clusters.is_empty() && uses_player_script(&samples.recent) { clusters } else { Vec::new() }
 }
 
-/// Only the script reports timeouts. It also makes at least half of the networks measure a second cluster.
-fn uses_player_script(samples: &CollectedSamples) -> bool {
-    let networks = samples.min_rtts.chunk_by(|a, b| a.path.network() == b.path.network());
-    let several_count = networks.clone().filter(|rtts| rtts.len() > 1).count();
-    3 * several_count > networks.count()
-        || samples.recent.iter().any(|sample| sample.result == SampleResult::Timeout)
+/// Only the script reports timeouts. It also makes a network measure two clusters in the same minute, which is rare otherwise.
+fn uses_player_script(recent: &[TimedSample]) -> bool {
+    if recent.iter().any(|sample| sample.result == SampleResult::Timeout) {
+        return true;
+    }
+
+    // A path has one sample in each minute.
+    let mut minutes: Vec<_> =
+        recent.iter().map(|sample| (sample.path.network(), sample.timestamp / 60)).collect();
+    minutes.sort_unstable();
+    let pair_count = minutes.windows(2).filter(|pair| pair[0] == pair[1]).count();
+    pair_count as f64 > PAIRED_FRACTION_MIN * minutes.len() as f64
 }

@@ -19,7 +19,7 @@ impl ReportSectionBuilder<'_> {
             ("Time", self.describe_time()),
             ("Time to detect", self.describe_detection()),
             ("Time to fail over", self.describe_failover()),
-            ("Traffic affected", self.describe_traffic() + &self.describe_paths()),
+            ("Traffic affected", self.describe_traffic() + self.describe_paths()),
         ]
     }
 
@@ -160,19 +160,11 @@ impl ReportSectionBuilder<'_> {
     }
 
     /// Returns a sentence with a leading space, or nothing. The history does not record whether a path's clients moved.
-    fn describe_paths(&self) -> String {
-        let paths: BTreeSet<_> = self
-            .report
-            .paths
-            .iter()
-            .map(|path| (&path.key.country, path.key.asn, &path.key.cluster))
-            .collect();
-        match paths.len() {
-            0 => String::new(),
-            count => format!(
-                " Clients may have been moved off {}.",
-                format_count(count, "blocked or slow network path")
-            ),
+    fn describe_paths(&self) -> &'static str {
+        if self.report.paths.is_empty() {
+            ""
+        } else {
+            " Clients may have been moved off the network paths that are listed below."
         }
     }
 
