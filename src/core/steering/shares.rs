@@ -66,6 +66,15 @@ impl PolicyMap {
         self
     }
 
+    /// Omits the original lists that a share has split.
+    pub(crate) fn lists_in_use(&self) -> impl Iterator<Item = &RankedList> {
+        let splits = self.split.as_ref().map_or(&[][..], |split| &split.lists);
+        let lists = self.lists.iter().enumerate();
+        lists
+            .filter(|(index, _)| splits.get(*index).is_none_or(|parts| parts.is_empty()))
+            .map(|(_, list)| list)
+    }
+
     pub(super) fn without_share_split(&self) -> PolicyMap {
         let mut map = self.clone();
         if let Some(split) = map.split.take() {

@@ -223,9 +223,15 @@ fn ipv6_has_no_outage_of_its_own_while_the_cdn_serves_everyone() {
     assert_eq!(find_last_resort_clusters(&sim.snapshot), BTreeSet::new());
     assert_eq!(summarize(&sim).problems, []);
 
-    let mut sim = start_server(Cdn::Listed, Nodes::Configured, "[[service.play.rule]]\nprefer = ['cdn']\n");
-    ["sin", "fra"].into_iter().for_each(|cluster| fail_family(&mut sim, cluster, IpFamily::V6));
-    assert!(summarize(&sim).problems.iter().all(|problem| problem.alert == "ClusterDown"));
+    for routing in ["[[service.play.rule]]\nprefer = ['cdn']\n", "share = { cdn = 100 }\n"] {
+        let mut sim = start_server(Cdn::Listed, Nodes::Configured, routing);
+        ["sin", "fra"].into_iter().for_each(|cluster| fail_family(&mut sim, cluster, IpFamily::V6));
+        assert_eq!(
+            observe(&sim).problems,
+            vec![("ClusterDown".into(), ViewerImpact::Rerouted); 2],
+            "{routing}"
+        );
+    }
 }
 
 #[test]
@@ -256,7 +262,7 @@ fn drain_waits_for_the_last_cluster_with_ipv6_unless_its_clients_get_the_cdn() {
 }
 
 #[test]
-fn nameserver_without_an_ipv6_route_raises_nothing() {
+fn nameserver_without_an_ipv6_route_blames_no_node_or_cluster() {
     for cdn in [Cdn::Absent, Cdn::Listed] {
         let mut sim = start_unprobed_server(cdn, Nodes::Configured, "");
         let (ipv6, ipv4): (Vec<_>, Vec<_>) =
@@ -266,6 +272,13 @@ fn nameserver_without_an_ipv6_route_raises_nothing() {
             sim.record_result_for_all(&ipv6, &ProbeResult::Unsent("no route".into()));
             sim.advance(Duration::from_secs(2));
         }
-        assert_eq!(observe(&sim), OperatorView::default(), "{cdn:?}");
+
+        // The only alert is about the nameserver itself.
+        let view = observe(&sim);
+        assert_eq!(view.problems, [("CheckBlind".into(), ViewerImpact::SlowFailover)], "{cdn:?}");
+        assert!(
+            view.failing_nodes.is_empty() && view.bypassed.is_empty() && view.reported.is_empty(),
+            "{view:?}"
+        );
     }
 }

@@ -38,7 +38,7 @@ impl<'s> ServiceView<'s> {
 /// Returns whether the CNAME sends any clients to our own nodes, which are also the last resort. Ignores fallbacks and load.
 pub(crate) fn group_has_clients(plan: &Plan, group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
     let Some(cname) = plan.cname_group(group) else { return true };
-    plan.map(cname.map).policy_map.lists.iter().any(|list| {
+    plan.map(cname.map).policy_map.lists_in_use().any(|list| {
         let target = list.clusters.iter().find(|id| is_cname_target(pools, **id, cname.kind));
         target.is_none_or(|id| !plan.inventory.cluster(*id).is_external())
     })

@@ -13,6 +13,7 @@ use crate::authority::dynamic::nodes::NodeEndpoint;
 use crate::authority::impact::displaced::bypass::{BypassedClusters, find_bypassed_clusters};
 use crate::authority::plan::{ClientMapping, ServiceGroup, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::after_cname::group_has_clients;
 use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
 use crate::authority::snapshot::view::ServiceView;
 use crate::health::verdict::Verdict;
@@ -416,6 +417,10 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
         }
     }
     let group_impact = |(group, services): (&ServiceGroup, Vec<ServiceView<'_>>)| {
+        if !group_has_clients(plan, group, &snapshot.pools) {
+            return ViewerImpact::Unaffected;
+        }
+
         let pool = |id: ClusterId| snapshot.pools[id].pool(group.kind).pool;
         let is_all_up = group.candidates.iter().all(|id| pool(*id).status == PoolStatus::Up);
         let impact = if is_all_up { None } else { outage_impact(&services) };
