@@ -220,14 +220,17 @@ fn secrets_are_not_read() {
 }
 
 #[test]
-fn log_without_a_usable_line_is_a_warning_but_an_empty_log_is_not() {
+fn log_with_a_wrong_format_or_cluster_is_a_warning_but_an_empty_log_is_not() {
     let LearnFixture { fixture, fra_log, .. } = LearnFixture::new();
-    for (log, is_warning) in [(&*fra_log.replace(",fra,", ",ams,"), true), ("GET / 200\n", true), ("", false)]
-    {
+    for (log, is_warning) in [
+        (&*(fra_log.replace(",fra,", ",ams,") + "11.0.9.1,sin,300000\n"), true),
+        ("GET / 200\n", true),
+        ("", false),
+    ] {
         fixture.write_file("other.log", log);
         let (code, _, stderr) = run_learn(&fixture, &["sin.log", "fra.log", "other.log"], b"");
         assert_eq!(
-            (code, stderr.contains("warning: `other.log` has no usable line")),
+            (code, stderr.contains("warning: skipped most or all lines of `other.log`")),
             (0, is_warning),
             "{stderr}"
         );

@@ -131,9 +131,9 @@ impl<'i> AccessLogReader<'i> {
             }));
             if !has_samples && let Some(problem) = wrong_kind {
                 self.warnings.push(format!("`{name}` {problem}"));
-            } else if line_count > 0 && self.skipped.total_for_log(index) == line_count as u64 {
+            } else if self.skipped.is_log_unusable(index, line_count as u64) {
                 self.warnings.push(format!(
-                    "`{name}` has no usable line; check its format and the name of its cluster"
+                    "skipped most or all lines of `{name}`; check its format and the name of its cluster"
                 ));
             }
 

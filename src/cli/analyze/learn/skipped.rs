@@ -116,10 +116,13 @@ impl SkipCounts {
 }
 
 impl SkippedLines {
-    /// `log` is the log's index on the command line.
-    pub(super) fn total_for_log(&self, log: usize) -> u64 {
-        let all = self.by_reason.values().chain(self.by_unknown_cluster.values());
-        all.filter_map(|counts| counts.by_log.get(&log)).sum()
+    /// Returns whether all `line_count` lines of a log were skipped, or most named an unknown cluster. Its timeouts name other
+    /// clusters. `log` is the log's index on the command line.
+    pub(super) fn is_log_unusable(&self, log: usize, line_count: u64) -> bool {
+        let unknown: u64 =
+            self.by_unknown_cluster.values().filter_map(|counts| counts.by_log.get(&log)).sum();
+        let others: u64 = self.by_reason.values().filter_map(|counts| counts.by_log.get(&log)).sum();
+        line_count > 0 && (unknown + others == line_count || 2 * unknown > line_count)
     }
 
     pub(super) fn count(
