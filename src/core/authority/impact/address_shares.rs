@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::client_weights::list_address_share;
 use super::displaced::{ClientGroup, find_displacements};
-use crate::authority::plan::RouteRole;
 use crate::authority::snapshot::Snapshot;
 use crate::topology::cluster::ClusterId;
 
@@ -25,11 +24,7 @@ pub(crate) struct AddressSpaceShares {
 impl AddressSpaceShares {
     pub(crate) fn new(snapshot: &Snapshot) -> AddressSpaceShares {
         let plan = &*snapshot.plan;
-        let groups = [
-            ClientGroup::collect_static(plan, RouteRole::Steering),
-            ClientGroup::collect_dynamic(&[snapshot]),
-        ]
-        .concat();
+        let groups = ClientGroup::collect_steering(&[snapshot]);
         let mut weights = vec![0.0; plan.inventory.clusters.len()];
         for group in &groups {
             let service = group.view(snapshot);

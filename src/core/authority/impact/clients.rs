@@ -167,17 +167,11 @@ fn find_client_subnets(
 
 pub fn find_routes_losing_answers<'s>(before: &'s Snapshot, after: &Snapshot) -> Vec<&'s ServiceRoute> {
     let mut cache: HashMap<_, bool> = HashMap::new();
-    let mut routes = Vec::new();
-    for route in before.plan.routes.iter().filter(|route| route.is_serving()) {
-        let key = before.plan.choice_key(route);
-        if *cache
-            .entry(key)
-            .or_insert_with(|| loses_answer(before.service_view(route), after.service_view(route)))
-        {
-            routes.push(route);
-        }
-    }
-    routes
+    let is_losing = |route: &&ServiceRoute| {
+        let entry = cache.entry(before.plan.choice_key(route));
+        *entry.or_insert_with(|| loses_answer(before.service_view(route), after.service_view(route)))
+    };
+    before.plan.routes.iter().filter(|route| route.is_serving()).filter(is_losing).collect()
 }
 
 /// Describes the dynamic names that lose answers, with one string per record type: the first name and the

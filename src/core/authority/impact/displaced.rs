@@ -91,6 +91,12 @@ impl ClientGroup {
         }
     }
 
+    /// Returns the groups that count each query once, for configured services and dynamic names.
+    pub(super) fn collect_steering(snapshots: &[&Snapshot]) -> Vec<ClientGroup> {
+        let configured = ClientGroup::collect_static(&snapshots[0].plan, RouteRole::Steering);
+        [configured, ClientGroup::collect_dynamic(snapshots)].concat()
+    }
+
     /// Groups the routes of configured services that have `role`, so that a simulation evaluates each group once.
     /// Excludes dynamic zones.
     pub(crate) fn collect_static(plan: &Plan, role: RouteRole) -> Vec<ClientGroup> {

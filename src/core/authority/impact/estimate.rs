@@ -7,7 +7,6 @@ use super::assignment::{ClientAssignment, SlotAssigner};
 use super::client_weights::list_address_share;
 use super::displaced::ClientGroup;
 use super::flow::added_cost_ms;
-use crate::authority::plan::RouteRole;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId};
@@ -65,11 +64,7 @@ pub struct ClusterEstimate {
 /// Both snapshots must have the same configuration.
 pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimate {
     let plan = &*before.plan;
-    let client_groups = [
-        ClientGroup::collect_static(plan, RouteRole::Steering),
-        ClientGroup::collect_dynamic(&[before, after]),
-    ]
-    .concat();
+    let client_groups = ClientGroup::collect_steering(&[before, after]);
     let mut cluster_clients = vec![0.0; plan.inventory.clusters.len()];
     let mut moves: BTreeMap<(ClusterId, ClusterId), f64> = BTreeMap::new();
     let mut totals = TotalsByClusters::new();

@@ -13,6 +13,11 @@ impl Plan {
         self.distinct_route_ids.iter().map(|id| self.route(*id))
     }
 
+    /// Returns the [distinct routes](Plan::distinct_routes) that serve clients, without those of dynamic zones.
+    pub(crate) fn distinct_service_routes(&self) -> impl Iterator<Item = &ServiceRoute> {
+        self.distinct_routes().filter(|route| route.is_serving() && self.dynamic_config(route.zone).is_none())
+    }
+
     pub(super) fn find_distinct_routes(&self) -> Vec<RouteId> {
         let mut seen = HashSet::new();
         // The role of a dynamic zone's route changes with the addresses that clusters register.

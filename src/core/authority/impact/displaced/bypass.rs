@@ -32,11 +32,7 @@ pub(crate) fn find_bypassed_clusters(snapshot: &Snapshot) -> BypassedClusters {
         clusters.map(|(cluster, pools)| ClusterNodeFlags::from_pools(cluster, pools)).collect();
 
     let mut groups = ClientGroup::collect_dynamic(&[snapshot]);
-    for route in plan.distinct_routes() {
-        if route.is_serving() && plan.dynamic_config(route.zone).is_none() {
-            groups.push(ClientGroup::from_route(route));
-        }
-    }
+    groups.extend(plan.distinct_service_routes().map(ClientGroup::from_route));
 
     let mut bypassed = BypassedClusters::new();
     for group in &groups {
