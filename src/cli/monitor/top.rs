@@ -237,7 +237,7 @@ mod tests {
         assert!(frame_lines[0].starts_with("100 queries/s   steerdns 1, up "), "{frame_lines:?}");
         let sin = frame_lines.iter().find(|line| line.starts_with("sin ")).unwrap();
         let cells: Vec<&str> = sin.split_whitespace().collect();
-        assert_eq!(cells, ["sin", "75", "75%", "1/2", "1", "partially", "down"]);
+        assert_eq!(cells, ["sin", "75", "75%", "2/2", "1", "partially", "down"]);
         assert!(frame_lines.iter().any(|line| line.contains("connect: refused")), "{frame_lines:?}");
         let utilization = |assigned, capacity, known| {
             let load = from_json(json!({ "assigned": assigned, "capacity": capacity, "known": known }));

@@ -338,7 +338,8 @@ impl ClusterStatus {
     }
 
     /// Returns the fraction of the nodes that are [in rotation](NodeStateCounts::in_rotation), not counting those
-    /// without a health status yet. A partially down node counts half. Returns `None` if the cluster is unused, or has not been probed yet.
+    /// without a health status yet. A partially down node counts half. Returns `None` if the cluster is unused, or has
+    /// not been probed yet.
     pub fn rotation_ratio(&self) -> Option<f64> {
         if !self.used || self.state == DisplayState::Unknown {
             return None;
