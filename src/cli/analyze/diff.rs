@@ -356,8 +356,9 @@ impl DiffArgs {
             masked_names.set(std::mem::take(&mut validated.masked_names));
             // A change outlasts the temporary trouble in an RTT table, so that must not affect its review.
             if !self.live {
-                let rows = validated.parts.policies.iter_mut().flat_map(|policy| &mut policy.rtt_rows);
-                rows.for_each(|row| row.trouble = None);
+                for row in validated.parts.policies.iter_mut().flat_map(|policy| &mut policy.rtt_rows) {
+                    row.trouble = None;
+                }
             }
             let all = validated.parts.zones.iter();
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());

@@ -37,7 +37,7 @@ pub(super) struct LoadedMaps {
 }
 
 impl MapLoader<'_> {
-    /// Returns `None` if there is no cache, or the databases must be read.
+    /// Returns `None` if caching is off, or the databases must be read.
     pub(super) fn load_from_cache(&self, geo_data: &mut GeoData) -> Option<LoadedMaps> {
         let ConfigLoader { map_cache: cache, assume_databases_unchanged, .. } = self.loader;
         let cache = cache?;

@@ -116,8 +116,8 @@ impl SkipCounts {
 }
 
 impl SkippedLines {
-    /// Returns whether all `line_count` lines of a log were skipped, or most named an unknown cluster. Its timeouts name other
-    /// clusters. `log` is the log's index on the command line.
+    /// Returns whether all `line_count` lines of a log were skipped, or most named an unknown cluster. A log with a wrong cluster
+    /// name still has usable timeouts, because those name other clusters. `log` is the log's index on the command line.
     pub(super) fn is_log_unusable(&self, log: usize, line_count: u64) -> bool {
         let unknown: u64 =
             self.by_unknown_cluster.values().filter_map(|counts| counts.by_log.get(&log)).sum();

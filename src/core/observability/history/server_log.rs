@@ -167,9 +167,15 @@ pub(super) struct ServerTimeline<'l> {
 impl<'l> ServerTimeline<'l> {
     /// Keeps only the intervals that overlap `period`.
     pub(super) fn from_log(log: &'l ServerLog, period: ReportPeriod) -> ServerTimeline<'l> {
-        let (outages, shifts, paths, gaps) = Default::default();
-        let mut timeline =
-            ServerTimeline { server: &log.name, period, outages, shifts, paths, gaps, last_entry: None };
+        let mut timeline = ServerTimeline {
+            server: &log.name,
+            period,
+            outages: BTreeMap::new(),
+            shifts: BTreeMap::new(),
+            paths: BTreeMap::new(),
+            gaps: Vec::new(),
+            last_entry: None,
+        };
 
         for entry in &log.entries {
             // These do not prove that the server was running: a change may come from the audit log, and

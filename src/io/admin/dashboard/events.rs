@@ -199,8 +199,8 @@ fn is_similar_health_change(one: &ActivityEvent, other: &ActivityEvent) -> bool 
 
 /// Describes one event, or several similar ones: `sin-1, sin-2 and sin-3 in sin are down: connect: refused`.
 fn describe_group(group: &[&ActivityEvent]) -> String {
-    if let (ActivitySubject::Table(table), [_, earlier @ ..]) = (&group[0].subject, group) {
-        let others = match earlier.len() {
+    if let ActivitySubject::Table(table) = &group[0].subject {
+        let others = match group.len() - 1 {
             0 => String::new(),
             count => format!(" (and {})", format_count(count as u64, "earlier table", "earlier tables")),
         };

@@ -171,9 +171,10 @@ impl ReportSectionBuilder<'_> {
     fn describe_traffic(&self) -> String {
         let traffic = &self.report.summary.traffic;
         if traffic.timeline.is_empty() {
-            return match self.report.paths.is_empty() {
-                true => "No clients were rerouted to another cluster.".into(),
-                false => "No failure, override or load rerouted clients.".into(),
+            return if self.report.paths.is_empty() {
+                "No clients were rerouted to another cluster.".into()
+            } else {
+                "No failure, override or load rerouted clients.".into()
             };
         }
         let mean = format_share(traffic.mean_share, traffic.basis);
