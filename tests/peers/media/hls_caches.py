@@ -120,6 +120,9 @@ class Edge:
         lines = (self._directory / "access.log").read_text().splitlines()
         return [Request(*line.split(maxsplit=3)) for line in lines]
 
+    def read_segment_requests(self) -> list[Request]:
+        return [request for request in self.read_requests() if "_seg" in request.uri and request.status in ("200", "206")]
+
     def count_player_requests(self) -> int:
         return sum(request.user_agent.startswith("Lavf") for request in self.read_requests())
 
@@ -195,9 +198,13 @@ def assert_playlist_suits_every_viewer(edge: Edge) -> None:
 
 
 def assert_segments_were_cached(edge: Edge) -> None:
-    segments = [request for request in edge.read_requests() if "_seg" in request.uri and request.status in ("200", "206")]
+    # The player and the prober may never request a segment twice, so this acts as a second viewer.
+    edge.fetch(edge.read_segment_requests()[-1].uri)
+    assert wait_until(lambda: any(request.cache_status == "HIT" for request in edge.read_segment_requests()), TIMEOUT_SECS)
+
+    segments = edge.read_segment_requests()
     from_origin = Counter(request.uri for request in segments if request.cache_status != "HIT")
-    assert set(from_origin.values()) == {1} and len(segments) > len(from_origin), segments
+    assert set(from_origin.values()) == {1}, segments
 
 
 def assert_playlist_is_redundant(edge: Edge, stream: str, track_count: int) -> None:
