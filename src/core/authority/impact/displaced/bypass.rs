@@ -74,7 +74,7 @@ impl ListClients<'_> {
         }
     }
 
-    /// A cluster with an inventory is in the ranked lists of both families, even if it lists addresses of only one.
+    /// A cluster with an inventory is in the ranked lists even while it lists no address of the family.
     fn is_candidate(&self, id: ClusterId) -> bool {
         let cluster = self.service.snapshot.plan.inventory.cluster(id);
         let lacks_family = cluster.discovery.is_some() && !cluster.has_family(self.service.route.family);
