@@ -9,17 +9,21 @@ use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::health::quality::LatestResult;
+use steerdns_core::health::quorum::{Quorum, QuorumPeer};
 use steerdns_core::health::verdict::ProbeResult;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpact;
 use steerdns_core::observability::alert::summary::ProblemSummary;
 use steerdns_core::observability::history::period::ClockReading;
+use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
 use steerdns_core::observability::status::node_survey::NodeSurvey;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 use steerdns_server::stats::ServerStats;
 
+use crate::observability::history::RecordedServer;
+use crate::support::sim_fleet::cluster_votes;
 use crate::support::sim_server::{MemoryFiles, SimServer, mark_down};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -29,6 +33,10 @@ const CLUSTERS: &str = r#"
 [check.edge]
 kind = "tcp"
 port = 80
+[vantage.asia]
+place = [1.35, 103.82]
+[vantage.europe]
+place = [50.11, 8.68]
 [cluster.cdn]
 target = "play.cdn.example.net"
 [cluster.fra]
@@ -54,6 +62,8 @@ enum Cdn {
 enum Nodes {
     Configured,
     Inventory,
+    /// The inventory may list IPv6 addresses, but has none.
+    Ipv4Inventory,
 }
 
 fn start_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
@@ -83,7 +93,7 @@ fn start_unprobed_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
         Nodes::Configured => {
             SIN_NODES.map(|(name, addresses)| format!("node.{name} = {addresses:?}\n")).concat()
         }
-        Nodes::Inventory => {
+        Nodes::Inventory | Nodes::Ipv4Inventory => {
             "inventory = { file = 'sin.json', networks = ['198.51.100.0/24', '2001:db8:1::/48'], max = 10 }\n"
                 .into()
         }
@@ -91,14 +101,15 @@ fn start_unprobed_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
     files.append("zones/clusters.toml", &sin);
 
     let mut sim = SimServer::start(&files).unwrap();
-    if let Nodes::Inventory = nodes {
+    if let Nodes::Inventory | Nodes::Ipv4Inventory = nodes {
         let mut entries = Vec::new();
         for (name, addresses) in SIN_NODES {
             let entry = |ip: &str| InventoryEntry {
                 name: Some(name.into()),
                 ..InventoryEntry::new(ip.parse().unwrap(), None)
             };
-            entries.extend(addresses.map(entry));
+            let count = if let Nodes::Ipv4Inventory = nodes { 1 } else { 2 };
+            entries.extend(addresses.map(entry).into_iter().take(count));
         }
         let inventory = &sim.snapshot.plan.inventory;
         let list =
@@ -280,5 +291,101 @@ fn nameserver_without_an_ipv6_route_blames_no_node_or_cluster() {
             view.failing_nodes.is_empty() && view.bypassed.is_empty() && view.reported.is_empty(),
             "{view:?}"
         );
+    }
+}
+
+#[test]
+fn inventory_without_ipv6_addresses_is_no_incident() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        let mut sim = start_server(cdn, Nodes::Ipv4Inventory, "");
+        assert_eq!(observe(&sim), OperatorView::default(), "{cdn:?}");
+
+        fail_family(&mut sim, "sin", IpFamily::V4);
+        assert_eq!(observe(&sim).reported, BTreeSet::from(["sin".into()]), "{cdn:?}");
+    }
+}
+
+/// Fails the `families` of `cluster`, one after the other.
+fn record_outage(cdn: Cdn, rules: &str, cluster: &str, families: &[IpFamily]) -> RecordedServer {
+    let mut server = RecordedServer::from_sim(start_server(cdn, Nodes::Configured, rules));
+    for family in families {
+        fail_family(&mut server.sim, cluster, *family);
+        for _ in 0..2 {
+            server.record_snapshot();
+            server.sim.advance(Duration::from_secs(10));
+        }
+    }
+    server.record_snapshot();
+    server
+}
+
+#[test]
+fn report_calls_an_outage_ipv6_only_if_ipv4_works() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        for (families, subject) in
+            [(&[IpFamily::V6][..], "sin (IPv6)"), (&[IpFamily::V6, IpFamily::V4], "sin")]
+        {
+            let report = record_outage(cdn, "", "sin", families).build_report();
+            let failure = &build_report_document(&report, 0).summary[0].1;
+            assert!(
+                failure.starts_with(&format!("The whole cluster {subject} was down")),
+                "{cdn:?}: {failure}"
+            );
+        }
+    }
+}
+
+#[test]
+fn report_of_an_ipv6_outage_omits_the_clients_of_the_cdn() {
+    let affected_share = |cdn, rules: &str, cluster| {
+        record_outage(cdn, rules, cluster, &[IpFamily::V6]).build_report().summary.traffic.peak_share
+    };
+
+    // `fra` also has the IPv6 clients of `iad`.
+    for cluster in ["sin", "fra"] {
+        let without_cdn = affected_share(Cdn::Absent, "", cluster);
+        assert!(without_cdn > 0.01, "{cluster}");
+
+        for own in [100, 10, 0] {
+            let rules = format!("share = {{ own = {own}, cdn = {} }}\n", 100 - own);
+            let share = affected_share(Cdn::Listed, &rules, cluster);
+            assert!(
+                (share - without_cdn * f64::from(own) / 100.0).abs() < 1e-4,
+                "{cluster}, {own}%: {share}"
+            );
+        }
+        assert_eq!(affected_share(Cdn::Listed, "[[service.play.rule]]\nprefer = ['cdn']\n", cluster), 0.0);
+    }
+}
+
+#[test]
+fn cluster_that_one_region_avoids_is_no_last_resort_of_the_others() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        // These clients get `sin` from any region that reaches it.
+        let rules = "[[service.play.rule]]\nprefer = ['sin']\n";
+        let mut peers = Vec::new();
+        for region in ["asia", "europe"] {
+            let mut peer = start_server(cdn, Nodes::Configured, rules);
+            if region == "asia" {
+                fail_family(&mut peer, "sin", IpFamily::V6);
+            }
+            peers.push(QuorumPeer {
+                name: region.into(),
+                region: region.into(),
+                cluster_votes: Arc::new(cluster_votes(&peer.snapshot)),
+                cluster_details: Arc::default(),
+                failbacks: Arc::default(),
+            });
+        }
+        let mut sim = start_server(cdn, Nodes::Configured, rules);
+        let quorum = Quorum { name: "america".into(), region: "america".into(), peers, ..Quorum::default() };
+        sim.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)));
+        assert_eq!(observe(&sim).bypassed, ["sin".into()], "{cdn:?}");
+
+        sim.apply_override("drain", "sin/sin-1", None).unwrap();
+        assert_eq!(find_last_resort_clusters(&sim.snapshot), BTreeSet::new(), "{cdn:?}");
+
+        ["sin", "fra"].into_iter().for_each(|cluster| sim.apply_override("drain", cluster, None).unwrap());
+        assert!(!find_last_resort_clusters(&sim.snapshot).is_empty(), "{cdn:?}: iad has no IPv6");
     }
 }

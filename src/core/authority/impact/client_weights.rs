@@ -40,7 +40,7 @@ impl ClientShare {
 }
 
 /// Returns the share of a map's address space that has this ranked list. IPv4 and IPv6 each count for half.
-pub(super) fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
+pub(crate) fn list_address_share(policy_map: &PolicyMap, list_index: u32) -> f64 {
     let shares = policy_map.list_weights.iter().filter_map(|shares| shares.get(list_index as usize));
     shares.sum::<f64>() / 2.0
 }

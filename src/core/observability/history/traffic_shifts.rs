@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::cdn_clients::exclude_cdn_clients;
 use super::entry::{IdleCluster, TrafficShiftKey, TrafficShiftState};
 use super::outages::FailOpenPools;
 use super::period::ClockReading;
@@ -210,7 +211,8 @@ impl TrafficShiftTracker {
         let at_ms = self.changed_ms.take().unwrap_or(now.unix_ms);
         let mut ended = std::mem::take(&mut self.ongoing);
         let mut changes = Vec::new();
-        let displacements = find_displacements(&snapshot, &self.audiences);
+        let mut displacements = find_displacements(&snapshot, &self.audiences);
+        exclude_cdn_clients(&mut displacements, &snapshot, &self.audiences);
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
 
         for displaced in displacements {

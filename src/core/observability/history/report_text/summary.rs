@@ -83,7 +83,8 @@ impl ReportSectionBuilder<'_> {
         let names =
             types.iter().map(|(cluster, types)| match (types.contains("A"), types.contains("AAAA")) {
                 (true, false) => format!("{cluster} (IPv4)"),
-                (false, true) => format!("{cluster} (IPv6)"),
+                // A CNAME follows the health of IPv4.
+                (false, true) if !types.contains("CNAME") => format!("{cluster} (IPv6)"),
                 _ => (*cluster).to_owned(),
             });
         let names = format_name_list(names.collect());
