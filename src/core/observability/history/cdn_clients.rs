@@ -11,7 +11,7 @@ use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::after_cname::is_cname_target;
 use crate::topology::cluster::ClusterId;
 
-/// Ignores the clients that overflow to a CDN because of load.
+/// Clients that overflow to a CDN because of load are not excluded.
 pub(super) fn exclude_cdn_clients(
     displacements: &mut Vec<DisplacedClients>,
     snapshot: &Snapshot,
