@@ -75,6 +75,8 @@ fn no_commit_is_reported_without_a_working_tree_or_before_the_first_commit() {
         fetch_status(&server)["commit"].is_null() && !server.admin_get("/metrics").contains("commit_info")
     );
     let repository = TestRepository::new(&fixture.path(""));
+    // `git add` fails if the server renames a temporary file in its state directory at the same time.
+    fixture.write_file(".gitignore", "state\n");
     reload_ok(&server);
     assert_eq!(query_status(&server), "REFUSED");
     // The commit is taken from the zones directory, wherever that is.
