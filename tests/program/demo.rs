@@ -1,15 +1,16 @@
 //! Tests `steerdns demo`, and that commands in another terminal find the running demo without a flag.
 
 use std::fs::{self, File, Permissions};
-use std::io::{BufRead, BufReader, Lines, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::child_output::StdoutLines;
 use crate::support::report_skipped;
 
 /// Timeout for polling; generous, for busy machines.
@@ -74,10 +75,10 @@ impl DemoHost {
         let args = ["demo", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
         let mut command = self.build_command("elsewhere", &args);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut stdout_lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let mut stdout_lines = StdoutLines::new(&mut child);
         let mut greeting = String::new();
         while !greeting.contains("Dashboard: http") {
-            greeting += &(stdout_lines.next().expect("the demo prints a greeting").unwrap() + "\n");
+            greeting += &(stdout_lines.next().expect("the demo prints a greeting") + "\n");
         }
         DemoProcess { child, stdout_lines, greeting }
     }
@@ -86,7 +87,7 @@ impl DemoHost {
 /// A running `steerdns demo`; killed on drop.
 struct DemoProcess {
     child: Child,
-    stdout_lines: Lines<BufReader<ChildStdout>>,
+    stdout_lines: StdoutLines,
     greeting: String,
 }
 
@@ -94,7 +95,7 @@ impl DemoProcess {
     /// Writes `line` to the demo's stdin and returns its next non-empty output line.
     fn send_line(&mut self, line: &str) -> String {
         writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
-        self.stdout_lines.find_map(|line| line.ok().filter(|line| !line.is_empty())).unwrap()
+        self.stdout_lines.find(|line| !line.is_empty()).unwrap()
     }
 
     /// Returns the path of the demo's steerdns.toml, taken from its greeting.
@@ -316,7 +317,7 @@ fn demo_learns_a_detour_from_its_log_and_reroutes_the_carriers_viewers() {
     wait_for_output("Singapore answers", || explain("1.129.9.7"), |output| output.contains("answer   sin ("));
     let mut output = demo.send_line("learn");
     while !output.contains("clients in Perth") && !output.contains("failed") {
-        output += &format!("\n{}", demo.stdout_lines.next().unwrap().unwrap());
+        output += &format!("\n{}", demo.stdout_lines.next().unwrap());
     }
     for expected in [
         "$ steerdns learn ",

@@ -3,12 +3,13 @@
 
 use crate::support::report_missing;
 use std::fs;
-use std::io::{BufRead, BufReader, Lines, Write};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::support::child_output::StdoutLines;
 use crate::support::ports::free_port;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -73,7 +74,7 @@ fn parse_steps(guide: &str) -> Vec<GuideStep> {
 struct BashSession {
     child: Child,
     stdin: ChildStdin,
-    stdout_lines: Lines<BufReader<ChildStdout>>,
+    stdout_lines: StdoutLines,
 }
 
 impl BashSession {
@@ -90,7 +91,7 @@ impl BashSession {
             command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
         writeln!(stdin, "exec 2>&1").unwrap();
-        let stdout_lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let stdout_lines = StdoutLines::new(&mut child);
         BashSession { child, stdin, stdout_lines }
     }
 
@@ -99,11 +100,17 @@ impl BashSession {
         writeln!(self.stdin, "{command}\necho \"{END_MARKER}$?\"").unwrap();
         let mut output = Vec::new();
         loop {
-            let line = self.stdout_lines.next().expect("the shell lives").unwrap();
-            if line.starts_with(END_MARKER) {
-                return output;
+            let line = self.stdout_lines.next().expect("the shell is still running");
+            let Some((unterminated, _)) = line.split_once(END_MARKER) else {
+                output.push(line);
+                continue;
+            };
+
+            // `cat` can read a log after a line was written, but before its newline.
+            if !unterminated.is_empty() {
+                output.push(unterminated.to_owned());
             }
-            output.push(line);
+            return output;
         }
     }
 }
@@ -166,6 +173,16 @@ fn chinese_quick_start_output_matches_the_guide() {
 #[test]
 fn routing_examples_work_as_printed() {
     run_guide("docs/routing.md");
+}
+
+#[test]
+fn shell_returns_output_with_or_without_a_final_newline() {
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = BashSession::start(home.path());
+
+    assert_eq!(shell.run_command(r"printf 'one\ntwo'"), ["one", "two"]);
+    assert_eq!(shell.run_command(r"printf 'one\n\n'"), ["one", ""]);
+    assert!(shell.run_command("true").is_empty());
 }
 
 fn read_repo_file(path: &str) -> String {

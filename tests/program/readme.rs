@@ -2,11 +2,12 @@
 //! their configuration example.
 
 use crate::support::{is_timed_run, report_missing};
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::net::{IpAddr, UdpSocket};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::support::child_output::StdoutLines;
 use crate::support::dns_client::{TestQuery, TestResponse};
 use crate::support::mock_webhook::MockWebhook;
 use crate::support::server_process::{ServerProcess, run_steerdns, wait_until};
@@ -17,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A running demo, started as in the README but on different ports.
 struct DemoProcess {
     child: Child,
-    stdout: std::io::Lines<BufReader<ChildStdout>>,
+    stdout: StdoutLines,
     socket: UdpSocket,
     address: String,
 }
@@ -30,8 +31,8 @@ impl DemoProcess {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut stdout = BufReader::new(child.stdout.take().unwrap()).lines();
-        let first_line = stdout.next().unwrap().unwrap();
+        let mut stdout = StdoutLines::new(&mut child);
+        let first_line = stdout.next().unwrap();
         let address =
             first_line.split("answering on ").nth(1).unwrap_or_else(|| panic!("{first_line}")).to_owned();
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -44,7 +45,7 @@ impl DemoProcess {
     fn send_command(&mut self, command: &str) -> String {
         writeln!(self.child.stdin.as_mut().unwrap(), "{command}").unwrap();
         let key = command.split_whitespace().nth(1).unwrap();
-        self.stdout.find_map(|line| line.ok().filter(|line| line.starts_with(key))).unwrap()
+        self.stdout.find(|line| line.starts_with(key)).unwrap()
     }
 
     /// Emulates a dig command line and returns its output. The lines are sorted because answers rotate.

@@ -2,6 +2,7 @@
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test binary uses a subset")]
 
 pub mod checks;
+pub mod child_output;
 pub mod config_dir;
 pub mod countries;
 pub mod dns_client;

@@ -3,17 +3,16 @@
 
 use crate::support::report_missing;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
 
+use crate::support::child_output::StdoutLines;
 use crate::support::fixture::{SERVER_TOML, ServerFixture};
 use crate::support::mock_webhook::MockWebhook;
 use crate::support::ports::free_port;
-use crate::support::server_process::{TEST_TIMEOUT, run_steerdns, wait_until_with_details};
+use crate::support::server_process::{run_steerdns, wait_until_with_details};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -186,12 +185,9 @@ async def main():
 asyncio.run(main())
 "#;
 
-/// Returns a channel that receives the lines of the standard output of `child`.
-fn stdout_lines(child: &mut Child) -> Receiver<String> {
-    let (sender, lines) = channel();
-    let stdout = BufReader::new(child.stdout.take().unwrap());
-    thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-    lines
+/// Reads the next message from the output of the mail server.
+fn read_mail(lines: &mut StdoutLines) -> String {
+    lines.take_while(|line| line != "end").map(|line| line + "\n").collect()
 }
 
 #[test]
@@ -216,18 +212,9 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
         .stdout(Stdio::piped())
         .spawn();
     let mut server = ChildGuard(child.unwrap());
-    let lines = stdout_lines(&mut server.0);
-    let next_line = || lines.recv_timeout(TEST_TIMEOUT).unwrap();
-    let next_mail = || {
-        let mut text = String::new();
-        loop {
-            match next_line() {
-                line if line == "end" => return text,
-                line => text += &(line + "\n"),
-            }
-        }
-    };
-    let (port, implicit_port) = (next_line(), next_line());
+    let mut lines = StdoutLines::new(&mut server.0);
+    let port = lines.next().unwrap();
+    let implicit_port = lines.next().unwrap();
     let receiver = format!(
         "[alert.to.mail]\nkind = \"email\"\nserver = \"localhost:{port}\"\nroots = \"cert.pem\"\nuser = \"steerdns\"\n\
          password_file = \"password\"\nfrom = \"steerdns@example.com\"\nto = [\"a@example.com\", \"b@example.com\"]\n"
@@ -236,7 +223,7 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
     fixture.write_file("steerdns.toml", &config);
     let served = fixture.start_warm_server();
     fixture.backends[0].close();
-    let mut messages = [next_mail(), next_mail()];
+    let mut messages = [read_mail(&mut lines), read_mail(&mut lines)];
     messages.sort_unstable();
     for (message, recipient) in messages.iter().zip(["a@example.com", "b@example.com"]) {
         assert!(message.starts_with(&format!("from steerdns@example.com to {recipient} tls\n")), "{message}");
@@ -247,7 +234,7 @@ fn mail_is_sent_only_with_trusted_tls_and_a_valid_password() {
         assert!(message.contains("Alert: NodeDown\nFiring in this group: 1\n"), "{message}");
     }
     fixture.backends[0].open();
-    for message in [next_mail(), next_mail()] {
+    for message in [read_mail(&mut lines), read_mail(&mut lines)] {
         assert!(message.contains("resolved: node sin-1"), "{message}");
     }
     served.stop();
@@ -307,8 +294,8 @@ fn webhooks_are_reached_through_a_proxy_that_requires_a_password() {
         ChildGuard(command.spawn().unwrap())
     };
     let mut webhook = spawn(PYTHON, &["-c", WEBHOOK_SERVER], Stdio::piped());
-    let lines = stdout_lines(&mut webhook.0);
-    let next_line = || lines.recv_timeout(TEST_TIMEOUT).unwrap();
+    let mut lines = StdoutLines::new(&mut webhook.0);
+    let mut next_line = || lines.next().unwrap();
     let (plain_port, tls_port, proxy_addr) = (next_line(), next_line(), free_port());
     let proxy_config = format!(
         "Listen 127.0.0.1\nPort {}\nTimeout 60\nMaxClients 10\nConnectPort {tls_port}\nBasicAuth ana s3cret\n",

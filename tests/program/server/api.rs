@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -11,6 +11,7 @@ use std::thread;
 use nix::sys::termios::tcgetattr;
 use serde_json::Value;
 
+use crate::support::child_output::StdoutLines;
 use crate::support::dns_client::TestQuery;
 use crate::support::fixture::{
     SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
@@ -300,8 +301,7 @@ fn events_follow_resumes_after_a_server_restart() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let mut events =
-        BufReader::new(child.stdout.take().unwrap()).lines().map(|line| parse_json(&line.unwrap()));
+    let mut events = StdoutLines::new(&mut child).map(|line| parse_json(&line));
     let mut next_event = |kind: &str| events.find(|event| event["kind"] == kind).unwrap();
     server.cli_stdout(&["drain", "sin/sin-1", "--why", "a test", "--who", "ana"]);
     let first = next_event("override");
