@@ -1,7 +1,7 @@
 //! Runs the quick start guides and the routing guide verbatim, and compares the output of each command with
 //! the page. Percentages depend on the built-in GeoIP table, so a new table can require new figures on the pages.
 
-use crate::support::report_missing;
+use crate::support::{read_repo_file, report_missing};
 use std::fs;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -22,7 +22,7 @@ const GUIDE_PORTS: [&str; 6] = ["5300", "9353", "8011", "8012", "8021", "8022"];
 /// Matches any text within a line, or any number of lines.
 const WILDCARD: &str = "…";
 /// Echoed after each command to mark the end of its output.
-const END_MARKER: &str = "-- over, with ";
+const END_MARKER: &str = "-- end of output --";
 
 /// One step of a quick start guide.
 #[derive(Debug)]
@@ -97,11 +97,11 @@ impl BashSession {
 
     /// Runs `command` and returns its output lines.
     fn run_command(&mut self, command: &str) -> Vec<String> {
-        writeln!(self.stdin, "{command}\necho \"{END_MARKER}$?\"").unwrap();
+        writeln!(self.stdin, "{command}\necho \"{END_MARKER}\"").unwrap();
         let mut output = Vec::new();
         loop {
             let line = self.stdout_lines.next().expect("the shell is still running");
-            let Some((unterminated, _)) = line.split_once(END_MARKER) else {
+            let Some(unterminated) = line.strip_suffix(END_MARKER) else {
                 output.push(line);
                 continue;
             };
@@ -183,10 +183,6 @@ fn shell_returns_output_with_or_without_a_final_newline() {
     assert_eq!(shell.run_command(r"printf 'one\ntwo'"), ["one", "two"]);
     assert_eq!(shell.run_command(r"printf 'one\n\n'"), ["one", ""]);
     assert!(shell.run_command("true").is_empty());
-}
-
-fn read_repo_file(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
 }
 
 /// Returns whether all `programs` are installed, and reports the first that is not.

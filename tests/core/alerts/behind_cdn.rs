@@ -108,8 +108,8 @@ fn start_unprobed_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
                 name: Some(name.into()),
                 ..InventoryEntry::new(ip.parse().unwrap(), None)
             };
-            let count = if let Nodes::Ipv4Inventory = nodes { 1 } else { 2 };
-            entries.extend(addresses.map(entry).into_iter().take(count));
+            let addresses_per_node = if let Nodes::Ipv4Inventory = nodes { 1 } else { 2 };
+            entries.extend(addresses.map(entry).into_iter().take(addresses_per_node));
         }
         let inventory = &sim.snapshot.plan.inventory;
         let list =
