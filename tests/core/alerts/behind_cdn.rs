@@ -1,6 +1,6 @@
 //! Compares what operators see for a dual-stack service with and without a CDN, whose CNAME precedes the AAAA answers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
 use steerdns_core::observability::status::node_survey::NodeSurvey;
-use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::steering::choose::ChoiceReason;
+use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 use steerdns_core::topology::node_list::{InventoryEntry, NodeList};
 use steerdns_server::stats::ServerStats;
 
@@ -356,6 +357,53 @@ fn report_of_an_ipv6_outage_omits_the_clients_of_the_cdn() {
         }
         assert_eq!(affected_share(Cdn::Listed, "[[service.play.rule]]\nprefer = ['cdn']\n", cluster), 0.0);
     }
+}
+
+/// Counts the `answers` for each cluster on a healthy day, and returns the share of queries that the failure then affects.
+fn affected_query_share(
+    rules: &str,
+    answers: &[(&str, u64)],
+    clusters: &[&str],
+    families: &[IpFamily],
+) -> Option<f64> {
+    let mut server = RecordedServer::from_sim(start_server(Cdn::Listed, Nodes::Configured, rules));
+    server.moves.record_answer_counts(HashMap::new(), server.sim.now);
+    server.sim.advance(Duration::from_secs(10));
+
+    let inventory = &server.sim.snapshot.plan.inventory;
+    let counts = answers.iter().map(|(cluster, count)| {
+        ((AnswerCounterId(inventory.find_id(cluster).unwrap().0), ChoiceReason::First), *count)
+    });
+    server.moves.record_answer_counts(counts.collect(), server.sim.now);
+
+    for cluster in clusters {
+        families.iter().for_each(|family| fail_family(&mut server.sim, cluster, *family));
+    }
+    server.record_snapshot();
+    server.moves.ongoing_shifts().map(|shift| shift.query_share).sum()
+}
+
+#[test]
+fn ipv6_shifts_after_a_cname_have_a_share_of_the_queries() {
+    let own: &[_] = &[("sin", 600), ("fra", 100), ("iad", 300)];
+    let mostly_cdn: &[_] = &[("sin", 60), ("fra", 10), ("iad", 30), ("cdn", 900)];
+    let cases: [(&str, _, &[&str], &[IpFamily], f64); 5] = [
+        ("", own, &["sin"], &[IpFamily::V6], 0.3),
+        ("", own, &["sin"], &IpFamily::ALL, 0.6),
+        // `fra` also has the IPv6 clients of `iad`.
+        ("", own, &["fra"], &[IpFamily::V6], 0.2),
+        ("", own, &["sin", "fra"], &[IpFamily::V6], 0.5),
+        ("share = { own = 10, cdn = 90 }\n", mostly_cdn, &["sin"], &[IpFamily::V6], 0.03),
+    ];
+    for (rules, answers, clusters, families, expected) in cases {
+        let share = affected_query_share(rules, answers, clusters, families);
+        assert!(
+            share.is_some_and(|share| (share - expected).abs() < 1e-3),
+            "{families:?} of {clusters:?}: {share:?}"
+        );
+    }
+
+    assert_eq!(affected_query_share("", &[("sin", 6)], &["sin"], &[IpFamily::V6]), None, "too few queries");
 }
 
 #[test]

@@ -72,7 +72,7 @@ pub struct ClientGroup {
     /// The total demand of the services.
     pub demand: f64,
     /// The offsets of the services' rows in [`Plan::counter_ids`], each with the number of the group's names
-    /// whose answers that row counts. Empty after a CNAME, because only the CNAME is counted.
+    /// whose answers that row counts. After a CNAME, these are the CNAME's rows.
     pub(crate) counter_rows: BTreeMap<u32, usize>,
     /// For dynamic names, the nodes of one of them.
     nodes: Option<Arc<NodeSet>>,
@@ -112,8 +112,8 @@ impl ClientGroup {
             let service = plan.service(route.service);
             if route.is_steering() {
                 groups[index].demand += service.demand;
-                *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
             }
+            *groups[index].counter_rows.entry(route.counter_offset).or_default() += 1;
             match &mut groups[index] {
                 full if full.services.len() == LISTED_NAMES_MAX => full.unlisted_count += 1,
                 group => group.services.push(service.owner.to_string()),

@@ -124,14 +124,18 @@ impl QueryShareEstimator {
     ) {
         let plan = &*snapshot.plan;
         let mut counters: BTreeMap<AnswerCounterId, HomeTraffic> = BTreeMap::new();
-        for group in groups {
+        for group in groups.iter().filter(|group| group.route.is_steering()) {
             for (cluster, share) in group.home_shares(snapshot) {
                 for (id, names) in answer_counters(plan, group, cluster) {
                     counters.entry(id).or_default().space += names * share;
                 }
             }
         }
-        for displaced in displacements {
+
+        // A shift after a CNAME changes no counter, because only the CNAME is counted.
+        let counted =
+            displacements.iter().filter(|displaced| groups[displaced.client_group].route.is_steering());
+        for displaced in counted.clone() {
             let group = &groups[displaced.client_group];
             for (id, names) in answer_counters(plan, group, displaced.from) {
                 counters.entry(id).or_default().displaced_space += names * displaced.share;
@@ -140,6 +144,7 @@ impl QueryShareEstimator {
                 counters.entry(id).or_default().is_destination = true;
             }
         }
+
         for (id, traffic) in &mut counters {
             if let Some(learned) = self.counters.get(id) {
                 traffic.queries = learned.queries;
@@ -147,29 +152,40 @@ impl QueryShareEstimator {
             }
         }
         self.counters = counters;
-        let unanswered = displacements.iter().filter(|displaced| displaced.to.is_none());
+
+        let unanswered = counted.filter(|displaced| displaced.to.is_none());
         self.unanswered_share = unanswered
-            .filter_map(|displaced| self.query_share(plan, &groups[displaced.client_group], displaced))
+            .filter_map(|displaced| {
+                self.query_share(plan, &groups[displaced.client_group], displaced.from, displaced.share)
+            })
             .sum();
     }
 
-    /// Estimates the share of all steered queries that comes from `displaced`. Returns `None` if too few
-    /// queries were counted while their preferred cluster still served them.
+    /// Estimates the share of all steered queries that comes from clients that prefer `home`, and have `address_share`
+    /// of the group. Returns `None` if too few queries were counted while `home` still served them.
     pub(super) fn query_share(
         &self,
         plan: &Plan,
         group: &ClientGroup,
-        displaced: &DisplacedClients,
+        home: ClusterId,
+        address_share: f64,
     ) -> Option<f64> {
-        if group.counter_rows.is_empty() {
-            return None;
-        }
-
-        let shares = answer_counters(plan, group, displaced.from).map(|(id, names)| {
+        let shares = answer_counters(plan, group, home).map(|(id, names)| {
             let traffic = self.counters.get(&id).filter(|traffic| traffic.all_queries >= MIN_QUERIES)?;
-            Some(traffic.queries / traffic.all_queries * names * displaced.share / traffic.space)
+            Some(traffic.queries / traffic.all_queries * names * address_share / traffic.space)
         });
         shares.sum::<Option<f64>>().map(|share| share.min(1.0))
+    }
+
+    /// Like [`Self::query_share`], for the AAAA queries that follow a CNAME. `homes` has the address share for each first choice
+    /// of the CNAME, whose counters include both A and AAAA queries.
+    pub(super) fn query_share_after_cname(
+        &self,
+        plan: &Plan,
+        group: &ClientGroup,
+        homes: &[(ClusterId, f64)],
+    ) -> Option<f64> {
+        homes.iter().map(|(home, share)| self.query_share(plan, group, *home, share / 2.0)).sum()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::cdn_clients::exclude_cdn_clients;
+use super::cdn_clients::OwnClients;
 use super::entry::{IdleCluster, TrafficShiftKey, TrafficShiftState};
 use super::outages::FailOpenPools;
 use super::period::ClockReading;
@@ -212,13 +212,17 @@ impl TrafficShiftTracker {
         let mut ended = std::mem::take(&mut self.ongoing);
         let mut changes = Vec::new();
         let mut displacements = find_displacements(&snapshot, &self.audiences);
-        exclude_cdn_clients(&mut displacements, &snapshot, &self.audiences);
+        let own_clients = OwnClients::new(&snapshot, &self.audiences, &displacements);
+        own_clients.exclude_cdn_clients(&mut displacements);
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
 
         for displaced in displacements {
             let audience = &self.audiences[displaced.client_group];
             let share = displaced.share;
-            let query_share = self.query_shares.query_share(&snapshot.plan, audience, &displaced);
+            let query_share = match own_clients.split_by_cname_home(&displaced) {
+                Some(homes) => self.query_shares.query_share_after_cname(&snapshot.plan, audience, &homes),
+                None => self.query_shares.query_share(&snapshot.plan, audience, displaced.from, share),
+            };
             let is_balanced =
                 matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality);
             if is_balanced && share.max(query_share.unwrap_or(0.0)) < MIN_RERANKED_SHARE {
