@@ -103,21 +103,26 @@ fn start_unprobed_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
 
     let mut sim = SimServer::start(&files).unwrap();
     if let Nodes::Inventory | Nodes::Ipv4Inventory = nodes {
-        let mut entries = Vec::new();
-        for (name, addresses) in SIN_NODES {
-            let entry = |ip: &str| InventoryEntry {
-                name: Some(name.into()),
-                ..InventoryEntry::new(ip.parse().unwrap(), None)
-            };
-            let addresses_per_node = if let Nodes::Ipv4Inventory = nodes { 1 } else { 2 };
-            entries.extend(addresses.map(entry).into_iter().take(addresses_per_node));
-        }
-        let inventory = &sim.snapshot.plan.inventory;
-        let list =
-            NodeList::from_entries(inventory.cluster(inventory.find_id("sin").unwrap()), &entries).unwrap();
-        sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+        list_nodes(&mut sim, nodes);
     }
     sim
+}
+
+/// Updates the inventory of `sin`.
+fn list_nodes(sim: &mut SimServer, nodes: Nodes) {
+    let mut entries = Vec::new();
+    for (name, addresses) in SIN_NODES {
+        let entry = |ip: &str| InventoryEntry {
+            name: Some(name.into()),
+            ..InventoryEntry::new(ip.parse().unwrap(), None)
+        };
+        let addresses_per_node = if let Nodes::Ipv4Inventory = nodes { 1 } else { 2 };
+        entries.extend(addresses.map(entry).into_iter().take(addresses_per_node));
+    }
+    let inventory = &sim.snapshot.plan.inventory;
+    let list =
+        NodeList::from_entries(inventory.cluster(inventory.find_id("sin").unwrap()), &entries).unwrap();
+    sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
 }
 
 fn fail_family(sim: &mut SimServer, selector: &str, family: IpFamily) {
@@ -306,6 +311,37 @@ fn inventory_without_ipv6_addresses_is_no_incident() {
     }
 }
 
+#[test]
+fn inventory_that_loses_ipv6_is_reported_until_it_returns() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        let mut server = RecordedServer::from_sim(start_server(cdn, Nodes::Inventory, ""));
+        for (nodes, expected) in [(Nodes::Ipv4Inventory, &["sin AAAA"][..]), (Nodes::Inventory, &[])] {
+            list_nodes(&mut server.sim, nodes);
+            for _ in 0..12 {
+                server
+                    .sim
+                    .snapshot
+                    .plan
+                    .targets
+                    .clone()
+                    .iter()
+                    .for_each(|target| server.sim.bring_up(target));
+                server.sim.advance(Duration::from_secs(600));
+                list_nodes(&mut server.sim, nodes);
+                server.record_snapshot();
+            }
+
+            let inventory = &server.sim.snapshot.plan.inventory;
+            let sin = inventory.cluster(inventory.find_id("sin").unwrap());
+            assert_eq!(sin.has_family(IpFamily::V6), expected.is_empty(), "{cdn:?}, {nodes:?}");
+
+            let shifts =
+                server.moves.ongoing_shifts().map(|shift| format!("{} {}", shift.key.from, shift.key.rtype));
+            assert_eq!(shifts.collect::<Vec<_>>(), expected, "{cdn:?}, {nodes:?}");
+        }
+    }
+}
+
 /// Fails the `families` of `cluster`, one after the other.
 fn record_outage(cdn: Cdn, rules: &str, cluster: &str, families: &[IpFamily]) -> RecordedServer {
     let mut server = RecordedServer::from_sim(start_server(cdn, Nodes::Configured, rules));
@@ -406,28 +442,44 @@ fn ipv6_shifts_after_a_cname_have_a_share_of_the_queries() {
     assert_eq!(affected_query_share("", &[("sin", 6)], &["sin"], &[IpFamily::V6]), None, "too few queries");
 }
 
+/// Starts a fleet member whose peer in Asia cannot reach `sin` over IPv6.
+fn start_member_with_regional_failure(cdn: Cdn, rules: &str) -> SimServer {
+    let mut peers = Vec::new();
+    for region in ["asia", "europe"] {
+        let mut peer = start_server(cdn, Nodes::Configured, rules);
+        if region == "asia" {
+            fail_family(&mut peer, "sin", IpFamily::V6);
+        }
+        peers.push(QuorumPeer {
+            name: region.into(),
+            region: region.into(),
+            cluster_votes: Arc::new(cluster_votes(&peer.snapshot)),
+            cluster_details: Arc::default(),
+            failbacks: Arc::default(),
+        });
+    }
+    let mut sim = start_server(cdn, Nodes::Configured, rules);
+    let quorum = Quorum { name: "america".into(), region: "america".into(), peers, ..Quorum::default() };
+    sim.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)));
+    sim
+}
+
+#[test]
+fn unreachable_cluster_is_not_called_drained() {
+    for cdn in [Cdn::Absent, Cdn::Listed] {
+        let mut sim = start_member_with_regional_failure(cdn, "");
+        sim.apply_override("drain", "fra", None).unwrap();
+
+        let sin = sim.snapshot.plan.inventory.find_id("sin").unwrap();
+        assert!(!find_last_resort_clusters(&sim.snapshot).contains(&sin), "{cdn:?}");
+    }
+}
+
 #[test]
 fn cluster_that_one_region_avoids_is_no_last_resort_of_the_others() {
     for cdn in [Cdn::Absent, Cdn::Listed] {
         // These clients get `sin` from any region that reaches it.
-        let rules = "[[service.play.rule]]\nprefer = ['sin']\n";
-        let mut peers = Vec::new();
-        for region in ["asia", "europe"] {
-            let mut peer = start_server(cdn, Nodes::Configured, rules);
-            if region == "asia" {
-                fail_family(&mut peer, "sin", IpFamily::V6);
-            }
-            peers.push(QuorumPeer {
-                name: region.into(),
-                region: region.into(),
-                cluster_votes: Arc::new(cluster_votes(&peer.snapshot)),
-                cluster_details: Arc::default(),
-                failbacks: Arc::default(),
-            });
-        }
-        let mut sim = start_server(cdn, Nodes::Configured, rules);
-        let quorum = Quorum { name: "america".into(), region: "america".into(), peers, ..Quorum::default() };
-        sim.handle_event(PublisherEvent::QuorumChanged(Arc::new(quorum)));
+        let mut sim = start_member_with_regional_failure(cdn, "[[service.play.rule]]\nprefer = ['sin']\n");
         assert_eq!(observe(&sim).bypassed, ["sin".into()], "{cdn:?}");
 
         sim.apply_override("drain", "sin/sin-1", None).unwrap();

@@ -74,6 +74,8 @@ pub struct ClientGroup {
     /// The offsets of the services' rows in [`Plan::counter_ids`], each with the number of the group's names
     /// whose answers that row counts. After a CNAME, these are the CNAME's rows.
     pub(crate) counter_rows: BTreeMap<u32, usize>,
+    /// Clusters whose inventory has stopped listing IPv6. Unlike a cluster that never had IPv6, they have displaced clients.
+    pub(crate) lost_ipv6: BTreeSet<ClusterId>,
     /// For dynamic names, the nodes of one of them.
     nodes: Option<Arc<NodeSet>>,
 }
@@ -87,6 +89,7 @@ impl ClientGroup {
             unlisted_count: 0,
             demand: 0.0,
             counter_rows: BTreeMap::new(),
+            lost_ipv6: BTreeSet::new(),
             nodes: None,
         }
     }
@@ -135,6 +138,7 @@ impl ClientGroup {
             unlisted_count: count - names.len(),
             demand: snapshots[0].plan.service(route.service).demand * count as f64 / total as f64,
             counter_rows: BTreeMap::from([(route.counter_offset, count)]),
+            lost_ipv6: BTreeSet::new(),
             nodes: Some(nodes),
         };
         groups.into_iter().take(DYNAMIC_GROUPS_MAX).map(to_group).collect()
@@ -144,15 +148,19 @@ impl ClientGroup {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }
 
-    /// Returns each cluster's share of the address space that has it as the first choice. Clusters without
-    /// nodes for these services do not count.
-    pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
+    /// Returns the first choice of the clients of `list`. Clusters without nodes for these services do not count.
+    fn find_home(&self, snapshot: &Snapshot, list: &RankedList) -> Option<ClusterId> {
         let service = self.view(snapshot);
+        list.clusters.iter().copied().find(|id| service.has_nodes(*id) || self.lost_ipv6.contains(id))
+    }
+
+    /// Returns each cluster's share of the address space that has it as the first choice.
+    pub(crate) fn home_shares(&self, snapshot: &Snapshot) -> BTreeMap<ClusterId, f64> {
         let policy_map = &snapshot.plan.map(self.route.map).policy_map;
         let mut shares = BTreeMap::new();
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
-            if let Some(home) = list.clusters.iter().find(|id| service.has_nodes(**id)) {
-                *shares.entry(*home).or_insert(0.0) += list_address_share(policy_map, list_index);
+            if let Some(home) = self.find_home(snapshot, list) {
+                *shares.entry(home).or_insert(0.0) += list_address_share(policy_map, list_index);
             }
         }
         shares
@@ -220,31 +228,26 @@ pub(super) fn find_displacements_in(
         clusters.map(|(cluster, pools)| ClusterNodeFlags::from_pools(cluster, pools)).collect();
 
     let mut displacements = BTreeMap::new();
-    for (client_group, service) in
-        client_groups.iter().map(|client_group| client_group.view(snapshot)).enumerate()
-    {
+    for (client_group, group) in client_groups.iter().enumerate() {
+        let service = group.view(snapshot);
         let policy_map = &snapshot.plan.map(service.route.map).policy_map;
         let chooser = SlotAssigner::from_service(service);
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
             let share = list_address_share(policy_map, list_index);
             let list_space = if share > 0.0 { AddressSpace::Public } else { AddressSpace::Private };
-            let has_nodes = |id: &&ClusterId| service.has_nodes(**id);
-            let Some(&from) = list.clusters.iter().find(has_nodes).filter(|_| list_space == space) else {
+            if list_space != space {
                 continue;
-            };
+            }
+
+            let Some(from) = group.find_home(snapshot, list) else { continue };
             let clients = ListClients::new(service, (list, list_index), &clusters);
             for (assignment, slots) in clients.displaced_slots(&chooser, from) {
                 let slot = slots.trailing_zeros() as u8;
                 let reason = clients.displacement_reason(from, slot, assignment);
                 let idle_cluster = clients.find_idle_cluster(slot, assignment);
-                let to = assignment.cluster();
-                let outcome = assignment.outcome_label();
                 let (displacement, cost) = displacements
                     .entry((client_group, from, reason, assignment, idle_cluster))
                     .or_insert_with(|| {
-                        let share = 0.0;
-                        let added_ms = None;
-                        let lists = Vec::new();
                         (
                             DisplacedClients {
                                 client_group,
@@ -255,12 +258,12 @@ pub(super) fn find_displacements_in(
                                         reason,
                                         DisplacementReason::Down | DisplacementReason::Override
                                     ),
-                                to,
-                                outcome,
+                                to: assignment.cluster(),
+                                outcome: assignment.outcome_label(),
                                 idle_cluster,
-                                share,
-                                added_ms,
-                                lists,
+                                share: 0.0,
+                                added_ms: None,
+                                lists: Vec::new(),
                             },
                             0.0,
                         )

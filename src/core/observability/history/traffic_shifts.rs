@@ -1,7 +1,7 @@
 //! Tracks traffic shifts across snapshots, and reports each change. A traffic shift is a set of clients that
 //! do not get their preferred cluster.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,12 @@ use super::query_shares::QueryShareEstimator;
 use crate::authority::impact::displaced::{
     ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
 };
-use crate::authority::plan::{RouteRole, RoutingMap};
+use crate::authority::plan::{Plan, RouteRole, RoutingMap};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::steering::balance::output::ShedShare;
 use crate::steering::choose::{ChoiceReason, PoolAvailability, PoolStatus};
 use crate::steering::pool::PoolHealth;
-use crate::topology::cluster::{AnswerCounterId, ClusterId};
+use crate::topology::cluster::{AnswerCounterId, ClusterId, IpFamily};
 use crate::topology::member_set::MemberSet;
 
 /// How often shifts caused by load and path quality are scanned. They may change every second, and would
@@ -50,6 +50,8 @@ pub struct TrafficShiftTracker {
     audiences: Vec<ClientGroup>,
     /// How many audiences belong to configured services.
     configured_audience_count: usize,
+    /// The clusters whose inventory has listed IPv6 addresses since startup.
+    ipv6_inventories: BTreeSet<Arc<str>>,
     /// The pools of the last snapshot.
     pools: Vec<PoolSummary>,
     fail_open_pools: FailOpenPools,
@@ -122,9 +124,7 @@ impl TrafficShiftTracker {
         let last = self.last.replace((Arc::clone(snapshot), time)).map(|(last, _)| last);
         let last = last.filter(|last| Arc::ptr_eq(&last.plan, &snapshot.plan));
         if last.is_none() {
-            self.audiences = ClientGroup::collect_static(&snapshot.plan, RouteRole::Steering);
-            self.audiences.extend(ClientGroup::collect_static(&snapshot.plan, RouteRole::AfterCname));
-            self.configured_audience_count = self.audiences.len();
+            self.rebuild_configured_audiences(&snapshot.plan);
         }
         let clusters = snapshot.pools.iter().chain(snapshot.regional_pools.iter().flatten());
         let pools: Vec<_> = clusters.flat_map(|pools| PoolSummary::for_cluster(snapshot, pools)).collect();
@@ -155,6 +155,27 @@ impl TrafficShiftTracker {
         now: Instant,
     ) -> Option<f64> {
         self.query_shares.record_counts(counts, now)
+    }
+
+    fn rebuild_configured_audiences(&mut self, plan: &Plan) {
+        let previous = std::mem::take(&mut self.ipv6_inventories);
+        let mut lost_ipv6 = BTreeSet::new();
+        for (cluster, index) in plan.inventory.clusters.iter().zip(0..) {
+            let has_ipv6 = cluster.has_family(IpFamily::V6);
+            if cluster.discovery.is_some() && (has_ipv6 || previous.contains(&cluster.key)) {
+                self.ipv6_inventories.insert(Arc::clone(&cluster.key));
+                if !has_ipv6 {
+                    lost_ipv6.insert(ClusterId(index));
+                }
+            }
+        }
+
+        self.audiences = ClientGroup::collect_static(plan, RouteRole::Steering);
+        self.audiences.extend(ClientGroup::collect_static(plan, RouteRole::AfterCname));
+        for audience in &mut self.audiences {
+            audience.lost_ipv6.clone_from(&lost_ipv6);
+        }
+        self.configured_audience_count = self.audiences.len();
     }
 
     /// Rebuilds the audiences of dynamic names, and finds the pools that are failing open.
