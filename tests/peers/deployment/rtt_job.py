@@ -1,8 +1,11 @@
 """Runs packaging/rtt/steerdns-rtt as an unprivileged user: `rtt_job.py STEERDNS [unittest options]`.
 
-All hosts are directories on this machine. `ssh` is a script that passes its command to a shell, as sshd does.
+All hosts are directories on this machine. `ssh` is a script that passes its command to a shell, as sshd does, and `ss`
+shows only the sockets of that host's server.
 """
+import gzip
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -13,7 +16,8 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 
-PACKAGING = Path(__file__).resolve().parents[3] / "packaging/rtt"
+PROJECT = Path(__file__).resolve().parents[3]
+PACKAGING = PROJECT / "packaging/rtt"
 STEERDNS = Path(sys.argv.pop(1)).resolve()
 NOBODY = 65534
 IS_ROOT = os.geteuid() == 0
@@ -38,7 +42,20 @@ host=$1
 shift
 if [ -e "$HOME/$host.down" ]; then echo "ssh: connect to host $host port 22: Connection refused" >&2; exit 255; fi
 if [ -e "$HOME/$host.hangs" ]; then echo $$ >"$HOME/pid.new" && mv "$HOME/pid.new" "$HOME/pid"; exec sleep 100; fi
-cd && exec sh -c "$*"
+case $host in
+  inner-*)
+    # ssh reaches a jump host through the user's shell. By default, that host drops connections while ten are logging in.
+    "$SHELL" -c true || exit 255
+    touch "$HOME/login.$$"
+    logins=$(ls "$HOME" | grep -c ^login)
+    sleep 0.3
+    rm "$HOME/login.$$"
+    if [ "$logins" -gt 10 ]; then echo "Connection closed by remote host" >&2; exit 255; fi
+esac
+cd && HOST=$host exec sh -c "$*"
+"""
+SS = """#!/bin/sh
+PATH=/usr/bin:/usr/sbin ss -Hlunp | grep "pid=$(cat "$HOME/${HOST:-localhost}.pid"),"
 """
 
 
@@ -75,6 +92,7 @@ class RttJob(unittest.TestCase):
         shutil.copy(PACKAGING / "steerdns-rtt", cls.programs)
         shutil.copy(STEERDNS, cls.programs / "steerdns")
         write(cls.programs / "ssh", SSH)
+        write(cls.programs / "ss", SS)
         for program in cls.programs.iterdir():
             program.chmod(0o755)
 
@@ -85,6 +103,7 @@ class RttJob(unittest.TestCase):
             write(self.root / "etc" / name, text)
 
         self.home = self.create_job_directory("home")
+        self.repository = self.create_job_directory("zones.git")
         self.tables = [self.create_job_directory(name) / "rtt.csv" for name in ("ns1", "ns2")]
         self.sin_log = self.root / "sin-1/rtt.log"
         self.fra_log = self.root / "fra-1/haproxy.log"
@@ -147,6 +166,10 @@ class RttJob(unittest.TestCase):
         for error, subject in zip(errors, subjects):
             self.assertIn(str(subject), error)
 
+    def assert_clusters(self, *expected: set[str]) -> None:
+        """Asserts which clusters each nameserver's table has."""
+        self.assertEqual([set(re.findall(r",(sin|fra),", table.read_text())) for table in self.tables], list(expected))
+
     def wait_until(self, condition: Callable[[], bool]) -> None:
         deadline = time.monotonic() + DEADLINE_SECS
         while not condition():
@@ -156,6 +179,41 @@ class RttJob(unittest.TestCase):
     def rotate(self, log: Path, directives: str) -> None:
         write(self.root / "logrotate.conf", f"{log} {{\nrotate 14\n{directives}\n}}\n")
         subprocess.run(["/usr/sbin/logrotate", "--force", "--state", self.root / "logrotate.state", self.root / "logrotate.conf"], check=True)
+
+    def git(self, *arguments: str) -> str:
+        return self.finish(self.start("git", "-C", self.repository, "-c", "user.name=Ana", "-c", "user.email=ana@example.com", *arguments), 0)
+
+    def commit(self, files: dict[str, str]) -> None:
+        for name, text in files.items():
+            write(self.repository / name, text)
+        self.git("add", ".")
+        self.git("commit", "--message=change")
+
+    def use_repository(self, files: dict[str, str]) -> None:
+        self.git("init", "--initial-branch=live")
+        self.commit(files)
+
+        # As on a nameserver, the server's own copy is out of reach.
+        (self.root / "state").mkdir(mode=0)
+        write(self.root / "etc/steerdns.toml", f'state = "{self.root}/state"\n{SERVER}[git]\nrepository = "git:{self.repository}"\n')
+        self.settings += [f"repository git:{self.repository}", "branch live"]
+
+    def start_nameserver(self, host: str, address: str) -> subprocess.Popen[str]:
+        """Starts a server that applies a new commit only when it is reloaded."""
+        git = f'[git]\nrepository = "{self.repository}"\nbranch = "live"\ninterval = "1h"\n'
+        write(self.root / f"{host}.toml", f'state = "{self.home}/{host}"\n{SERVER.replace("127.0.0.1:5300", address)}{git}')
+        server = self.start("steerdns", "serve", "--config", f"{host}.toml")
+        write(self.home / f"{host}.pid", str(server.pid))
+
+        def is_serving() -> bool:
+            status = self.start("steerdns", "status", "--config", f"{host}.toml")
+            return self.git("rev-parse", "--short", "HEAD").strip() in status.communicate(timeout=DEADLINE_SECS)[0]
+
+        self.wait_until(is_serving)
+        return server
+
+    def control(self, host: str, *arguments: str) -> None:
+        self.finish(self.start("steerdns", *arguments, "--config", f"{host}.toml"), 0)
 
     def test_rotated_logs_count_and_an_unreadable_log_fails_only_its_node(self) -> None:
         log_views(self.sin_log.with_name("access.log"), "sin", "TH")
@@ -181,17 +239,18 @@ class RttJob(unittest.TestCase):
         self.assertIn("generated", self.run_job(0, "--verbose"))
         self.assert_countries({"MY", "DE", "FR"})
 
-        self.assertEqual(self.run_job(0, "--empty"), "")
+        self.assertIn("expectation", self.run_job(0, "--empty"))
         self.assertEqual([table.read_text() for table in self.tables], ["# intentionally empty\nfrom,cluster,ms\n"] * 2)
 
     def test_failing_hosts_are_named_and_a_removed_node_loses_its_copies(self) -> None:
         self.run_job(0)
         log_views(self.sin_log, "sin", "MY")
-        self.sin_log.with_name("rtt.log.2.xz").write_bytes(b"\xfd7zXZ\0")
         for host in "fra-1", "ns3":
             write(self.home / f"{host}.down", "")
         self.settings[:0] = [f"node sin-2 {self.root}/sin-1/typo.log", "nameserver ns3", f"nameserver ns4 {self.root}/missing/rtt.csv"]
-        self.assert_errors(self.run_job(1), "sin-2:", "rtt.log.2.xz", "fra-1:", "ns3:/var/lib/steerdns-rtt/rtt.csv", "ns4:")
+        output = self.run_job(1)
+        self.assert_errors(output, "sin-2:", "fra-1:", "ns3:/var/lib/steerdns-rtt/rtt.csv", "ns4:")
+        self.assertEqual(output.splitlines()[-1], "failed: sin-2 rtt@fra-1 ns3 ns4")
         self.assert_countries({"SG", "MY", "DE"})
 
         self.settings = [line for line in self.settings if "fra-1" not in line]
@@ -199,13 +258,34 @@ class RttJob(unittest.TestCase):
         self.assert_countries({"SG", "MY"})
         self.assertEqual(list(self.home.rglob("haproxy.log")), [])
 
-    def test_hanging_hosts_time_out(self) -> None:
+    def test_unreadable_archives_are_skipped_and_named(self) -> None:
+        self.sin_log.with_name("rtt.log.2.xz").write_bytes(b"\xfd7zXZ\0")
+        self.fra_log.with_name("haproxy.log.1.gz.1.gz").write_bytes(gzip.compress(gzip.compress(self.fra_log.read_bytes())))
+        output = self.run_job(0)
+        self.assertRegex(output, r"warning: .*sin-1.*rtt\.log\.2\.xz")
+        self.assertRegex(output, r"warning: .*fra-1.*haproxy\.log\.1\.gz\.1\.gz")
+        self.assert_countries({"SG", "DE"})
+
+    def test_hanging_hosts_time_out_and_do_not_starve_later_ones(self) -> None:
         log_views(self.root / "local/rtt.log", "sin", "MY")
-        for host in "sin-2", "ns3":
+        hanging = [f"hkg-{number}" for number in range(24)]
+        for host in *hanging, "ns3":
             write(self.home / f"{host}.hangs", "")
-        self.settings += ["node sin-2 /rtt.log", "nameserver ns3", "timeout 3s", f"node localhost {self.root}/local/rtt.log"]
-        self.assert_errors(self.run_job(1), "sin-2:/rtt.log: timed out", "ns3:/var/lib/steerdns-rtt/rtt.csv: timed out")
+        self.settings[:0] = [f"node {host} /rtt.log" for host in hanging]
+        self.settings += ["nameserver ns3", "timeout 3s", f"node localhost {self.root}/local/rtt.log"]
+
+        timeouts = [f"{host}:/rtt.log: timed out" for host in hanging]
+        self.assert_errors(self.run_job(1), *timeouts, "ns3:/var/lib/steerdns-rtt/rtt.csv: timed out")
         self.assert_countries({"SG", "MY", "DE"})
+
+    def test_hosts_behind_a_jump_host_are_reached_in_the_environment_of_sudo(self) -> None:
+        self.settings += [f"node inner-{number} {self.sin_log}" for number in range(24)]
+        self.tables.append(self.tables[1].with_name("inner.csv"))
+        write(self.root / "rtt.conf", "\n".join([*self.settings, f"nameserver inner-ns3 {self.tables[2]}"]))
+
+        sudo = ["env", "SHELL=/usr/sbin/nologin", "PATH=/usr/bin:/bin", f"RSYNC_RSH={self.programs}/ssh"]
+        self.assertEqual(self.finish(self.start(*sudo, self.programs / "steerdns-rtt", "rtt.conf"), 0), "")
+        self.assert_countries({"SG", "DE"})
 
     def test_runs_do_not_overlap_and_a_stopped_run_leaves_nothing_running(self) -> None:
         write(self.home / "fra-1.hangs", "")
@@ -227,7 +307,7 @@ class RttJob(unittest.TestCase):
         self.tables.append(self.tables[1].with_name(name))
         self.settings += ["", f"\tnode  [::1]\t{log}  # a comment", f"nameserver ns3 {self.tables[2]}"]
         self.settings = [f"{line}\r" for line in ["\ufeff# Notepad", *self.settings]]
-        self.assertEqual(self.run_job(0), "")
+        self.assertRegex(self.run_job(0), r"\Awarning: rtt\.conf:10: .* comment .*\n\Z")
         self.assert_countries({"SG", "MY", "DE"})
         self.assertEqual(list(self.root.rglob("[xyz]")), [])
 
@@ -284,32 +364,16 @@ class RttJob(unittest.TestCase):
         self.assertIn("miles", output)
         self.assert_countries({"SG", "DE"})
 
-    def test_job_follows_the_branch_and_survives_a_bad_commit_and_an_outage(self) -> None:
-        repository = self.create_job_directory("zones.git")
-
-        def git(*arguments: str) -> None:
-            self.finish(self.start("git", "-C", repository, "-c", "user.name=Ana", "-c", "user.email=ana@example.com", *arguments), 0)
-
-        def commit(files: dict[str, str]) -> None:
-            for name, text in files.items():
-                write(repository / name, text)
-            git("add", ".")
-            git("commit", "--message=change")
-
-        git("init", "--initial-branch=live")
-        commit(FILES | {"feed.csv": FILES["feed.csv"].replace("DE", "FR")})
-        # As on a nameserver, the server's own copy is out of reach.
-        (self.root / "state").mkdir(mode=0)
-        write(self.root / "etc/steerdns.toml", f'state = "{self.root}/state"\n{SERVER}[git]\nrepository = "git:{repository}"\n')
-        self.settings += [f"repository git:{repository}", "branch live"]
-        self.assertEqual(self.run_job(0), "")
+    def test_job_follows_the_branch_until_a_nameserver_reports_its_commit(self) -> None:
+        self.use_repository(FILES | {"feed.csv": FILES["feed.csv"].replace("DE", "FR")})
+        self.assertIn("warning: ns2 reports no active commit", self.run_job(0))
         self.assert_countries({"SG", "FR"})
 
-        commit(FILES)
+        self.commit(FILES)
         self.run_job(0)
         self.assert_countries({"SG", "DE"})
 
-        commit({"zones/clusters.toml": "[cluster"})
+        self.commit({"zones/clusters.toml": "[cluster"})
         log_views(self.sin_log, "sin", "MY")
         self.assert_errors(self.run_job(1), "newest commit")
         self.assert_countries({"SG", "MY", "DE"})
@@ -318,6 +382,79 @@ class RttJob(unittest.TestCase):
         log_views(self.sin_log, "sin", "TH")
         self.assert_errors(self.run_job(1), "cannot clone")
         self.assert_countries({"SG", "MY", "TH", "DE"})
+
+    def test_only_the_active_commit_shapes_the_table_of_each_nameserver(self) -> None:
+        both = {"sin", "fra"}
+        self.use_repository(FILES)
+        first = self.start_nameserver("localhost", "127.0.0.1:0")
+        second = self.start_nameserver("ns2", "0.0.0.0:0")
+
+        self.commit({"zones/clusters.toml": FILES["zones/clusters.toml"].partition("[cluster.fra]")[0]})
+        self.assertEqual(self.run_job(0), "")
+        self.assert_clusters(both, both)
+
+        self.control("localhost", "reload")
+        self.run_job(0)
+        self.assert_clusters({"sin"}, both)
+
+        self.control("ns2", "reload")
+        self.run_job(0)
+        self.assert_clusters({"sin"}, {"sin"})
+
+        # A rollback needs no repository.
+        write(self.home / "git.down", "")
+        self.control("ns2", "rollback", "--reason=a bad merge")
+        self.assert_errors(self.run_job(1), "cannot clone")
+        self.assert_clusters({"sin"}, both)
+        (self.home / "git.down").unlink()
+
+        first.terminate()
+        first.wait()
+        self.assertIn("warning: localhost reports no active commit", self.run_job(0))
+        self.assert_clusters(both, both)
+
+        second.terminate()
+        second.wait()
+        log_views(self.sin_log, "sin", "MY")
+        self.assert_errors(self.run_job(1), "no active commit is known")
+        self.assert_clusters(both, both)
+        self.assert_countries({"SG", "MY", "DE"})
+
+    def test_commit_from_another_repository_is_ignored(self) -> None:
+        self.use_repository(FILES)
+        self.start_nameserver("ns2", "127.0.0.1:0")
+        self.git("clone", "--quiet", "--bare", ".", str(self.home / "other.git"))
+        self.commit({"feed.csv": FILES["feed.csv"].replace("DE", "FR")})
+        self.control("ns2", "reload")
+
+        self.settings += [f"repository git:{self.home}/other.git"]
+        self.assertIn("warning: cannot get the commit", self.run_job(0))
+        self.assert_countries({"SG", "DE"})
+
+    def test_backup_commands_of_the_manual_restore_the_delivered_table(self) -> None:
+        unshare = ["unshare", "--map-root-user", "--mount"]
+        if subprocess.run([*unshare, "true"], check=False).returncode != 0:
+            self.skipTest("cannot create a mount namespace")
+
+        manual = (PROJECT / "docs/upgrades.md").read_text()
+        [nightly] = re.findall(r"(?s)# /etc/cron.daily/steerdns-backup\n(.*?)```", manual)
+        [restore] = set(re.findall(r"sudo (steerdns restore .*) \S+\.tar\n", manual))
+        [table] = re.findall(r'rtt = "(/.*)"', (PROJECT / "docs/geoip.md").read_text())
+        write(self.root / "etc/zones/live.example.com.toml", FILES["zones/live.example.com.toml"] + f'rtt = "{table}"\n')
+        write(self.root / "rtt.conf", f"node localhost {self.sin_log}\nnameserver localhost\nconfig {self.root}/etc/steerdns.toml\n")
+
+        script = f"""
+            mount -t tmpfs none /var/lib
+            mount -t tmpfs none /var/backups
+            steerdns-rtt ../rtt.conf
+            {nightly}
+            mount -t tmpfs none /var/lib
+            {restore} /var/backups/steerdns-*.tar
+            cat {table}
+        """
+        environment = {"PATH": f"{self.programs}:/usr/bin:/bin"}
+        output = subprocess.check_output([*unshare, "sh", "-ec", script], cwd=self.root / "etc", env=environment, text=True)
+        self.assertIn(",SG", output)
 
 
 if __name__ == "__main__":
