@@ -3,6 +3,9 @@
 // Load this file with a <script> tag or import it, and call it once for each view:
 //
 //   steerdnsPaths.measure({ domain: "live.example.com", service: "play", clusters: ["sin", "fra", "iad"] });
+//
+// Call it before the player starts. Otherwise `/rtt` shares the video's connection, whose queue looks like a slow path. Access logs have
+// the same error, so give `steerdns learn` the logs of `/rtt` instead.
 
 /**
  * @typedef {object} PathOptions
