@@ -596,7 +596,7 @@ async fn missing_source_address_is_not_a_target_failure() {
     // A link-local address without an interface: the kernel has no source address for it.
     let addr: SocketAddr = "[fe80::1]:80".parse().unwrap();
     let result = probe_to_result(CheckKind::Tcp, addr).await;
-    assert!(matches!(result, ProbeResult::Unsent(_)), "{result:?}");
+    assert!(matches!(result, ProbeResult::NoRoute(_)), "{result:?}");
 }
 
 /// A running probe scheduler, and the health table built from its reports.

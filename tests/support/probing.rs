@@ -102,6 +102,7 @@ pub(crate) fn exec_check(args: &[&str]) -> CheckKind {
         command: args.iter().map(|arg| (*arg).to_owned()).collect(),
         load_label: "load".into(),
         unknown_is_failure: false,
+        expected_statuses: Vec::new(),
     })
 }
 

@@ -427,7 +427,12 @@ mod tests {
         let command = vec!["/bin/true".into(), "${NODE}".into()];
         assert_eq!(
             exec,
-            &CheckKind::Exec(ExecCheck { command, load_label: "load".into(), unknown_is_failure: false })
+            &CheckKind::Exec(ExecCheck {
+                command,
+                load_label: "load".into(),
+                unknown_is_failure: false,
+                expected_statuses: Vec::new()
+            })
         );
         assert_eq!((stun, agent), (&CheckKind::Stun, &CheckKind::Agent));
     }

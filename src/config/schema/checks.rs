@@ -338,11 +338,17 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     required_key(
         "command",
         NonEmptyList(&Secret("argument", "/usr/local/bin/probe")),
-        "Absolute path of a Nagios-style plugin, followed by its arguments. `${TARGET}` expands to the \
-         probed address.",
+        "Absolute path of a program, followed by its arguments. `${TARGET}` expands to the probed address.",
     ).compared_in_fleet(FleetComparison::LeadingName)
     .for_kinds(&["exec"])
     .with_example(r#"["/usr/lib/nagios/plugins/check_tcp", "-H", "${TARGET}"]"#),
+    optional_key(
+        "expect",
+        ValueType::Table(&EXEC_EXPECT),
+        "",
+        "Expected result. Without this key, the program must be a Nagios-style plugin.",
+    )
+    .for_kinds(&["exec"]),
     optional_key(
         "load",
         Text("label", "load"),
@@ -393,6 +399,14 @@ static EXPECT: TableSchema = TableSchema::new(&[
         "Values that the response body must contain, keyed by JSON pointer (RFC 6901).",
     ),
 ]);
+
+const EXIT_STATUS: ValueType = Integer(0, 255);
+
+static EXEC_EXPECT: TableSchema = TableSchema::new(&[required_key(
+    "status",
+    AnyOf(&[EXIT_STATUS, NonEmptyList(&EXIT_STATUS)]),
+    "Exit statuses that pass.",
+)]);
 
 static LOAD: TableSchema = TableSchema::new(&[
     required_key_unless(

@@ -75,7 +75,7 @@ impl IsolationConfig {
 
 /// The cluster and check key of canaries. It cannot collide, since configured keys cannot contain
 /// parentheses.
-const CANARY_KEY: &str = "(canary)";
+pub(crate) const CANARY_KEY: &str = "(canary)";
 
 /// A number of targets out of a total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +88,11 @@ impl TargetFraction {
     /// `threshold` is a fraction of the total, 0 to 1.
     pub(crate) fn exceeds(self, threshold: f64) -> bool {
         self.count as f64 > threshold * self.total as f64
+    }
+
+    /// Returns `false` if the total is zero.
+    pub(crate) fn is_majority(self) -> bool {
+        self.exceeds(0.5)
     }
 }
 
@@ -128,7 +133,7 @@ pub(crate) struct IsolationSignals {
     /// Canaries that fail.
     pub failing_canaries: TargetFraction,
     /// Targets whose probes cannot be sent.
-    pub unsent: TargetFraction,
+    pub unprobeable: TargetFraction,
 }
 
 /// What isolation detection does with the verdicts.
@@ -145,8 +150,12 @@ pub(crate) enum FreezeAction {
 impl IsolationDetector {
     /// Returns whether [`IsolationDetector::evaluate`] could have any effect: the server is isolated, most
     /// canaries fail, or most probes cannot be sent.
-    pub(crate) fn needs_evaluation(&self, failing_canaries: TargetFraction, unsent: TargetFraction) -> bool {
-        self.since.is_some() || is_majority(failing_canaries) || is_majority(unsent)
+    pub(crate) fn needs_evaluation(
+        &self,
+        failing_canaries: TargetFraction,
+        unprobeable: TargetFraction,
+    ) -> bool {
+        self.since.is_some() || failing_canaries.is_majority() || unprobeable.is_majority()
     }
 
     pub(crate) fn evaluate(
@@ -155,9 +164,9 @@ impl IsolationDetector {
         signals: IsolationSignals,
         now: Instant,
     ) -> FreezeAction {
-        let IsolationSignals { recently_failed, masked_failures, failing_canaries, unsent } = signals;
-        let is_certain = is_majority(unsent);
-        let canaries_down = is_majority(failing_canaries);
+        let IsolationSignals { recently_failed, masked_failures, failing_canaries, unprobeable } = signals;
+        let is_certain = unprobeable.is_majority();
+        let canaries_down = failing_canaries.is_majority();
 
         match self.since {
             _ if is_certain => {
@@ -192,11 +201,6 @@ impl IsolationDetector {
     }
 }
 
-/// Returns whether `fraction` is more than half; `false` if the total is zero.
-fn is_majority(fraction: TargetFraction) -> bool {
-    fraction.total > 0 && fraction.exceeds(0.5)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -214,7 +218,7 @@ mod tests {
             recently_failed,
             masked_failures,
             failing_canaries,
-            unsent: TargetFraction::default(),
+            unprobeable: TargetFraction::default(),
         }
     }
 
@@ -249,10 +253,10 @@ mod tests {
         let config = IsolationConfig::default();
         let now = Instant::now();
         let mut detector = IsolationDetector::default();
-        let mut evaluate = |unsent| {
+        let mut evaluate = |unprobeable| {
             detector.evaluate(
                 &config,
-                IsolationSignals { unsent: fraction(unsent, 10), ..IsolationSignals::default() },
+                IsolationSignals { unprobeable: fraction(unprobeable, 10), ..IsolationSignals::default() },
                 now,
             )
         };

@@ -6,6 +6,7 @@
 //!   probe_timer      when to probe one target
 //!   state_machine    the target's verdict, updated by each probe result
 //!   partial_failure  whether the target fails intermittently
+//!   unprobeable      why probes may say nothing about the target
 //! stalls           periods in which this nameserver could not run; they do not count against any target
 //! target_status    the publisher's view of one target, and its persisted form
 //! state_table      the publisher's view of all targets of a Plan
@@ -64,4 +65,5 @@ pub mod state_table;
 pub mod stats;
 pub mod target;
 pub mod target_status;
+pub mod unprobeable;
 pub mod verdict;

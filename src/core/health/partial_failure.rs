@@ -168,7 +168,10 @@ impl PartialFailureTracker {
                 return;
             }
             ProbeResult::Failed(cause) => Some(cause),
-            ProbeResult::Late | ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {
+            ProbeResult::Late
+            | ProbeResult::Local(_)
+            | ProbeResult::NoRoute(_)
+            | ProbeResult::Interrupted => {
                 return;
             }
         };

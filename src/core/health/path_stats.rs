@@ -93,7 +93,7 @@ impl PathStats {
             }
             ProbeResult::Failed(_)
             | ProbeResult::Local(_)
-            | ProbeResult::Unsent(_)
+            | ProbeResult::NoRoute(_)
             | ProbeResult::Interrupted => {}
         }
     }

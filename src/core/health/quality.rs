@@ -141,9 +141,10 @@ impl QualityMonitor {
         let result = match timed.result {
             ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => Some(LatestResult::Passed),
             ProbeResult::Failed(_) => Some(LatestResult::Failed),
-            ProbeResult::Late | ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => {
-                None
-            }
+            ProbeResult::Late
+            | ProbeResult::Local(_)
+            | ProbeResult::NoRoute(_)
+            | ProbeResult::Interrupted => None,
         };
         if let Some(result) = result {
             measurements.latest_probe = Some(LatestProbe { result, started: timed.started });

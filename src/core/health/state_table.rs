@@ -58,6 +58,8 @@ struct HealthTableEntry {
     is_unprobeable: bool,
     /// See [`PeerDetails::has_result`](records::PeerDetails::has_result).
     has_peer_result: bool,
+    /// Whether any nameserver has had a result for the target since this process started.
+    has_been_probed: bool,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
     followed_status: Option<DatedVerdict>,
     /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.
@@ -373,6 +375,7 @@ impl HealthTable {
             return Some(ChangeEffect::Answers);
         }
         let has_same_display = previous.tracker.flap_state() == status.tracker.flap_state()
+            && previous.tracker.local_errors() == status.tracker.local_errors()
             && previous.tracker.dated_verdict().current_cause()
                 == status.tracker.dated_verdict().current_cause();
         (!has_same_display).then_some(ChangeEffect::Display)
@@ -399,10 +402,10 @@ impl HealthTable {
         self.entries[target.0 as usize] = before;
     }
 
-    /// Abstains while a discovered node is still booting, or if the other family's result is more recent.
+    /// Abstains while a discovered node is still booting, or if this server has lost the target's address family.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
-        if entry.is_starting() || self.is_probed_only_in_other_family(target) {
+        if entry.is_starting() || entry.status.tracker.connectivity().is_lost() {
             return TargetVote::default();
         }
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)

@@ -99,7 +99,7 @@ impl HealthStats {
             ProbeResult::SucceededUntimed => 0,
             ProbeResult::Failed(_) => 1,
             ProbeResult::Late => 2,
-            ProbeResult::Local(_) | ProbeResult::Unsent(_) | ProbeResult::Interrupted => 3,
+            ProbeResult::Local(_) | ProbeResult::NoRoute(_) | ProbeResult::Interrupted => 3,
         };
         metrics.probes[index].increment();
     }

@@ -50,6 +50,10 @@ impl IpFamily {
         }
     }
 
+    pub fn other(self) -> IpFamily {
+        [IpFamily::V6, IpFamily::V4][self as usize]
+    }
+
     /// Returns the display name: `IPv4` or `IPv6`.
     pub fn name(self) -> &'static str {
         ["IPv4", "IPv6"][self as usize]

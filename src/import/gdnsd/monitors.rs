@@ -54,6 +54,7 @@ pub(super) fn convert_service_type(
                         command,
                         load_label: "load".into(),
                         unknown_is_failure: true,
+                        expected_statuses: Vec::new(),
                     })),
                     None,
                 ),

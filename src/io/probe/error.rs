@@ -18,7 +18,7 @@ pub(super) enum ProbeError {
     /// An error on this server, so nothing was learned about the target.
     Local(Arc<str>),
     /// The probe could not leave this server, for example because of a missing route or the local firewall.
-    Unsent(Arc<str>),
+    NoRoute(Arc<str>),
 }
 
 impl ProbeError {

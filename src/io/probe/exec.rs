@@ -1,5 +1,4 @@
-//! Runs `exec` checks, which follow the Nagios plugin conventions: the exit status is the result, and the
-//! first output line is the reason.
+//! Runs `exec` checks: the exit status is the result, and the first output line is the reason.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -77,13 +76,11 @@ pub(super) async fn probe_exec(
     })?;
     let output = String::from_utf8_lossy(&output.stdout);
     let summary = output.lines().next().and_then(|line| line.split('|').next()).unwrap_or_default().trim();
-    let result =
-        evaluate_exit_status(status, &join_with_stderr(summary, &stderr_line), check.unknown_is_failure);
+    let result = evaluate_exit_status(status, &join_with_stderr(summary, &stderr_line), check);
     if result.is_ok() {
+        let is_warning = check.expected_statuses.is_empty() && status.code() == Some(1);
         let warning = if summary.is_empty() { &stderr_line } else { summary };
-        details.push(ProbeDetail::Warning(
-            (status.code() == Some(1)).then(|| super::error::sanitize_line(warning)),
-        ));
+        details.push(ProbeDetail::Warning(is_warning.then(|| super::error::sanitize_line(warning))));
     }
     if let Some(used) = perfdata::find_utilization(&perfdata::extract_perfdata(&output), &check.load_label) {
         details.push(ProbeDetail::Load { used });
@@ -99,24 +96,40 @@ fn join_with_stderr(summary: &str, stderr: &str) -> String {
     }
 }
 
-/// OK and WARNING pass, CRITICAL fails the target, and anything else is a local error (Monitoring Plugins
-/// Development Guidelines, "Plugin Return Codes"). `unknown_fails` makes UNKNOWN fail the target too.
-fn evaluate_exit_status(status: ExitStatus, message: &str, unknown_fails: bool) -> Result<(), ProbeError> {
-    let reason = |fallback: String| if message.is_empty() { fallback } else { message.to_owned() };
-    match (status.code(), status.signal()) {
-        (Some(0 | 1), _) => Ok(()),
-        (Some(2), _) => Err(ProbeError::at_layer(LAYER, reason("exited with status 2 (CRITICAL)".into()))),
-        (Some(3), _) if unknown_fails => {
-            Err(ProbeError::at_layer(LAYER, reason("exited with status 3 (UNKNOWN)".into())))
-        }
-        // The plugin could not check the target.
-        (Some(3), _) => Err(local_error(&reason("command exited with status 3 (UNKNOWN)".into()))),
-        // Outside the conventions: not found, not executable, a script error or a crash.
-        (Some(code), _) => Err(local_error(&format!("command exited with status {code}: {message}"))),
+/// A crash, and a shell's statuses for a program that it cannot run, are local errors.
+fn evaluate_exit_status(status: ExitStatus, message: &str, check: &ExecCheck) -> Result<(), ProbeError> {
+    let code = match (status.code(), status.signal()) {
+        (Some(code), _) => code,
         (None, Some(signal)) => {
-            Err(local_error(&format!("command was killed by signal {signal}: {message}")))
+            return Err(local_error(&format!("command was killed by signal {signal}: {message}")));
         }
-        (None, None) => Err(local_error("command ended without an exit status")),
+        (None, None) => return Err(local_error("command ended without an exit status")),
+    };
+
+    match code {
+        _ if check.expected_statuses.iter().any(|expected| i32::from(*expected) == code) => Ok(()),
+        126 | 127 => Err(local_error(&format!("command exited with status {code}: {message}"))),
+        _ if check.expected_statuses.is_empty() => evaluate_plugin_status(code, message, check),
+        _ if message.is_empty() => Err(ProbeError::at_layer(LAYER, format!("exited with status {code}"))),
+        _ => Err(ProbeError::at_layer(LAYER, format!("exited with status {code}: {message}"))),
+    }
+}
+
+/// OK and WARNING pass, CRITICAL fails the target, and anything else is a local error (Monitoring Plugins
+/// Development Guidelines, "Plugin Return Codes").
+fn evaluate_plugin_status(code: i32, message: &str, check: &ExecCheck) -> Result<(), ProbeError> {
+    let reason = |fallback: &'static str| if message.is_empty() { fallback } else { message };
+    match code {
+        0 | 1 => Ok(()),
+        2 => Err(ProbeError::at_layer(LAYER, reason("exited with status 2 (CRITICAL)"))),
+        3 if check.unknown_is_failure => {
+            Err(ProbeError::at_layer(LAYER, reason("exited with status 3 (UNKNOWN)")))
+        }
+        3 => Err(local_error(reason("command exited with status 3 (UNKNOWN)"))),
+        // The hint comes first, because a long message is truncated.
+        _ => Err(local_error(&format!(
+            "command exited with status {code} (to fail the node, set `expect = {{ status = 0 }}`): {message}"
+        ))),
     }
 }
 
@@ -174,15 +187,20 @@ fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
 mod tests {
     use super::*;
 
+    fn check(unknown_is_failure: bool, expected_statuses: &[u8]) -> ExecCheck {
+        let expected_statuses = expected_statuses.to_vec();
+        ExecCheck { command: Vec::new(), load_label: String::new(), unknown_is_failure, expected_statuses }
+    }
+
     fn evaluate_to_string(wait_status: i32, message: &str) -> String {
-        format_result(evaluate_exit_status(ExitStatus::from_raw(wait_status), message, false))
+        format_result(evaluate_exit_status(ExitStatus::from_raw(wait_status), message, &check(false, &[])))
     }
 
     fn format_result(result: Result<(), ProbeError>) -> String {
         match result {
             Ok(()) => "succeeded".into(),
             Err(ProbeError::Target(cause)) => cause.to_string(),
-            Err(ProbeError::Local(message) | ProbeError::Unsent(message)) => format!("local: {message}"),
+            Err(ProbeError::Local(message) | ProbeError::NoRoute(message)) => format!("local: {message}"),
         }
     }
 
@@ -194,9 +212,30 @@ mod tests {
         assert_eq!(evaluate_to_string(exit(2), "disk full"), "command: disk full");
         assert_eq!(evaluate_to_string(exit(2), ""), "command: exited with status 2 (CRITICAL)");
         assert_eq!(evaluate_to_string(exit(3), "no such host"), "local: no such host");
-        let fails = evaluate_exit_status(ExitStatus::from_raw(exit(3)), "Connection refused", true);
+        let fails =
+            evaluate_exit_status(ExitStatus::from_raw(exit(3)), "Connection refused", &check(true, &[]));
         assert_eq!(format_result(fails), "command: Connection refused");
         assert_eq!(evaluate_to_string(exit(127), ""), "local: command exited with status 127");
         assert_eq!(evaluate_to_string(11, ""), "local: command was killed by signal 11");
+
+        let unexpected = evaluate_to_string(exit(22), &"x".repeat(500));
+        assert!(unexpected.starts_with("local: ") && unexpected.contains("`expect = { status = 0 }`"));
+    }
+
+    #[test]
+    fn only_expected_statuses_pass() {
+        let check = check(false, &[0, 24]);
+        for code in 0..=255 {
+            let result = evaluate_exit_status(ExitStatus::from_raw(code << 8), "", &check);
+            let expected = match code {
+                0 | 24 => "succeeded".to_owned(),
+                126 | 127 => format!("local: command exited with status {code}"),
+                _ => format!("command: exited with status {code}"),
+            };
+            assert_eq!(format_result(result), expected);
+        }
+
+        let crash = evaluate_exit_status(ExitStatus::from_raw(11), "", &check);
+        assert!(matches!(crash, Err(ProbeError::Local(_))));
     }
 }

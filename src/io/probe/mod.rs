@@ -184,7 +184,7 @@ async fn run_until_result(
         Err(ProbeError::Target(_)) if probe.deadline.may_have_failed_from_stall() => ProbeResult::Interrupted,
         Err(ProbeError::Target(cause)) => ProbeResult::Failed(cause),
         Err(ProbeError::Local(message)) => ProbeResult::Local(message),
-        Err(ProbeError::Unsent(message)) => ProbeResult::Unsent(message),
+        Err(ProbeError::NoRoute(message)) => ProbeResult::NoRoute(message),
     };
     ProbeOutput { result: probe_result, details, pending_load }
 }

@@ -76,7 +76,7 @@ async fn connect_socket(socket: io::Result<TcpSocket>, address: SocketAddr) -> R
 /// descriptors).
 pub(super) fn classify_socket_error(error: &io::Error, address: SocketAddr) -> ProbeError {
     let message = || format!("{address}: {error}").into();
-    let is_unsent = match error.raw_os_error() {
+    let is_unroutable = match error.raw_os_error() {
         // Out of file descriptors or memory.
         Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => {
             return ProbeError::Local(message());
@@ -92,8 +92,8 @@ pub(super) fn classify_socket_error(error: &io::Error, address: SocketAddr) -> P
         }
         _ => false,
     };
-    match is_unsent {
-        true => ProbeError::Unsent(message()),
+    match is_unroutable {
+        true => ProbeError::NoRoute(message()),
         false => ProbeError::from_target_io(LAYER, error),
     }
 }
@@ -131,7 +131,7 @@ mod tests {
             assert!(matches!(classify_errno(errno), ProbeError::Local(_)), "{errno}");
         }
         for errno in [libc::EADDRNOTAVAIL, libc::EAFNOSUPPORT, libc::EPERM, libc::ENETDOWN] {
-            assert!(matches!(classify_errno(errno), ProbeError::Unsent(_)), "{errno}");
+            assert!(matches!(classify_errno(errno), ProbeError::NoRoute(_)), "{errno}");
         }
     }
 

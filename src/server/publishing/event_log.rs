@@ -93,7 +93,7 @@ pub(crate) struct LocalFailureLogger {
 impl LocalFailureLogger {
     /// Warns, at a limited rate per check, if `observation` shows that a probe could not run on this machine.
     pub(crate) fn log_if_local_failure(&mut self, observation: &TargetResult, now: Instant) {
-        let (ProbeResult::Local(message) | ProbeResult::Unsent(message)) = &observation.timed.result else {
+        let (ProbeResult::Local(message) | ProbeResult::NoRoute(message)) = &observation.timed.result else {
             return;
         };
         let key = &observation.spec.key;

@@ -327,6 +327,8 @@ fn target_status(
     let warning = warning
         .or((load > Some(UTILIZATION_MAX)).then_some("a load above 1,000% is ignored; check its unit"));
     let warning = warning.or(is_full.then_some("full while other nodes have spare capacity"));
+    let local_error =
+        state.local.blocking_error().map(|error| format!("cannot be probed: {}", error.message));
 
     status::TargetStatus {
         cluster: Arc::default(),
@@ -350,7 +352,7 @@ fn target_status(
         load: load.map(|load| (100.0 * load).round() / 100.0),
         clients: state.health.self_report.clients,
         drain: state.health.self_report.drain,
-        warning: warning.map(Into::into),
+        warning: local_error.or(warning.map(Into::into)),
         is_starting: state.is_starting,
         is_last_resort: false,
     }

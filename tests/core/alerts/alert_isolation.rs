@@ -28,7 +28,7 @@ fn effective_verdicts(sim: &SimServer) -> Vec<&'static str> {
 fn cut_network(sim: &mut SimServer, is_affected: impl Fn(bool) -> bool) {
     for target in sim.select_targets("all", None) {
         if is_affected(target.spec.probe_addr.is_ipv4()) {
-            sim.record_result(&target, ProbeResult::Unsent(NO_ROUTE.into()), sim.now);
+            sim.record_result(&target, ProbeResult::NoRoute(NO_ROUTE.into()), sim.now);
         }
     }
     sim.advance(Duration::from_secs(1));
@@ -135,7 +135,7 @@ fn lost_route_is_reported_soon_unless_something_else_covers_the_nodes() {
     for (selector, blind, count, seconds, is_reported) in [
         ("fra", 1, 1, 30, true),
         ("fra", 1, 1, 10, false),
-        ("fra/fra-1/2001:db8:2::21", 1, 1, 30, false),
+        ("fra/fra-1/2001:db8:2::21", 1, 1, 30, true),
         ("all", 1, 1, 30, false),
         ("fra", 2, 3, 30, false),
         ("fra", 3, 3, 30, true),
@@ -152,7 +152,7 @@ fn lost_route_is_reported_soon_unless_something_else_covers_the_nodes() {
                         && second < seconds
                         && lost.iter().any(|lost| lost.spec.key == target.spec.key)
                     {
-                        sim.record_result(&target, ProbeResult::Unsent(NO_ROUTE.into()), sim.now);
+                        sim.record_result(&target, ProbeResult::NoRoute(NO_ROUTE.into()), sim.now);
                     } else {
                         sim.record_success(&target);
                     }
@@ -189,7 +189,7 @@ fn lost_route_is_not_reported_while_the_nodes_are_drained_or_forced_down() {
             sim.record_result_for_all(&sim.select_targets("sin", None), &ProbeResult::SucceededUntimed);
             sim.record_result_for_all(
                 &sim.select_targets("fra", None),
-                &ProbeResult::Unsent(NO_ROUTE.into()),
+                &ProbeResult::NoRoute(NO_ROUTE.into()),
             );
             sim.advance(Duration::from_secs(60));
             was_reported |= is_check_blind(&sim);
@@ -214,7 +214,7 @@ fn lost_route_counts_from_the_end_of_an_isolation() {
     sim.advance(Duration::from_secs(10));
     assert!(sim.snapshot.isolated_since.is_none() && !is_check_blind(&sim));
 
-    sim.record_result_for_all(&sim.select_targets("fra", None), &ProbeResult::Unsent(NO_ROUTE.into()));
+    sim.record_result_for_all(&sim.select_targets("fra", None), &ProbeResult::NoRoute(NO_ROUTE.into()));
     sim.advance(Duration::from_secs(20));
     assert!(is_check_blind(&sim));
 }

@@ -286,7 +286,7 @@ fn nameserver_without_an_ipv6_route_blames_no_node_or_cluster() {
             sim.snapshot.plan.targets.iter().cloned().partition(|target| target.family() == IpFamily::V6);
         for _ in 0..60 {
             ipv4.iter().for_each(|target| sim.record_success(target));
-            sim.record_result_for_all(&ipv6, &ProbeResult::Unsent("no route".into()));
+            sim.record_result_for_all(&ipv6, &ProbeResult::NoRoute("no route".into()));
             sim.advance(Duration::from_secs(2));
         }
 

@@ -98,3 +98,23 @@ fn private_address_among_public_ones_gets_a_note_unless_it_is_deliberate() {
     assert_eq!(load_diagnostics(&stray.replace("0.5\"]", "0.5\"], probe = [\"10.0.0.5\"]"), ""), "");
     assert_eq!(load_diagnostics(&CLUSTERS.replace("192.0.2.", "10.0.0."), ""), "");
 }
+
+#[test]
+fn ordinary_program_without_expect_gets_a_note() {
+    for (program, expect, has_note) in [
+        ("/usr/bin/curl", "", true),
+        ("/opt/ffmpeg/bin/ffprobe", "", true),
+        ("/usr/bin/curl", "expect = { status = 0 }", false),
+        ("/usr/bin/wget", "expect.status = [0, 8]", false),
+        ("/usr/lib/nagios/plugins/check_curl", "", false),
+    ] {
+        let check = format!("\"exec\"\ncommand = [\"{program}\", \"${{TARGET}}\"]\n{expect}");
+        let diagnostics = load_diagnostics(&CLUSTERS.replace("\"tcp\"", &check), "detect_within = \"9s\"\n");
+        assert_eq!(
+            diagnostics.contains(": note: ") && diagnostics.contains("`expect"),
+            has_note,
+            "{diagnostics}"
+        );
+        assert_eq!(diagnostics.is_empty(), !has_note, "{diagnostics}");
+    }
+}

@@ -172,7 +172,7 @@ fn address_that_cannot_be_probed_follows_the_other_family() {
         let unsent = |sim: &mut SimServer| {
             sim.record_result_for_all(
                 &node_targets(sim, IpFamily::V6),
-                &ProbeResult::Unsent("no route".into()),
+                &ProbeResult::NoRoute("no route".into()),
             );
         };
         unsent(&mut sim);
@@ -211,7 +211,10 @@ fn address_that_cannot_be_probed_fails_open_like_the_other_family() {
     ];
     for (first, second) in causes.iter().flat_map(|first| causes.iter().map(move |second| (first, second))) {
         let mut sim = server_with_ipv4_up("");
-        sim.record_result_for_all(&node_targets(&sim, IpFamily::V6), &ProbeResult::Unsent("no route".into()));
+        sim.record_result_for_all(
+            &node_targets(&sim, IpFamily::V6),
+            &ProbeResult::NoRoute("no route".into()),
+        );
         let (singapore, frankfurt): (Vec<_>, Vec<_>) = node_targets(&sim, IpFamily::V4)
             .into_iter()
             .partition(|target| &*target.spec.key.cluster == "sin");
@@ -228,7 +231,7 @@ fn address_that_cannot_be_probed_fails_open_like_the_other_family() {
 #[test]
 fn alert_says_that_an_address_follows_the_other_family() {
     let mut sim = server_with_ipv4_up("");
-    sim.record_result_for_all(&node_targets(&sim, IpFamily::V6), &ProbeResult::Unsent("no route".into()));
+    sim.record_result_for_all(&node_targets(&sim, IpFamily::V6), &ProbeResult::NoRoute("no route".into()));
     sim.advance(Duration::from_secs(90));
     let conditions = health_conditions(&sim.snapshot, sim.now, Duration::from_secs(1000)).unwrap();
     let alert = conditions.iter().find(|condition| condition.identity.kind == AlertKind::CheckBlind).unwrap();

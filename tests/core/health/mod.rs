@@ -5,6 +5,7 @@ mod certificates;
 mod fail_open;
 mod family_down;
 mod keyframes;
+mod missing_results;
 mod partial_failure_sim;
 mod partly_failing;
 mod probe_grid;

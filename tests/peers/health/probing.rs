@@ -302,6 +302,7 @@ async fn exec_probe_parses_output_of_the_check_tcp_plugin() {
         command: [PLUGIN, "-H", "${TARGET}", "-p", "${PORT}"].map(String::from).into(),
         load_label: "time".into(),
         unknown_is_failure: false,
+        expected_statuses: Vec::new(),
     });
     let (_, details) = probe_with_details(timed, open, LONG_TIMEOUT).await;
     assert!(

@@ -255,18 +255,18 @@ impl Publisher {
                     && details.is_none_or(|details| !details.is_unprobeable)
             });
             let drains = votes().any(|(_, vote)| vote.is_draining());
-            if self.health.update_unprobeable(id, result.is_some(), &peers) {
-                unprobeable.push((id, drains, peers));
+            if self.health.update_unprobeable(id, !ballots.is_empty(), &peers) {
+                unprobeable.push((id, result, drains, peers));
             } else {
                 next = next.into_iter().chain(self.apply_vote(id, result, drains, &peers, now)).min();
             }
         }
 
-        for (id, drains, peers) in unprobeable {
+        for (id, result, drains, peers) in unprobeable {
             if self.health.follow_other_family(id) {
                 self.update_record(id, &peers, now);
             } else {
-                next = next.into_iter().chain(self.apply_vote(id, None, drains, &peers, now)).min();
+                next = next.into_iter().chain(self.apply_vote(id, result, drains, &peers, now)).min();
             }
         }
         next

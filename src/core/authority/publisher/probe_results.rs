@@ -54,6 +54,8 @@ impl Publisher {
             self.isolation.ended_at = Some(now);
         }
         self.needs_publish |= self.isolation.levels != report.isolation;
+        self.needs_publish |= self.isolation.blocked_canaries != report.blocked_canaries;
+        self.isolation.blocked_canaries = report.blocked_canaries;
         self.isolation.since = report.isolated_since;
         self.isolation.connectivity_loss = report.connectivity_loss;
         self.isolation.levels = report.isolation;

@@ -203,6 +203,8 @@ pub struct ExecCheck {
     /// Whether exit status 3 (UNKNOWN) is a failure of the target: some plugins use it when they cannot
     /// connect. Otherwise it is a local error and the verdict does not change.
     pub unknown_is_failure: bool,
+    /// The exit statuses that pass. If there are none, the Nagios conventions apply.
+    pub expected_statuses: Vec<u8>,
 }
 
 /// The variables available in a command's environment and arguments: the probed address and port, the node,

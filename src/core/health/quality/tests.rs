@@ -96,8 +96,12 @@ fn checks_that_wait_for_media_or_run_a_program_measure_no_path() {
             publish: None,
         })
     };
-    let exec =
-        CheckKind::Exec(ExecCheck { command: vec![], load_label: "load".into(), unknown_is_failure: false });
+    let exec = CheckKind::Exec(ExecCheck {
+        command: vec![],
+        load_label: "load".into(),
+        unknown_is_failure: false,
+        expected_statuses: Vec::new(),
+    });
     let measures =
         [CheckKind::Tcp, rtmp(None), rtmp(Some("a")), exec].map(|kind| kind.properties().measures_path);
     assert_eq!(measures, [true, true, false, false]);

@@ -9,6 +9,8 @@
 use std::collections::HashSet;
 
 use super::{ProbeScheduler, ScheduledTarget};
+use crate::health::isolation_detector::FAILURE_WINDOW;
+use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::{DRILL_LAYER, PARTIAL_LAYER, Verdict};
 use crate::topology::cluster::IpFamily;
 
@@ -26,10 +28,19 @@ pub enum IsolationLevel {
 }
 
 impl ProbeScheduler {
-    /// Indexed by the family of the node addresses, which may be probed over the other family (the `probe`
-    /// setting).
-    pub(super) fn isolation_levels(&self) -> [IsolationLevel; 2] {
+    /// Updates the [`Connectivity`] of each target. Returns the levels by the family of the node addresses, which may
+    /// be probed over the other family (the `probe` setting).
+    pub(super) fn update_isolation_levels(&mut self) -> [IsolationLevel; 2] {
         let by_probe_family = IpFamily::ALL.map(|family| self.family_isolation_level(family));
+        let connectivity =
+            IpFamily::ALL.map(|family| self.family_connectivity(family, by_probe_family[family as usize]));
+        if self.has_lost_connectivity || connectivity != [Connectivity::Working; 2] {
+            self.has_lost_connectivity = false;
+            for family in IpFamily::ALL {
+                self.apply_connectivity(family, connectivity[family as usize]);
+            }
+        }
+
         let mut by_address_family = [IsolationLevel::None; 2];
         if by_probe_family != by_address_family {
             for scheduled in self.targets.values().filter(|scheduled| !scheduled.is_canary) {
@@ -40,6 +51,79 @@ impl ProbeScheduler {
             }
         }
         by_address_family
+    }
+
+    fn family_connectivity(&self, family: IpFamily, level: IsolationLevel) -> Connectivity {
+        if self.is_uplink_lost() {
+            return Connectivity::Lost;
+        }
+
+        let is_frozen = self.detectors[family as usize].since.is_some();
+        let is_up = |node: &ScheduledTarget| node.tracked_verdict() == Verdict::Up;
+        match level {
+            _ if is_frozen || self.has_no_route(family) => Connectivity::FamilyLost,
+            IsolationLevel::None => Connectivity::Working,
+            IsolationLevel::Suspected => Connectivity::FamilySuspected,
+            IsolationLevel::Confirmed if self.family_targets(family.other()).any(is_up) => {
+                Connectivity::FamilyLost
+            }
+            IsolationLevel::Confirmed => Connectivity::Lost,
+        }
+    }
+
+    /// Returns whether canaries have frozen one family, and those of the other family fail too.
+    fn is_uplink_lost(&self) -> bool {
+        IpFamily::ALL.into_iter().any(|family| {
+            let detector = &self.detectors[family as usize];
+            detector.since.is_some()
+                && !detector.is_certain
+                && self.count_failing_canaries(family.other()).is_majority()
+        })
+    }
+
+    /// Returns whether a route is missing, and this server can probe no address of the family.
+    fn has_no_route(&self, family: IpFamily) -> bool {
+        let mut lacks_route = false;
+        for node in self.family_targets(family).filter(|node| node.is_probed_directly()) {
+            let tracker = node.timer.tracker();
+            if tracker.has_result() && !tracker.is_unprobeable() {
+                return false;
+            }
+            lacks_route |= tracker.local_errors().is_some_and(|errors| errors.lacks_route);
+        }
+        lacks_route
+    }
+
+    fn apply_connectivity(&mut self, family: IpFamily, connectivity: Connectivity) {
+        // During a freeze, `freeze_verdicts` attributes the failures.
+        let explains_failures = self.detectors[family as usize].since.is_none()
+            && matches!(connectivity, Connectivity::FamilySuspected | Connectivity::FamilyLost);
+        let lost_at = self.family_targets(family).filter_map(ScheduledTarget::last_success).max();
+
+        for (serial, node) in &mut self.targets {
+            if node.is_canary || !node.is_probed_over(family) {
+                continue;
+            }
+
+            let window = FAILURE_WINDOW + node.spec.check.interval;
+            let worked_until_loss = node.last_success().map(|time| time + window) >= lost_at;
+            let is_silent = !node.timer.tracker().is_unprobeable() && !node.timer.tracker().is_starting();
+            let tracker = node.timer.tracker_mut();
+            if explains_failures && worked_until_loss && is_silent {
+                tracker.mark_local_fault();
+            }
+
+            // Nodes return one by one, and the first must not get the clients of the others.
+            let is_returning =
+                connectivity == Connectivity::Working && tracker.is_local_fault() && tracker.is_rising();
+            if !is_returning {
+                tracker.set_connectivity(connectivity);
+            }
+            self.has_lost_connectivity |= tracker.connectivity() != Connectivity::Working;
+            if !node.reported.has_same_routing(node.timer.tracker(), node.effective_verdict()) {
+                self.dirty.insert(*serial);
+            }
+        }
     }
 
     /// Judges by the probes sent over `family`.
@@ -76,8 +160,7 @@ impl ProbeScheduler {
         });
         // If a single cluster goes silent, its own network is the likelier cause, unless this server never
         // reached it.
-        let was_reached =
-            nodes().any(|scheduled| scheduled.timer.tracker().failure_timeline().last_success.is_some());
+        let was_reached = nodes().any(|scheduled| scheduled.last_success().is_some());
         if other_family_works && (silent.len() > 1 || !was_reached) {
             IsolationLevel::Suspected
         } else {
@@ -94,7 +177,7 @@ impl ScheduledTarget {
 
     /// Returns whether the target's host responds to probes, even if only with an error or a refused
     /// connection.
-    fn is_host_responding(&self) -> bool {
+    pub(super) fn is_host_responding(&self) -> bool {
         let tracker = self.timer.tracker();
         if tracker.verdict() == Verdict::Up || tracker.verdict() == Verdict::Down && tracker.is_passing() {
             return true;

@@ -20,16 +20,12 @@ impl ProbeScheduler {
     }
 
     pub(super) fn evaluate_isolation(&mut self, now: Instant) {
-        if !self.has_unsent_probes && !self.may_be_isolated() {
-            return;
+        if self.has_local_errors || self.may_be_isolated() {
+            for family in IpFamily::ALL {
+                self.evaluate_family_isolation(family, self.count_failing_canaries(family), now);
+            }
         }
-        let [v4, v6] = IpFamily::ALL.map(|family| self.count_failing_canaries(family));
-        // An address family without canaries uses those of the other family.
-        let with_fallback = |primary: TargetFraction, fallback: TargetFraction| {
-            if primary.total > 0 { primary } else { fallback }
-        };
-        self.evaluate_family_isolation(IpFamily::V4, with_fallback(v4, v6), now);
-        self.evaluate_family_isolation(IpFamily::V6, with_fallback(v6, v4), now);
+        self.update_blocked_canaries();
     }
 
     /// Freezes or thaws the verdicts of `family`, and reports when the isolation begins or ends.
@@ -39,9 +35,12 @@ impl ProbeScheduler {
         failing_canaries: TargetFraction,
         now: Instant,
     ) {
-        let unsent =
-            if self.has_unsent_probes { self.count_unsent(family, now) } else { TargetFraction::default() };
-        if !self.detectors[family as usize].needs_evaluation(failing_canaries, unsent) {
+        let unprobeable = if self.has_local_errors {
+            self.count_unprobeable(family, now)
+        } else {
+            TargetFraction::default()
+        };
+        if !self.detectors[family as usize].needs_evaluation(failing_canaries, unprobeable) {
             return; // The common case, which avoids visiting each target.
         }
 
@@ -49,7 +48,7 @@ impl ProbeScheduler {
         let masked_failures = self.count_masked_failures(family, now);
         let detector = &mut self.detectors[family as usize];
         let isolated_before = detector.since;
-        let signals = IsolationSignals { recently_failed, masked_failures, failing_canaries, unsent };
+        let signals = IsolationSignals { recently_failed, masked_failures, failing_canaries, unprobeable };
         match detector.evaluate(&self.isolation_config, signals, now) {
             FreezeAction::NoChange => return,
             FreezeAction::Freeze => self.freeze_verdicts(family, now),
@@ -75,11 +74,11 @@ impl ProbeScheduler {
 
     /// Counts the targets whose probes cannot be sent. Probes that lack a local resource, such as file
     /// descriptors, count only if no probe can be sent at all, since otherwise some get through.
-    fn count_unsent(&self, family: IpFamily, now: Instant) -> TargetFraction {
+    fn count_unprobeable(&self, family: IpFamily, now: Instant) -> TargetFraction {
         // Targets that this server has never reached, or not within `MAX_VERDICT_AGE`, count only if it
         // reaches no other target either.
         let reaches_any = self.targets.values().any(|scheduled| {
-            scheduled.send_error.is_none() && scheduled.timer.tracker().last_result_at().is_some()
+            scheduled.local_error.is_none() && scheduled.timer.tracker().last_result_at().is_some()
         });
         let was_reached = |scheduled: &ScheduledTarget| {
             let tracker = scheduled.timer.tracker();
@@ -88,17 +87,23 @@ impl ProbeScheduler {
                     .last_result_at()
                     .is_some_and(|time| now.saturating_duration_since(time) < MAX_VERDICT_AGE)
         };
-        let (mut unroutable, mut unsent, mut total) = (0, 0, 0);
+
+        let mut unprobeable = TargetFraction::default();
+        let mut without_route = 0;
         for scheduled in self
             .family_targets(family)
             .filter(|scheduled| scheduled.is_probed_directly() && (!reaches_any || was_reached(scheduled)))
         {
-            total += 1;
-            unsent += usize::from(scheduled.send_error.is_some());
-            unroutable +=
-                usize::from(scheduled.send_error.as_ref().is_some_and(|unsent| unsent.is_network_error));
+            unprobeable.total += 1;
+            unprobeable.count += usize::from(scheduled.local_error.is_some());
+            without_route +=
+                usize::from(scheduled.local_error.as_ref().is_some_and(|error| error.lacks_route));
         }
-        TargetFraction { count: if unsent == total { total } else { unroutable }, total }
+
+        if unprobeable.count < unprobeable.total {
+            unprobeable.count = without_route;
+        }
+        unprobeable
     }
 
     /// Returns `None` unless this server is isolated because probes cannot be sent.
@@ -113,36 +118,24 @@ impl ProbeScheduler {
             .any(|other| !is_cut_off(other) && self.family_targets(other).next().is_some());
         let last_error = self
             .family_targets(family)
-            .find_map(|scheduled| Some(Arc::clone(&scheduled.send_error.as_ref()?.message)))?;
+            .find_map(|scheduled| Some(Arc::clone(&scheduled.local_error.as_ref()?.message)))?;
         Some(Arc::new(ConnectivityLoss { only_family: other_family_works.then_some(family), last_error }))
     }
 
-    /// Clears the send errors in the family of target `serial`, after its first success. A target that still
+    /// Clears the local errors in the family of target `serial`, after its first success. A target that still
     /// cannot be probed is marked again by its next probe.
-    pub(super) fn clear_send_errors(&mut self, serial: u64) {
+    pub(super) fn clear_local_errors(&mut self, serial: u64) {
         let Some(family) =
             self.targets.get(&serial).map(|scheduled| IpFamily::from_address(scheduled.spec.probe_addr.ip()))
         else {
             return;
         };
         let others = self.targets.values_mut().filter(|scheduled| scheduled.is_probed_over(family));
-        others.for_each(|scheduled| scheduled.send_error = None);
-    }
-
-    /// Counts the canaries that are down or suspect, out of those with a known verdict.
-    fn count_failing_canaries(&self, family: IpFamily) -> TargetFraction {
-        let canaries = self.canaries.iter().map(|serial| &self.targets[serial]);
-        let canaries = canaries.filter(|scheduled| scheduled.is_probed_over(family));
-        let verdicts = canaries.map(|scheduled| scheduled.timer.tracker().verdict());
-        let known: Vec<_> = verdicts.filter(|verdict| *verdict != Verdict::Unknown).collect();
-        TargetFraction {
-            count: known.iter().filter(|verdict| **verdict != Verdict::Up).count(),
-            total: known.len(),
-        }
+        others.for_each(|scheduled| scheduled.local_error = None);
     }
 
     /// Iterates over the targets that are probed over `family`, excluding canaries.
-    fn family_targets(&self, family: IpFamily) -> impl Iterator<Item = &ScheduledTarget> {
+    pub(super) fn family_targets(&self, family: IpFamily) -> impl Iterator<Item = &ScheduledTarget> {
         self.targets
             .values()
             .filter(move |scheduled| !scheduled.is_canary && scheduled.is_probed_over(family))
@@ -187,10 +180,7 @@ impl ProbeScheduler {
     /// probes were in flight when the network failed. Probes that cannot be sent do not change any verdict.
     pub(super) fn freeze_verdicts(&mut self, family: IpFamily, now: Instant) {
         let is_certain = self.detectors[family as usize].is_certain;
-        let last_success = self
-            .family_targets(family)
-            .filter_map(|scheduled| scheduled.timer.tracker().failure_timeline().last_success)
-            .max();
+        let last_success = self.family_targets(family).filter_map(ScheduledTarget::last_success).max();
 
         for (serial, scheduled) in &mut self.targets {
             if scheduled.is_canary || !scheduled.is_probed_over(family) {

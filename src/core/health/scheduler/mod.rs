@@ -10,6 +10,7 @@
 //! Regular probes start on a 10 ms grid, so that one wakeup starts several. All probes run on one thread, or
 //! on two if they would keep one thread more than half busy.
 
+mod canaries;
 mod family_isolation;
 mod freeze;
 mod report;
@@ -20,6 +21,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use self::canaries::BlockedCanary;
 pub use self::family_isolation::IsolationLevel;
 pub use self::report::{HealthReport, IsolationEvent, VerdictChange};
 use self::target::ScheduledTarget;
@@ -135,10 +137,13 @@ pub struct ProbeScheduler {
     detectors: [IsolationDetector; 2],
     /// The isolation of each address family, as last reported.
     reported_isolation: [IsolationLevel; 2],
+    reported_canaries: Vec<BlockedCanary>,
+    /// Whether the [`Connectivity`](super::unprobeable::Connectivity) of some target may not be `Working`.
+    has_lost_connectivity: bool,
     /// Whether to re-evaluate isolation before the next report.
     needs_isolation_check: bool,
     /// Whether some probes cannot be sent, for lack of a route, a permission or a file descriptor.
-    has_unsent_probes: bool,
+    has_local_errors: bool,
     /// When stale verdicts are next expired.
     next_sweep: Instant,
     /// Targets that may have changed since the last report.
@@ -160,8 +165,10 @@ impl ProbeScheduler {
             isolation_config: IsolationConfig::default(),
             detectors: Default::default(),
             reported_isolation: Default::default(),
+            reported_canaries: Vec::new(),
+            has_lost_connectivity: false,
             needs_isolation_check: false,
-            has_unsent_probes: false,
+            has_local_errors: false,
             next_sweep: now + SWEEP_INTERVAL,
             dirty: BTreeSet::new(),
             pending_report: HealthReport::default(),
@@ -196,6 +203,7 @@ impl ProbeScheduler {
         }
 
         self.needs_isolation_check = true;
+        self.has_lost_connectivity = true;
         let on_grid = self.align_to_grid(now);
         self.canaries.clear();
         self.by_key.clear();
@@ -290,6 +298,33 @@ impl ProbeScheduler {
         if check_isolation {
             self.evaluate_isolation(now);
         }
+        self.collect_statuses();
+
+        let mut isolation = self.reported_isolation;
+        if check_isolation || !self.pending_report.is_empty() {
+            isolation = self.update_isolation_levels();
+            self.collect_statuses();
+        }
+
+        let blocked_canaries = self.blocked_canaries();
+        let is_unchanged = isolation == self.reported_isolation && blocked_canaries == self.reported_canaries;
+        if is_unchanged && self.pending_report.is_empty() {
+            return None;
+        }
+
+        self.reported_isolation = isolation;
+        self.reported_canaries.clone_from(&blocked_canaries);
+        Some(HealthReport {
+            isolated_since: self.detectors.iter().filter_map(|detector| detector.since).min(),
+            connectivity_loss: self.connectivity_loss(),
+            isolation,
+            blocked_canaries,
+            ..std::mem::take(&mut self.pending_report)
+        })
+    }
+
+    /// Adds the targets that have changed to the next report.
+    fn collect_statuses(&mut self) {
         for serial in std::mem::take(&mut self.dirty) {
             let Some(scheduled) = self.targets.get_mut(&serial).filter(|scheduled| !scheduled.is_canary)
             else {
@@ -302,16 +337,6 @@ impl ProbeScheduler {
                 self.pending_report.statuses.push((scheduled.spec.clone(), scheduled.reported.clone()));
             }
         }
-        self.pending_report.isolated_since =
-            self.detectors.iter().filter_map(|detector| detector.since).min();
-        self.pending_report.connectivity_loss = self.connectivity_loss();
-        let mut report = std::mem::take(&mut self.pending_report);
-        let before = self.reported_isolation;
-        if check_isolation || !report.is_empty() {
-            self.reported_isolation = self.isolation_levels();
-        }
-        report.isolation = self.reported_isolation;
-        (!report.is_empty() || report.isolation != before).then_some(report)
     }
 
     /// Expires stale verdicts, if a sweep is due: the provisional verdict on an address whose new check has
@@ -322,8 +347,9 @@ impl ProbeScheduler {
         if now < self.next_sweep {
             return;
         }
-        self.has_unsent_probes = self.targets.values().any(|scheduled| scheduled.send_error.is_some());
-        self.needs_isolation_check |= self.has_unsent_probes || self.may_be_isolated();
+        self.has_local_errors = self.targets.values().any(|scheduled| scheduled.local_error.is_some());
+        self.needs_isolation_check |=
+            self.has_local_errors || self.has_lost_connectivity || self.may_be_isolated();
         for (serial, scheduled) in &mut self.targets {
             let from = scheduled.effective_verdict();
             scheduled.expire_stale_state(now, &mut self.budget);
@@ -356,7 +382,7 @@ impl ProbeScheduler {
         let mut sending_resumed = false;
         for timer_action in timer_actions {
             if let TimerAction::Report(timed, _) = &timer_action {
-                sending_resumed |= scheduled.update_send_error(timed);
+                sending_resumed |= scheduled.update_local_error(timed);
             }
             if let TimerAction::Report(_, Some(change)) = &timer_action {
                 self.needs_isolation_check |=
@@ -379,7 +405,7 @@ impl ProbeScheduler {
         self.dirty.insert(serial);
         reschedule_wakeup(&mut self.wakeups, serial, scheduled);
         if sending_resumed {
-            self.clear_send_errors(serial);
+            self.clear_local_errors(serial);
         }
     }
 
@@ -402,11 +428,12 @@ impl ProbeScheduler {
             spec: entry.spec.clone(),
             timer,
             is_canary,
+            is_blocked: false,
             provisional: None,
             frozen: None,
             reported: entry.status.clone(),
             wakeup: None,
-            send_error: None,
+            local_error: None,
         };
         scheduled.provisional =
             provisional.map(|verdict| (verdict, now + scheduled.max_recovery_time(PROVISIONAL_LIFETIME)));

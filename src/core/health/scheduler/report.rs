@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::IsolationLevel;
+use super::{BlockedCanary, IsolationLevel};
 use crate::health::isolation_detector::{ConnectivityLoss, TargetFraction};
 use crate::health::state_machine::{VerdictTracker, VerdictTransition};
 use crate::health::target::ProbeSpec;
@@ -28,6 +28,7 @@ pub struct HealthReport {
     pub connectivity_loss: Option<Arc<ConnectivityLoss>>,
     /// For each address family, whether this server may have lost its own connectivity.
     pub isolation: [IsolationLevel; 2],
+    pub blocked_canaries: Vec<BlockedCanary>,
     /// Periods of isolation that began or ended.
     pub isolation_events: Vec<IsolationEvent>,
     /// Targets that failed while this server was isolated, and are only now removed from DNS responses.

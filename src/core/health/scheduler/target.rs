@@ -7,9 +7,9 @@ use super::wakeups::Wakeup;
 use crate::health::check::CheckKind;
 use crate::health::probe_timer::ProbeTimer;
 use crate::health::reprobe_budget::ReprobeBudget;
-use crate::health::state_machine::VerdictTracker;
 use crate::health::target::ProbeSpec;
 use crate::health::target_status::{MAX_VERDICT_AGE, TargetVerdict};
+use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::{DRILL_LAYER, ProbeResult, TimedProbeResult, Verdict};
 
 /// A target in the probe scheduler.
@@ -18,6 +18,8 @@ pub(super) struct ScheduledTarget {
     pub(super) spec: Arc<ProbeSpec>,
     pub(super) timer: ProbeTimer,
     pub(super) is_canary: bool,
+    /// Whether the target is a [blocked canary](super::canaries).
+    pub(super) is_blocked: bool,
     /// For a target that a reload has changed: the last verdict on its address, and when that expires if no
     /// probe completes first.
     pub(super) provisional: Option<(Verdict, Instant)>,
@@ -27,36 +29,36 @@ pub(super) struct ScheduledTarget {
     pub(super) reported: TargetVerdict,
     /// The target's entry in `ProbeScheduler::wakeups`.
     pub(super) wakeup: Option<Wakeup>,
-    /// Why this server cannot probe the target, or `None` if it can.
-    pub(super) send_error: Option<ProbeSendError>,
+    /// The last local error, if it is evidence of isolation.
+    pub(super) local_error: Option<IsolatingError>,
 }
 
-/// Why probes of a target cannot be sent.
+/// A local error that no result has followed: neither one of its target, nor a success in its address family.
 #[derive(Debug)]
-pub(super) struct ProbeSendError {
+pub(super) struct IsolatingError {
     since: Instant,
     pub(super) message: Arc<str>,
     /// Whether the probe had no network path out of this server. Otherwise the server lacked a resource,
     /// possibly only briefly.
-    pub(super) is_network_error: bool,
+    pub(super) lacks_route: bool,
 }
 
 impl ScheduledTarget {
     /// Returns whether `timed` is a success after probes that could not be sent.
-    pub(super) fn update_send_error(&mut self, timed: &TimedProbeResult) -> bool {
-        let (message, is_network_error) = match &timed.result {
-            ProbeResult::Unsent(message) => (message, true),
+    pub(super) fn update_local_error(&mut self, timed: &TimedProbeResult) -> bool {
+        let (message, lacks_route) = match &timed.result {
+            ProbeResult::NoRoute(message) => (message, true),
             ProbeResult::Local(message) if self.is_probed_directly() => (message, false),
             ProbeResult::Failed(cause) if cause.layer == DRILL_LAYER => return false,
             ProbeResult::Local(_) | ProbeResult::Late | ProbeResult::Interrupted => return false,
             ProbeResult::Failed(_) | ProbeResult::Succeeded(_) | ProbeResult::SucceededUntimed => {
                 // An older probe may have been sent before connectivity was lost.
-                let cleared = self.send_error.take_if(|error| error.since < timed.started);
+                let cleared = self.local_error.take_if(|error| error.since < timed.started);
                 return cleared.is_some() && timed.result.is_success();
             }
         };
-        let since = self.send_error.as_ref().map_or(timed.timestamp, |error| error.since);
-        self.send_error = Some(ProbeSendError { since, message: Arc::clone(message), is_network_error });
+        let since = self.local_error.as_ref().map_or(timed.timestamp, |error| error.since);
+        self.local_error = Some(IsolatingError { since, message: Arc::clone(message), lacks_route });
         false
     }
 
@@ -67,14 +69,23 @@ impl ScheduledTarget {
     }
 
     /// Returns up if probes say so; otherwise the frozen verdict, the provisional one, or else the one from
-    /// probes.
+    /// probes. A failure that is attributed to the loss of one address family counts as up.
     pub(super) fn effective_verdict(&self) -> Verdict {
-        match (self.timer.tracker().verdict(), self.frozen, self.provisional) {
+        let tracker = self.timer.tracker();
+        let lacks_family =
+            matches!(tracker.connectivity(), Connectivity::FamilySuspected | Connectivity::FamilyLost);
+
+        match (tracker.verdict(), self.frozen, self.provisional) {
             (Verdict::Up, ..) => Verdict::Up,
             (_, Some(frozen), _) => frozen,
+            (Verdict::Down, None, _) if lacks_family && tracker.is_local_fault() => Verdict::Up,
             (Verdict::Unknown, None, Some((provisional, _))) => provisional,
             (tracked, ..) => tracked,
         }
+    }
+
+    pub(super) fn last_success(&self) -> Option<Instant> {
+        self.timer.tracker().failure_timeline().last_success
     }
 
     /// Returns the longest time that health probes need to mark this address up if it is working, whatever
@@ -99,7 +110,7 @@ impl ScheduledTarget {
                 .last_result_at()
                 .is_some_and(|time| is_older_than(time, MAX_VERDICT_AGE.max(3 * check.interval))) =>
             {
-                *self.timer.tracker_mut() = VerdictTracker::unknown(now);
+                self.timer.tracker_mut().expire(now);
             }
             Verdict::Suspect { until } if is_older_than(until, check.interval + check.timeout) => {
                 self.timer.expire_suspicion(budget);

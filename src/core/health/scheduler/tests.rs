@@ -243,7 +243,7 @@ fn verdicts_on_targets_that_cannot_be_probed_expire() {
 fn node_that_failed_before_connectivity_was_lost_stays_down() {
     let specs = [tcp_spec("a", "192.0.2.1"), tcp_spec("b", "192.0.2.2"), tcp_spec("c", "192.0.2.3")];
     let mut replay = ReplayFixture::new(&specs);
-    let unsent = || ProbeResult::Unsent("no route".into());
+    let no_route = || ProbeResult::NoRoute("no route".into());
     specs.iter().for_each(|spec| replay.feed_result(spec, SUCCESS, 0));
     for second in [1, 2] {
         replay.feed_result(&specs[0], connect_failure(), second);
@@ -254,7 +254,7 @@ fn node_that_failed_before_connectivity_was_lost_stays_down() {
         replay.feed_result(&specs[2], connect_failure(), second);
     }
     for second in [4, 5] {
-        specs.iter().for_each(|spec| replay.feed_result(spec, unsent(), second));
+        specs.iter().for_each(|spec| replay.feed_result(spec, no_route(), second));
     }
     let report = replay.scheduler.take_report(replay.instant_at(6)).unwrap();
     assert_eq!(

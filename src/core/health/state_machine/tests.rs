@@ -100,7 +100,8 @@ fn a_local_failure_changes_only_the_cause_of_an_unknown_verdict() {
         fixture.apply_result(result);
         let before = fixture.0.clone();
         fixture.apply_result(ProbeResult::Local("out of file descriptors".into()));
-        assert_eq!(fixture.0, before);
+        assert_eq!(VerdictTracker { local_errors: None, ..fixture.0.clone() }, before);
+        assert!(!fixture.0.is_unprobeable());
     }
 }
 

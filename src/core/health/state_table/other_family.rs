@@ -1,30 +1,42 @@
-//! Lets an address that no nameserver can probe follow the result of the same node and check in the other address
+//! Lets an address without a current result follow the result of the same node and check in the other address
 //! family. Otherwise a nameserver without IPv6 would keep a failed node in its AAAA answers.
 
 use super::records::PeerDetails;
 use super::{FleetVerdict, HealthTable, HealthTableEntry};
 use crate::health::target::TargetId;
+use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::Verdict;
-use crate::topology::cluster::IpFamily;
 
 impl HealthTable {
     /// Records and returns whether no nameserver can probe the target.
-    pub(crate) fn update_unprobeable(&mut self, id: TargetId, has_votes: bool, peers: &PeerDetails) -> bool {
+    pub(crate) fn update_unprobeable(&mut self, id: TargetId, has_peers: bool, peers: &PeerDetails) -> bool {
         let entry = &mut self.entries[id.0 as usize];
+        let tracker = &entry.status.tracker;
+        let is_cut_off = match tracker.connectivity() {
+            Connectivity::Working => false,
+            // The votes settle a suspicion.
+            Connectivity::FamilySuspected if has_peers => false,
+            _ => tracker.raw_verdict().verdict != Verdict::Up,
+        };
+        let has_own_result = tracker.has_result() && !tracker.is_unprobeable() && !is_cut_off;
+
         entry.followed_status = None;
         entry.has_peer_result = peers.has_result;
-        entry.is_unprobeable = !has_votes
-            && (entry.status.tracker.is_unprobeable()
-                || entry.handoff_expiry.is_some() && peers.is_unprobeable);
+        entry.has_been_probed |= has_own_result || peers.has_result;
+        entry.is_unprobeable = !peers.has_result && (tracker.is_unprobeable() || is_cut_off);
         entry.is_unprobeable
     }
 
-    /// Call this after counting the votes on the cluster's other targets. Returns `false` if the node's status in the
-    /// other family is unknown.
+    /// Call this after counting the votes on the cluster's other targets. Returns `false` if the other family says
+    /// nothing about the address.
     pub(crate) fn follow_other_family(&mut self, id: TargetId) -> bool {
         let known = self.other_family_entries(id).filter(|other| !other.is_unprobeable);
         let best = known.max_by_key(|other| other.member_verdict().verdict != Verdict::Down);
         let Some(other) = best else { return false };
+        if !self.entry(id).may_follow(other) {
+            return false;
+        }
+
         let member = other.member_verdict();
         let record = other.record.clone();
         let first_success = other.first_success;
@@ -37,18 +49,35 @@ impl HealthTable {
         true
     }
 
-    pub(super) fn is_probed_only_in_other_family(&self, id: TargetId) -> bool {
-        self.entry(id).status.tracker.is_unprobeable()
-            && self.other_family_entries(id).any(|other| !other.status.tracker.is_unprobeable())
-    }
-
-    /// Skips the addresses whose status is unknown.
+    /// Skips the addresses whose status is unknown. A pool has at most 128 addresses.
     fn other_family_entries(&self, id: TargetId) -> impl Iterator<Item = &HealthTableEntry> {
         let target = self.target(id);
-        let family = if target.family() == IpFamily::V4 { IpFamily::V6 } else { IpFamily::V4 };
-        let pool = self.pools.get(&(target.cluster, target.check, family)).into_iter().flatten();
-        pool.map(|id| self.entry(*id)).filter(|other| {
+        let pool = self.pools.get(&(target.cluster, target.check, target.family().other()));
+        pool.into_iter().flatten().map(|id| self.entry(*id)).filter(|other| {
             other.target.node == target.node && other.member_verdict().verdict != Verdict::Unknown
         })
+    }
+}
+
+impl HealthTableEntry {
+    fn may_follow(&self, other: &HealthTableEntry) -> bool {
+        let tracker = &self.status.tracker;
+        let other_verdict = other.member_verdict();
+        let has_other_failed = other_verdict.verdict == Verdict::Down;
+
+        match tracker.connectivity() {
+            Connectivity::Lost => return false,
+            // This server reaches the family, so the cause may be the address's own, such as a null route.
+            Connectivity::Working if self.has_been_probed && !has_other_failed => return false,
+            Connectivity::Working | Connectivity::FamilySuspected | Connectivity::FamilyLost => {}
+        }
+
+        // If the addresses already differed at the last result, one says nothing about the other.
+        let Some(last_success) = tracker.failure_timeline().last_success else { return true };
+        match (self.status.up_or_down(), has_other_failed) {
+            (Some(Verdict::Up), true) => other.record.status.since >= last_success,
+            (Some(Verdict::Down), false) => other_verdict.recovered_at >= Some(tracker.stable_since()),
+            _ => true,
+        }
     }
 }

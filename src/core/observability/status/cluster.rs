@@ -142,7 +142,7 @@ pub struct TargetStatus {
     pub clients: Option<u32>,
     /// Whether the node itself has requested no new clients.
     pub drain: bool,
-    /// A warning reported by the node, or one about its HLS segments or its load.
+    /// A warning reported by the node, or one about its HLS segments, its load, or probes that give no result.
     pub warning: Option<String>,
     /// Whether the node comes from an inventory and is still booting. Present only if `true`.
     #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]

@@ -301,7 +301,7 @@ mod tests {
             match validate_playlist(check, media, age, &mut positions, now) {
                 Ok(()) => None,
                 Err(ProbeError::Target(cause)) => Some(cause.to_string()),
-                Err(ProbeError::Local(reason) | ProbeError::Unsent(reason)) => {
+                Err(ProbeError::Local(reason) | ProbeError::NoRoute(reason)) => {
                     Some(format!("local: {reason}"))
                 }
             }

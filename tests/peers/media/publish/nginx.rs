@@ -125,7 +125,12 @@ async fn documented_wrapper_reports_a_failed_ffmpeg_publish() {
     // Allow enough time for a busy machine.
     let script = include_str!("../../../../packaging/checks/push-check").replace("KILL 4", "KILL 19");
     let command = vec!["/bin/sh".into(), "-c".into(), script];
-    let exec = CheckKind::Exec(ExecCheck { command, load_label: "load".into(), unknown_is_failure: false });
+    let exec = CheckKind::Exec(ExecCheck {
+        command,
+        load_label: "load".into(),
+        unknown_is_failure: false,
+        expected_statuses: Vec::new(),
+    });
     let prober = TestProber::new(exec, nginx.rtmp).with_timeout(LONG_TIMEOUT);
     let result = prober.probe_result().await;
     assert!(result.starts_with("command: ") && result.contains("ffmpeg could not publish"), "{result}");

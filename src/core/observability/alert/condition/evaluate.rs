@@ -13,7 +13,7 @@ use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_dow
 use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
 use super::overloaded::{full_node_conditions, missing_load_conditions, overload_conditions};
 use super::overridden::all_overridden_conditions;
-use super::unprobeable::unprobeable_check_conditions;
+use super::unprobeable::{blocked_canaries_condition, unprobeable_check_conditions};
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use super::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
@@ -173,6 +173,7 @@ pub fn evaluate_health(
     conditions.extend(missing_load_conditions(snapshot, &all_clusters, unix_time));
     conditions.extend(all_overridden_conditions(snapshot, to_unix_time));
     conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
+    conditions.extend(blocked_canaries_condition(snapshot, now, unix_time));
 
     retain_used_clusters(&mut conditions, snapshot);
     Some(HealthConditions { broad: conditions, nodes })

@@ -33,9 +33,7 @@ pub(crate) fn may_be_isolated(snapshot: &Snapshot) -> bool {
 /// Returns whether there are addresses that this server cannot probe, and all of them follow the other family.
 pub(super) fn is_covered_by_other_family(snapshot: &Snapshot) -> bool {
     let mut unprobeable = all_targets(snapshot).filter(|state| state.local.is_unprobeable()).peekable();
-    snapshot.connectivity_loss.is_some()
-        && unprobeable.peek().is_some()
-        && unprobeable.all(|state| state.health.follows_other_family)
+    unprobeable.peek().is_some() && unprobeable.all(|state| state.health.follows_other_family)
 }
 
 fn describe_isolation(snapshot: &Snapshot) -> String {
@@ -102,9 +100,8 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
 /// Returns a summary and start time if no node responds over one address family, and the fault may be local.
 fn detect_isolated_family(snapshot: &Snapshot) -> Option<(String, Instant)> {
     let family = IpFamily::ALL.into_iter().find(|family| snapshot.isolated[*family as usize])?;
-    let down = all_targets(snapshot)
-        .filter(|state| state.target.family() == family && state.effective_verdict == Verdict::Down);
-    let since = down.map(|state| state.health.status.since).max()?;
+    let targets = all_targets(snapshot).filter(|state| state.target.family() == family);
+    let since = targets.filter_map(|state| state.local.down_since()).max()?;
     let name = family.name();
     let has_canaries =
         snapshot.plan.isolation.canaries.iter().any(|canary| IpFamily::from_address(canary.ip()) == family);

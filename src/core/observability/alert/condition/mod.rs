@@ -150,7 +150,7 @@ alert_kinds! {
     NodePartlyFailing: Warning, Fleet, ["nodes", "failing intermittently", "recovered"];
     /// Probes or verdicts are delayed, so failures may be detected too late.
     ProbesBehind: Warning, Server;
-    /// This server cannot probe some targets of a check, or gets no load reports from a cluster that should send them.
+    /// This server cannot probe some targets of a check or some canaries, or gets no load reports from a cluster that should send them.
     CheckBlind: Warning, Server, ["clusters", "without load reports", "reporting again"];
     /// Dynamic names have IPv6 in only some of their clusters, and `ipv6` is not set.
     Ipv6Incomplete: Info, Fleet;

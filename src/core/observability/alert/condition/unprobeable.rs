@@ -1,4 +1,4 @@
-//! Detects health checks with targets that this server cannot probe.
+//! Detects health checks with targets that this server cannot probe, and canaries that it cannot reach.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,12 +6,15 @@ use std::time::{Duration, Instant};
 
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::health::isolation_detector::CANARY_KEY;
 use crate::health::verdict::{FailureCause, Verdict};
 
-/// A target is considered unprobeable if its verdict stays unknown for this long plus its check interval.
+/// A target is reported if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// The same for a target whose probes cannot be sent, which keeps its last verdict for much longer.
-const UNSENT_GRACE_PERIOD: Duration = Duration::from_secs(15);
+/// The same for a target that has only local errors, which keeps its last verdict for much longer.
+const LOCAL_ERRORS_GRACE_PERIOD: Duration = Duration::from_secs(15);
+/// Canaries belong to third parties, whose brief outages need no attention.
+const CANARY_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Returns an alert condition for each health check with addresses that have had no probe result for too long.
 /// Nodes that are drained or forced down do not count.
@@ -30,7 +33,7 @@ pub(super) fn unprobeable_check_conditions(
             first: None,
         });
         counts.total += 1;
-        let missing = find_lost_route(snapshot, state, now).or_else(|| find_missing_result(state, now));
+        let missing = find_local_errors(snapshot, state, now).or_else(|| find_missing_result(state, now));
         if let Some((age, cause)) = missing {
             counts.unknown += 1;
             counts.since = counts.since.min(unix_time.saturating_sub(age));
@@ -61,6 +64,32 @@ pub(super) fn unprobeable_check_conditions(
     checks.into_iter().filter_map(condition).collect()
 }
 
+pub(super) fn blocked_canaries_condition(
+    snapshot: &Snapshot,
+    now: Instant,
+    unix_time: Duration,
+) -> Option<AlertCondition> {
+    let canaries = snapshot.blocked_canaries.iter();
+    let blocked: Vec<_> =
+        canaries.filter(|canary| now >= canary.failing_since + CANARY_GRACE_PERIOD).collect();
+    let first = blocked.iter().min_by_key(|canary| canary.failing_since)?;
+
+    let addresses: Vec<String> = blocked.iter().map(|canary| canary.address.to_string()).collect();
+    let summary = format!(
+        "this nameserver reaches its nodes, but not {} of {} canaries, which isolation detection therefore \
+         ignores: {}{}",
+        blocked.len(),
+        snapshot.plan.isolation.canaries.len(),
+        addresses.join(", "),
+        first.cause.as_ref().map(|cause| format!(" ({})", cause.message)).unwrap_or_default()
+    );
+
+    let identity =
+        AlertKey { kind: AlertKind::CheckBlind, labels: vec![(AlertLabel::Check, CANARY_KEY.into())] };
+    let since = unix_time.saturating_sub(now.saturating_duration_since(first.failing_since));
+    Some(AlertCondition::new(identity, sanitize_line(&summary), since))
+}
+
 fn targets_not_withdrawn(pools: &ClusterPools) -> impl Iterator<Item = &TargetState> {
     pools.targets.iter().filter(move |state| {
         let active = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
@@ -68,9 +97,9 @@ fn targets_not_withdrawn(pools: &ClusterPools) -> impl Iterator<Item = &TargetSt
     })
 }
 
-/// Returns for how long probes have not left this server, and why. An isolated server has another alert, so the
+/// Returns for how long probes have had only local errors, and the last one. An isolated server has another alert, so the
 /// time of its isolation does not count.
-fn find_lost_route<'s>(
+fn find_local_errors<'s>(
     snapshot: &Snapshot,
     state: &'s TargetState,
     now: Instant,
@@ -79,10 +108,11 @@ fn find_lost_route<'s>(
         return None;
     }
 
-    let unsent = state.local.blind_since.as_ref()?;
-    let since = snapshot.isolation_ended_at.map_or(unsent.time, |ended_at| ended_at.max(unsent.time));
+    let errors = state.local.uncovered_errors.as_ref()?;
+    let since = snapshot.isolation_ended_at.map_or(errors.since, |ended_at| ended_at.max(errors.since));
     let age = now.saturating_duration_since(since);
-    (age >= state.target.spec.check.interval + UNSENT_GRACE_PERIOD).then_some((age, Some(&unsent.cause)))
+    (age >= state.target.spec.check.interval + LOCAL_ERRORS_GRACE_PERIOD)
+        .then_some((age, Some(&errors.cause)))
 }
 
 /// Returns for how long the health has been unknown, and why. An address that other nameservers probe counts only if

@@ -16,6 +16,7 @@ use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::after_cname::group_has_clients;
 use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
 use crate::authority::snapshot::view::ServiceView;
+use crate::health::isolation_detector::CANARY_KEY;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
 use crate::steering::client_classes::RankedList;
@@ -338,6 +339,11 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             }
             AlertKind::VantageInDoubt => ViewerImpact::MaybeDownNodes,
             AlertKind::CheckBlind if key.label(AlertLabel::Check).is_none() => ViewerImpact::OverloadedNodes,
+            AlertKind::CheckBlind
+                if key.label(AlertLabel::Check).is_some_and(|check| **check == *CANARY_KEY) =>
+            {
+                ViewerImpact::Unaffected
+            }
             AlertKind::ProbesBehind | AlertKind::CheckBlind => ViewerImpact::SlowFailover,
             AlertKind::ZoneUntrusted => ViewerImpact::DnssecBogus,
             AlertKind::AddressMissing if key.label(AlertLabel::Address).is_some() => {
