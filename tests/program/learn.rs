@@ -52,9 +52,9 @@ pub(crate) fn run_learn(fixture: &ServerFixture, args: &[&str], input: &[u8]) ->
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-pub(crate) fn gzip(text: &str) -> Vec<u8> {
+pub(crate) fn gzip(contents: impl AsRef<[u8]>) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.write_all(contents.as_ref()).unwrap();
     encoder.finish().unwrap()
 }
 
@@ -99,7 +99,7 @@ fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
     ] {
         assert!(code == 0 && stderr.contains(expected), "{expected}: {stderr}");
     }
-    let compressed = gzip(&rtt_log_lines(0).concat());
+    let compressed = gzip(rtt_log_lines(0).concat());
     for (input, cause) in [
         (unusable.as_bytes(), "no usable RTT samples"),
         (b"", "no usable RTT samples"),

@@ -129,9 +129,29 @@ fn damaged_or_foreign_file_is_reported_and_the_other_logs_are_used() {
         (br#"{"log":"1700000000,11.0.10.7,fra,1"#.to_vec(), "1 line with truncated or invalid JSON"),
         (vec![b'x'; 200_000], "skipped 1 line longer than 64 KiB"),
         (pointer.as_bytes().to_vec(), "Git LFS"),
+        (gzip(&compressed), "warning: skipped `other.log`: the file is compressed"),
+        (b"\xfd7zXZ\0".to_vec(), "warning: skipped `other.log`: the file is compressed"),
+        (b"SQLite format 3\0".to_vec(), "warning: skipped `other.log`: the file is an SQLite database"),
     ] {
         let (is_same, stderr) = logs.learn(contents, "other.log sin.log fra.log");
         assert!(is_same && stderr.contains(message), "{message}: {stderr}");
+    }
+}
+
+#[test]
+fn learn_fails_if_it_skips_every_log_or_a_path_is_wrong() {
+    let logs = LearnFixture::new();
+    fs::write(logs.fixture.path("old.xz"), b"\xfd7zXZ\0").unwrap();
+    logs.fixture.write_file("empty.log", "");
+
+    for (args, culprit) in [
+        (["old.xz", "old.xz"], "`old.xz`"),
+        (["old.xz", "empty.log"], "`old.xz`"),
+        (["sin.log", "missing.log"], "`missing.log`"),
+        (["sin.log", "zones"], "`zones`"),
+    ] {
+        let (code, table, stderr) = run_learn(&logs.fixture, &args, b"");
+        assert!(code == 1 && table.is_empty() && stderr.contains(culprit), "{args:?}: {stderr}");
     }
 }
 

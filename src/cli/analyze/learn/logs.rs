@@ -100,8 +100,9 @@ impl<'i> AccessLogReader<'i> {
         })
     }
 
-    /// Reads logs given as `FILE` or `CLUSTER=FILE`. A truncated or corrupt log is read up to the damage.
-    /// Fails if a log cannot be opened or is binary, or if all logs are damaged.
+    /// Reads logs given as `FILE` or `CLUSTER=FILE`. A truncated or corrupt log is read up to the damage, and
+    /// an archive or other binary file is skipped, both with a warning. Fails if that applies to all logs, or
+    /// if one cannot be opened.
     pub(super) fn read_logs(mut self, arguments: &[PathBuf]) -> Result<LogContents, String> {
         let logs: Vec<_> = arguments.iter().map(|argument| self.split_argument(argument)).collect();
         let paths: Vec<String> = logs.iter().map(|(_, path)| path.display().to_string()).collect();
@@ -139,15 +140,10 @@ impl<'i> AccessLogReader<'i> {
 
             let Err(error) = scanned else { continue };
             damaged_count += 1;
-            // These are the errors of the gzip decoder.
-            let is_damaged = matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidInput);
-            if !is_damaged || damaged_count == arguments.len() {
-                return Err(format!("cannot read `{name}`: {error}"));
+            match describe_damage(name, &error, line_count) {
+                Some(warning) if damaged_count < arguments.len() => self.warnings.push(warning),
+                _ => return Err(format!("cannot read `{name}`: {error}")),
             }
-            self.warnings.push(format!(
-                "`{name}` is truncated or corrupt ({error}); skipped the rest of the file after {}",
-                format_count(line_count, "line")
-            ));
         }
 
         let keys: Vec<&str> = self.rules.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
@@ -204,21 +200,25 @@ impl LogScanner<'_> {
         }
     }
 
-    /// Detects whether the log has one record per line or MediaMTX's lists of SRT connections. Fails for a
-    /// binary file.
+    /// Detects whether the log has one record per line or MediaMTX's lists of SRT connections. Fails with
+    /// [`ErrorKind::InvalidData`] for a binary file.
     fn scan_text(&mut self, text: &mut impl BufRead) -> io::Result<()> {
         let mut buffer = Vec::new();
         let head_result = text.by_ref().take(HEAD_BYTES).read_to_end(&mut buffer);
         let head = buffer.strip_prefix(UTF8_BOM).unwrap_or(&buffer);
         self.wrong_kind = match FileKind::detect(&buffer) {
             Some(FileKind::Archive(format)) => {
-                return Err(io::Error::other(format!(
+                let message = format!(
                     "the file is compressed or archived; pipe `{} FILE` into `steerdns learn -`",
                     format.extract_command()
-                )));
+                );
+                return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
             Some(kind) if kind.is_text() => Some(kind.error_message()),
-            Some(kind) => return Err(io::Error::other(format!("the file {}", kind.error_message()))),
+            Some(kind) => {
+                let message = format!("the file {}", kind.error_message());
+                return Err(io::Error::new(ErrorKind::InvalidData, message));
+            }
             None => describe_json_document(head),
         };
         if let Err(error) = head_result {
@@ -303,6 +303,20 @@ impl LogScanner<'_> {
             }),
             SrtListItem::Truncated => self.sink.skip_line(SkipReason::InvalidResponse, || None),
         })
+    }
+}
+
+/// Returns the warning for a log whose contents caused `error` after `line_count` lines, or `None` for an I/O
+/// error.
+fn describe_damage(path: &str, error: &io::Error, line_count: usize) -> Option<String> {
+    match error.kind() {
+        ErrorKind::InvalidData => Some(format!("skipped `{path}`: {error}")),
+        // These are the errors of the gzip decoder.
+        ErrorKind::UnexpectedEof | ErrorKind::InvalidInput => Some(format!(
+            "`{path}` is truncated or corrupt ({error}); skipped the rest of the file after {}",
+            format_count(line_count, "line")
+        )),
+        _ => None,
     }
 }
 
