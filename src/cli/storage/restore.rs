@@ -31,8 +31,8 @@ pub(crate) struct RestoreArgs {
     /// restore fails if a file already exists
     #[arg(long, conflicts_with = "check")]
     replace: bool,
-    /// Allow restoring files to this directory, in addition to /var/lib/steerdns and the directory that
-    /// contains steerdns.toml; may be repeated
+    /// Allow restoring files to this directory, in addition to /var/lib/steerdns, /var/lib/steerdns-rtt and
+    /// the directory that contains steerdns.toml; may be repeated
     #[arg(long, visible_alias = "state-dir", value_name = "DIR")]
     into: Vec<PathBuf>,
     #[command(flatten)]

@@ -37,6 +37,8 @@ use steerdns_io::state;
 const DISPLACED_SUFFIX: &str = ".before-restore";
 /// The suffix of files that a restore is still writing.
 const TEMP_SUFFIX: &str = ".restoring";
+/// Where `steerdns-rtt` delivers the RTT table by default.
+const RTT_JOB_DIR: &str = "/var/lib/steerdns-rtt";
 
 /// A verified backup, and the local paths to restore its files to.
 #[derive(Debug)]
@@ -55,7 +57,7 @@ pub struct RestorePlan {
 /// Verifies the archive and resolves the destination of each file, without writing anything.
 ///
 /// steerdns.toml is restored to `config`. The other files go next to it or to the paths that it specifies,
-/// but only inside its directory, `/var/lib/steerdns`, and `allowed_dirs`.
+/// but only inside its directory, `/var/lib/steerdns`, `/var/lib/steerdns-rtt`, and `allowed_dirs`.
 pub fn plan_restore(backup: &Path, config: &Path, allowed_dirs: &[PathBuf]) -> Result<RestorePlan, String> {
     let try_plan = || {
         let archive = BackupArchive::open(backup)?;
@@ -126,6 +128,7 @@ fn resolve_destinations(
         let is_permitted = |relative: &Path| allow_hidden || !is_hidden(relative);
         let is_allowed = default_dirs.iter().any(|root| path.strip_prefix(root).is_ok_and(is_permitted));
         let is_allowed = is_allowed
+            || is_rtt_table_path(&path)
             || allowed_dirs.iter().any(|root| path.starts_with(root))
             || is_mounted_copy(archive, paths.len(), &path);
 
@@ -148,6 +151,12 @@ fn resolve_destinations(
         return Err("two files in the archive have the same destination".into());
     }
     Ok((paths, is_certificate_outside))
+}
+
+/// Returns whether `path` is a visible file directly in [`RTT_JOB_DIR`]. The subdirectories hold the job's SSH
+/// keys and working files, and its user could replace one with a symlink, which root would follow.
+fn is_rtt_table_path(path: &Path) -> bool {
+    path.parent() == Some(Path::new(RTT_JOB_DIR)) && !is_hidden(path)
 }
 
 /// Returns whether `path` is in a read-only directory, such as a ConfigMap, and equals the archive's file `index`.
@@ -562,6 +571,21 @@ mod tests {
         fs::rename(path("state"), path("elsewhere")).unwrap();
         symlink(path("elsewhere"), path("state")).unwrap();
         restore().unwrap();
+    }
+
+    #[test]
+    fn rtt_table_may_be_restored_but_not_the_private_files_of_its_job() {
+        assert!(is_rtt_table_path(Path::new("/var/lib/steerdns-rtt/rtt.csv")));
+
+        for path in [
+            "/var/lib/steerdns-rtt",
+            "/var/lib/steerdns-rtt/.gitconfig",
+            "/var/lib/steerdns-rtt/.ssh/authorized_keys",
+            "/var/lib/steerdns-rtt/work/rtt.csv",
+            "/var/lib/steerdns-rtt2/rtt.csv",
+        ] {
+            assert!(!is_rtt_table_path(Path::new(path)), "{path}");
+        }
     }
 
     #[test]
