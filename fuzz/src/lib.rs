@@ -3,7 +3,7 @@
 //! ```text
 //! respond      a DNS packet: the response must fit the size limit and match its query
 //! master_file  a zone file, as written by an operator or a script
-//! files        the configuration files: if they load, the result must answer queries
+//! files        the configuration files and an RTT table: if they load, the result must answer queries. Or an access log
 //! stream       bytes from a TCP client: only complete frames come back, and the connection closes
 //! database     a GeoIP database
 //! frame        an Ethernet frame from XDP: parsing stays in bounds, and the response headers are correct
@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use steerdns_config::diagnostic::SourceFile;
 use steerdns_config::read::FileSystem;
+use steerdns_config::tables::rtt_log::{LogLineParser, LogParseOptions, srt};
 use steerdns_config::zonefile;
 use steerdns_core::authority::answer::counters::QueryCounters;
 use steerdns_core::authority::answer::respond::respond as answer;
@@ -82,6 +83,7 @@ kind = \"tcp\"
 port = 443
 [policy.near]
 clusters = [\"sin\", \"fra\"]
+rtt = \"rtt.csv\"
 [cluster.sin]
 place = [1.35, 103.82]
 [cluster.sin.node]
@@ -132,15 +134,39 @@ $GENERATE 1-3/2 h${0,3,x} A 192.0.2.$
 $INCLUDE more.zone
 ";
 const INCLUDED_ZONE_TEXT: &str = "more 60 IN TXT included\n";
+const RTT_TABLE: &str = "# measured until 2027-01-15T08:00:00Z
+# stale clusters: fra=2027-01-14T08:00:00Z
+from,cluster,ms,networks,only_in,recent_delay_ms
+203.0.113.0/24,sin,12.5,,,
+AS64500,sin,18,,,
+US-CA,fra,150,,,
+DE,fra,9,0,,
+1.35;103.82,fra,160,40,SG,
+1.35;103.82,sin,10008,12,SG,timeout
+AS64500;1.35;103.82,fra,210,5,SG,50
+";
+/// The valid version of each fuzzed file, in the order of the input.
+const DEFAULT_FILES: [&str; FILE_COUNT] = [SERVER_TOML, CLUSTERS_TOML, SERVICES_TOML, ZONE_TEXT, RTT_TABLE];
+const FILE_COUNT: usize = 5;
+/// One log of each format that `steerdns learn` reads.
+const ACCESS_LOGS: [&str; 7] = [
+    "1767571200.123,203.0.113.7,sin,12500\n1767571201,2001:db8::7,fra,timeout\n",
+    "Jan  5 00:00:00 lb haproxy[9]: 2026-01-05T08:00:00+08:00 203.0.113.7:52314 sin 12500\n",
+    "time,client_ip,status,rtt_ms\n\"05/Jan/2026:08:00:00 +0800\",203.0.113.7,200,12.5\n",
+    "203.0.113.7 - - [05/Jan/2026:08:00:00 +0800] \"GET / HTTP/1.1\" 200 5 remote_addr=203.0.113.7 rtt=12.5ms\n",
+    r#"{"log":"1767571200,203.0.113.7,sin,12500\n"}"#,
+    r#"{"request":{"remote_ip":"203.0.113.7"},"timestamp":1767571200000,"tcpinfo_rtt":12500}"#,
+    r#"{"items":[{"remoteAddr":"203.0.113.7:5000","msRTT":12.5}]}{"error":"authentication error"}"#,
+];
 
-/// Reads a file of the in-memory configuration. `texts` holds the four fuzzed files: steerdns.toml,
-/// clusters.toml, the services and the zone file.
-fn read_virtual_file(path: &Path, texts: &[&[u8]; 4]) -> io::Result<Vec<u8>> {
+/// Reads a file of the in-memory configuration. `texts` replaces [`DEFAULT_FILES`].
+fn read_virtual_file(path: &Path, texts: &[&[u8]; FILE_COUNT]) -> io::Result<Vec<u8>> {
     let bytes = match path.to_string_lossy().trim_start_matches("./") {
         "steerdns.toml" => texts[0],
         "zones/clusters.toml" => texts[1],
         "zones/live.example.com.toml" => texts[2],
         "zones/live.example.com.zone" => texts[3],
+        name if name.ends_with("/rtt.csv") => texts[4],
         "zones/more.zone" => INCLUDED_ZONE_TEXT.as_bytes(),
         "own.csv" => b"11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n",
         "cookies" => b"e5e973e5a6b2a43f48e7dc849e37bfcf\n",
@@ -150,8 +176,8 @@ fn read_virtual_file(path: &Path, texts: &[&[u8]; 4]) -> io::Result<Vec<u8>> {
     Ok(bytes.to_vec())
 }
 
-/// Loads the configuration with these four files. Returns `None` if it is invalid.
-fn load_config(texts: &[&[u8]; 4]) -> Option<LoadedConfig> {
+/// Loads the configuration with these files. Returns `None` if it is invalid.
+fn load_config(texts: &[&[u8]; FILE_COUNT]) -> Option<LoadedConfig> {
     let list_dir = |_: &Path| {
         Ok(["clusters.toml", "live.example.com.toml", "live.example.com.zone"].map(String::from).to_vec())
     };
@@ -169,7 +195,7 @@ fn build_snapshot(loaded: LoadedConfig) -> Snapshot {
 
 /// The snapshot of the valid configuration, from which fuzzed queries are answered.
 static SNAPSHOT: LazyLock<Snapshot> = LazyLock::new(|| {
-    let texts = [SERVER_TOML, CLUSTERS_TOML, SERVICES_TOML, ZONE_TEXT].map(str::as_bytes);
+    let texts = DEFAULT_FILES.map(str::as_bytes);
     build_snapshot(load_config(&texts).expect("the default configuration is valid"))
 });
 
@@ -238,10 +264,15 @@ pub fn fuzz_master_file(data: &[u8]) {
     assert!(file.records.iter().all(|record| record.owner.is_within(&origin)));
 }
 
-/// Fuzzes configuration loading. The input is four files separated by NUL; a missing or empty one is replaced
-/// by a valid default.
+/// Fuzzes configuration loading. The input is five files separated by NUL; a missing or empty one is replaced
+/// by a valid default. A sixth file is an access log, and is parsed instead of the others, which are far slower.
 pub fn fuzz_config_files(data: &[u8]) {
-    let mut texts = [SERVER_TOML, CLUSTERS_TOML, SERVICES_TOML, ZONE_TEXT].map(str::as_bytes);
+    if let Some(log) = data.splitn(FILE_COUNT + 1, |byte| *byte == 0).nth(FILE_COUNT) {
+        parse_access_log(log);
+        return;
+    }
+
+    let mut texts = DEFAULT_FILES.map(str::as_bytes);
     for (text, data) in texts.iter_mut().zip(data.split(|byte| *byte == 0)) {
         if !data.is_empty() {
             *text = data;
@@ -251,6 +282,19 @@ pub fn fuzz_config_files(data: &[u8]) {
     let snapshot = build_snapshot(loaded);
     let packet = &valid_queries()[0];
     check_response(&snapshot, &mut Worker::default(), packet, Ipv4Addr::LOCALHOST.into(), Transport::Udp);
+}
+
+/// Reads `log` both line by line and as MediaMTX's lists of SRT connections.
+fn parse_access_log(log: &[u8]) {
+    let options = LogParseOptions::default();
+    let mut parser = LogLineParser::new(&options);
+    for line in String::from_utf8_lossy(log).split_inclusive('\n') {
+        let _ = parser.parse_line(line);
+    }
+    let _ = parser.doubtful_rtt_name();
+
+    let _ = srt::has_srt_list(log);
+    srt::parse_srt_connections(log, |_| {}).expect("reading from memory cannot fail");
 }
 
 /// The address of a loopback TCP server for the `stream` target, started on first use.
@@ -372,9 +416,14 @@ pub fn seed_inputs(target: &str) -> Vec<Vec<u8>> {
             .collect(),
         "master_file" => vec![ZONE_TEXT.into(), INCLUDED_ZONE_TEXT.into()],
         "files" => {
-            let all = [SERVER_TOML, CLUSTERS_TOML, SERVICES_TOML, ZONE_TEXT];
-            let single_files = (0..4).map(|index| [vec![0; index], all[index].into()].concat());
-            single_files.chain([all.join("\0").into_bytes()]).collect()
+            let mut seeds = vec![DEFAULT_FILES.join("\0")];
+            for (index, text) in DEFAULT_FILES.iter().enumerate() {
+                seeds.push(format!("{}{text}", "\0".repeat(index)));
+            }
+            for log in ACCESS_LOGS {
+                seeds.push(format!("{}{log}", "\0".repeat(FILE_COUNT)));
+            }
+            seeds.into_iter().map(String::into_bytes).collect()
         }
         "stream" => {
             let frame = |packet: &Vec<u8>| [&(packet.len() as u16).to_be_bytes()[..], packet].concat();
