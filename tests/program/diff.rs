@@ -408,6 +408,21 @@ fn every_format_says_when_the_load_of_a_removed_service_is_dropped() {
 }
 
 #[test]
+fn dropped_load_is_not_mentioned_if_no_cluster_has_a_capacity() {
+    let repo = platform_repo(
+        "check.web.kind = 'http'\npolicy.p = {}\npolicy.small.clusters = ['fra']\n\
+         cluster.jkt = { place = 'Jakarta', node.a = ['192.0.2.1'] }\n\
+         cluster.fra = { place = 'Frankfurt', node.a = ['192.0.2.2'] }\n",
+    );
+    fs::write(repo.path().join(SERVICES_FILE), "service.watch = { check = 'web', policy = 'small' }\n")
+        .unwrap();
+
+    let output = run_diff(repo.path(), &[]);
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("play.live.example.com.") && !report.contains("overload checks"), "{report}");
+}
+
+#[test]
 fn review_passes_the_return_of_a_drained_node() {
     let drain = ", override = { verdict = 'drain', why = 'repair' }";
     let repo = platform_repo(&format!(

@@ -402,8 +402,13 @@ impl DiffArgs {
 
 /// Prints which services' load is missing from the overload checks of `new`, if any.
 fn print_dropped_load(old: &Plan, new: &Plan, format: ImpactFormat) {
+    let has_capacity = new
+        .inventory
+        .clusters
+        .iter()
+        .any(|cluster| !cluster.is_elastic && cluster.total_capacity().is_some());
     let services = find_dropped_services(old, new);
-    if services.is_empty() {
+    if !has_capacity || services.is_empty() {
         return;
     }
 
