@@ -103,6 +103,10 @@ fn sorted_addresses(addresses: &Value) -> Vec<String> {
 #[test]
 fn explain_errors_are_reported_with_exit_status_1() {
     let fixture = ServerFixture::new();
+    let zone = std::fs::read_to_string(fixture.path("zones/live.example.com.zone")).unwrap();
+    let redirections = "old DNAME live.example.com.\nformer CNAME play.old\n";
+    fixture.write_file("zones/live.example.com.zone", &format!("{zone}{redirections}"));
+
     for (args, expected) in [
         (&["explain", "play.example.org"][..], "`play.example.org.` is not in any configured zone"),
         (
@@ -116,6 +120,15 @@ fn explain_errors_are_reported_with_exit_status_1() {
         (
             &["explain", "plya.live.example.com"],
             "`plya.live.example.com.` does not exist; did you mean `play.live.example.com.`?",
+        ),
+        (
+            &["explain", "play.old.live.example.com"],
+            "`play.old.live.example.com.` is redirected to `play.live.example.com.` by a DNAME; use that name instead",
+        ),
+        (
+            &["explain", "former.live.example.com"],
+            "`former.live.example.com.` is an alias for a name below a DNAME; use the name at the end of that chain \
+             instead",
         ),
         (&["explain", "play.live.example.com", "MX"], "unsupported record type `MX`: expected A or AAAA"),
         (

@@ -5,7 +5,7 @@ use super::{ComputedAnswer, Plan, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::rcode;
-use crate::dns::zone::lookup::{AliasEnd, LookupResult};
+use crate::dns::zone::lookup::{AliasEnd, DnameRecord, LookupResult};
 use crate::dns::zone::precompiled::TemplateId;
 use crate::dns::zone::record::rtype;
 use crate::dns::zone::tree::{RouteId, SteeredKind};
@@ -104,7 +104,15 @@ impl Plan {
         }
 
         match lookup {
-            LookupResult::Alias(_) => Err(format!("`{name}` is an alias whose target is not steered")),
+            LookupResult::Alias(alias) => Err(match self.zones.alias(alias).end {
+                AliasEnd::Steered(_) => format!("`{name}` is an alias whose target is not steered"),
+                AliasEnd::Dname(_) => {
+                    format!(
+                        "`{name}` is an alias for a name below a DNAME; use the name at the end of that chain instead"
+                    )
+                }
+            }),
+            LookupResult::Dname(dname) => Err(describe_redirection(name, self.zones.dname(dname))),
             LookupResult::Template(template) => Err(self.describe_unsteered(name, family, template)),
             LookupResult::OutOfZone => Err(match self.complete_service_name(name) {
                 Some(full_name) => {
@@ -121,9 +129,7 @@ impl Plan {
                 }
                 _ => format!("`{name}` is not steered for this address family"),
             }),
-            LookupResult::Steered(_) | LookupResult::Dname(_) => {
-                Err(format!("`{name}` is not steered for this address family"))
-            }
+            LookupResult::Steered(_) => Err(format!("`{name}` is not steered for this address family")),
         }
     }
 
@@ -160,5 +166,17 @@ impl Plan {
     fn complete_service_name(&self, name: &Name) -> Option<&Name> {
         let prefix = name.to_string();
         self.services.iter().flat_map(Service::names).find(|owner| owner.to_string().starts_with(&prefix))
+    }
+}
+
+/// `name` must be below the owner of `dname`.
+fn describe_redirection(name: &Name, dname: &DnameRecord) -> String {
+    let wire = name.as_wire();
+    let mut target = wire[..wire.len() - dname.owner.len()].to_vec();
+    target.extend_from_slice(&dname.target);
+
+    match Name::from_wire(&target) {
+        Some(target) => format!("`{name}` is redirected to `{target}` by a DNAME; use that name instead"),
+        None => format!("`{name}` is redirected by a DNAME to a name that is too long"),
     }
 }
