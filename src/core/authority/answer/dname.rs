@@ -10,7 +10,7 @@ use super::context::{QueryContext, has_trusted_subnet};
 use super::steered::answer_steered;
 use super::templates::{patch_serial, truncate_template};
 use crate::dns::wire::compression::{POINTER_OFFSET_MAX, compressible_name_layout};
-use crate::dns::wire::name::{LABEL_LEN_MAX, NAME_LEN_MAX};
+use crate::dns::wire::name::{NAME_LEN_MAX, decompress_name_into};
 use crate::dns::wire::qname::QueryName;
 use crate::dns::wire::query::{HEADER_LEN, rcode};
 use crate::dns::wire::response::ResponseHeader;
@@ -130,31 +130,12 @@ struct MessageName {
 impl MessageName {
     fn parse(buf: &[u8], offset: usize) -> Option<MessageName> {
         let mut bytes = [0; NAME_LEN_MAX];
-        let mut len = 0;
-        let mut pos = offset;
-        let mut first_pointer_end = None;
-        loop {
-            let label = usize::from(*buf.get(pos)?);
-            if label > LABEL_LEN_MAX {
-                let pointer = u16::from_be_bytes(*buf.get(pos..)?.first_chunk()?);
-                let pointer_target = usize::from(pointer & 0x3fff);
-                first_pointer_end.get_or_insert(pos + 2);
-                if pointer_target >= pos {
-                    return None;
-                }
-                pos = pointer_target;
-                continue;
-            }
-            let end = len + 1 + label;
-            bytes.get_mut(len..end)?.copy_from_slice(buf.get(pos..pos + 1 + label)?);
-            len = end;
-            pos += 1 + label;
-            if label == 0 {
-                let is_uncompressed = first_pointer_end.is_none();
-                let end = first_pointer_end.unwrap_or(pos);
-                return Some(MessageName { offset, bytes, len, is_uncompressed, end });
-            }
-        }
+        let mut end = offset;
+        let len = decompress_name_into(buf, &mut end, &mut bytes)?;
+
+        // A pointer has two bytes, but no name does.
+        let is_uncompressed = end - offset == len;
+        Some(MessageName { offset, bytes, len, is_uncompressed, end })
     }
 
     fn as_bytes(&self) -> &[u8] {

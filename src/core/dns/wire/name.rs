@@ -141,20 +141,37 @@ impl Name {
 /// Returns the uncompressed wire format of the name at `offset` in a message, preserving case, and advances
 /// `offset`. See [`Name::from_message`].
 pub fn decompress_name(message: &[u8], offset: &mut usize) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
+    let mut bytes = [0; NAME_LEN_MAX];
+    let len = decompress_name_into(message, offset, &mut bytes)?;
+    Some(bytes[..len].to_vec())
+}
+
+/// Like [`decompress_name`], but writes the name to `out` and returns its length.
+pub(crate) fn decompress_name_into(
+    message: &[u8],
+    offset: &mut usize,
+    out: &mut [u8; NAME_LEN_MAX],
+) -> Option<usize> {
+    let mut len = 0;
     let mut pos = *offset;
-    let mut end = None;
+    let mut first_pointer_end = None;
     loop {
         let byte = *message.get(pos)?;
         match usize::from(byte) {
-            0 => break,
-            len @ 1..=LABEL_LEN_MAX => {
-                bytes.extend(message.get(pos..pos + 1 + len)?);
-                pos += 1 + len;
+            label_len @ 0..=LABEL_LEN_MAX => {
+                let label = message.get(pos..pos + 1 + label_len)?;
+                out.get_mut(len..len + label.len())?.copy_from_slice(label);
+                len += label.len();
+                pos += label.len();
+
+                if label_len == 0 {
+                    *offset = first_pointer_end.unwrap_or(pos);
+                    return Some(len);
+                }
             }
             0xc0.. => {
                 let target = usize::from(u16::from_be_bytes([byte & 0x3f, *message.get(pos + 1)?]));
-                end.get_or_insert(pos + 2);
+                first_pointer_end.get_or_insert(pos + 2);
                 if target >= pos {
                     return None;
                 }
@@ -162,13 +179,7 @@ pub fn decompress_name(message: &[u8], offset: &mut usize) -> Option<Vec<u8>> {
             }
             _ => return None,
         }
-        if bytes.len() >= NAME_LEN_MAX {
-            return None;
-        }
     }
-    bytes.push(0);
-    *offset = end.unwrap_or(pos + 1);
-    Some(bytes)
 }
 
 /// Iterates over the valid wire-format `name` and its ancestors, ending with the root.
